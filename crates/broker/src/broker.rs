@@ -530,6 +530,7 @@ fn node_config(config: &Config, identity: &Identity) -> NodeConfig {
     let raft = &config.raft;
     NodeConfig {
         tail_cache_bytes: config.storage.tail_cache.bytes(),
+        commands_segment_bytes: config.storage.commands_segment.0,
         clean_every: config.storage.clean_every.0,
         scrubbing: Scrubbing {
             every: config.storage.scrub_every.0,

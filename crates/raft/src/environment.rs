@@ -51,6 +51,9 @@ pub struct NodeConfig {
     /// Bytes of recent entries kept in memory, over all groups. Smaller: followers that lag and
     /// replication read the disk more. Larger: memory.
     pub tail_cache_bytes: usize,
+    /// Size of a segment of a log of commands, the metadata's and the coordinators'. Each begins with a snapshot. Smaller:
+    /// more snapshots. Larger: a start applies more commands.
+    pub commands_segment_bytes: u64,
     /// Pause between a leader's heartbeats, which cost more than all else where many groups are awake. The
     /// backstop of liveness; see `probe`.
     pub heartbeat: Duration,
@@ -92,6 +95,7 @@ impl NodeConfig {
             address: None,
             data_dir,
             tail_cache_bytes: 64 * 1024 * 1024,
+            commands_segment_bytes: 4 * 1024 * 1024,
             heartbeat: Duration::from_millis(500),
             election_min: Duration::from_millis(3_000),
             election_max: Duration::from_millis(4_500),

@@ -54,9 +54,6 @@ pub use repair::{Refilled, RepairError};
 pub(crate) use scrub::Suspect;
 pub use scrub::{ScrubReport, Scrubbing, SteppedOut};
 
-/// Segment size of groups whose log holds commands: small, because each new segment is also a snapshot.
-const COMMANDS_SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
-
 /// How long another node may take to agree to a campaign.
 const CAMPAIGN_PATIENCE: Duration = Duration::from_millis(500);
 
@@ -423,6 +420,11 @@ impl Node {
 
     fn log_config(&self, segment_bytes: u64) -> log::Config {
         log::Config { segment_bytes, ..log::Config::new(Arc::clone(&self.shared.cache)) }
+    }
+
+    /// For groups whose log holds commands.
+    fn commands_log_config(&self) -> log::Config {
+        self.log_config(self.shared.config.commands_segment_bytes)
     }
 
     fn log_env(&self) -> log::Env {

@@ -1,5 +1,6 @@
 //! Data directories that were written once and are read ever after. Each folder beside this file is
-//! what one broker left behind: `data`, and `answers.txt`, what commands said of it then.
+//! what one broker left behind: `data`, `answers.txt`, what commands said of it then, and `formats.txt`, what it was
+//! written in.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` says so, and
 //! `UPDATE=1 cargo test -p tidelog --test e2e formats` adds the next folder. None is ever changed.
@@ -29,6 +30,10 @@ const OF_VIEWS: &[&str] = &["consume", "views", "--until", "end", "--json"];
 
 /// Keys of that topic.
 const KEYS: usize = 4;
+
+/// Formats of which the version is kept beside the data: snapshots lie in the middle of a file.
+const ON_DISK: [&str; 5] =
+    ["segment\t", "start point\t", "votes\t", "metadata snapshot\t", "group snapshot\t"];
 
 /// Bytes at the beginning of a file of the log that say what it is and in which format.
 const HEAD_BYTES: usize = 12;
@@ -60,14 +65,18 @@ async fn data_of_every_format_is_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_now_is_among_them() {
-    let quick = "[storage]\nclean_every = \"200ms\"\n";
+    let quick = "[storage]\nclean_every = \"200ms\"\ncommands_segment = \"4KiB\"\n";
     let mut stage = Stage::with(1, |setup| setup.settings = quick.parse().unwrap()).await;
     stage.start_all().await;
     let answers = write(&stage).await;
     stage.cluster.stop_all(PATIENCE).await.unwrap();
     let data = stage.cluster.broker(1).data_dir();
-    let newest = folders().pop();
-    if newest.as_ref().is_some_and(|newest| heads(&newest.join("data")) == heads(data)) {
+    let (formats, newest) = (formats(), folders().pop());
+    let is_same = |newest: &PathBuf| {
+        let of_newest = fs::read_to_string(newest.join("formats.txt")).unwrap_or_default();
+        of_newest == formats && heads(&newest.join("data")) == heads(data)
+    };
+    if newest.as_ref().is_some_and(is_same) {
         return;
     }
     assert!(
@@ -78,6 +87,14 @@ async fn what_is_written_now_is_among_them() {
     let folder = home().join((folders().len() + 1).to_string());
     copy(data, &folder.join("data"));
     fs::write(folder.join("answers.txt"), answers).unwrap();
+    fs::write(folder.join("formats.txt"), formats).unwrap();
+}
+
+/// The formats of what is on a disk, with their versions.
+fn formats() -> String {
+    let told = run(&["version"]).succeeded().stdout;
+    let is_on_disk = |line: &&str| ON_DISK.iter().any(|name| line.starts_with(name));
+    told.lines().filter(is_on_disk).map(|line| format!("{line}\n")).collect()
 }
 
 /// Has a new cluster write something of every kind, and asks it.
@@ -100,7 +117,26 @@ async fn write(stage: &Stage) -> String {
         ask(stage, &["produce", "brief"], line.as_bytes());
     }
     compacted(stage).await;
+    snapshots(stage).await;
     answers(stage, true)
+}
+
+/// Logs of the metadata and of the group's coordinator that no longer begin with their first command.
+async fn snapshots(stage: &Stage) {
+    let data = stage.cluster.broker(1).data_dir();
+    let is_start = |path: &PathBuf| path.extension().is_some_and(|kind| kind == "start");
+    let has_one = |whose: &str| {
+        let of = |path: &PathBuf| is_start(path) && path.to_string_lossy().contains(whose);
+        files(data).iter().any(of)
+    };
+    until("there are snapshots", async || {
+        for to in ["start", "end"] {
+            ask(stage, &["group", "seek", "readers", "--to", to, "--yes"], b"");
+            ask(stage, &["topic", "config", "orders", "--set", "retention.ms=-1"], b"");
+        }
+        has_one("/metadata/") && has_one("/00000000-0000-0000-0000-000000000001-")
+    })
+    .await;
 }
 
 /// A topic of which compaction has left the newest records.

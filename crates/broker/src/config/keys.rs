@@ -137,6 +137,8 @@ keys! {
     "Threads that read what is not in memory. Too few: consumers that lag wait for each other."
     "storage.tail_cache": ByteSize = storage.tail_cache in "1MiB" to "64GiB";
     "Recent entries kept in memory, over all partitions. Too small: consumers and followers read the disk. Too large: memory."
+    "storage.commands_segment": ByteSize = storage.commands_segment in "4KiB" to "1GiB";
+    "Size at which the logs of the metadata and of the coordinators of groups begin a new segment, with a snapshot. Too small: snapshots over and over. Too large: a start takes long."
     "storage.free_min": ByteSize = storage.free_min in "0B" to "1024GiB";
     "Free bytes on the disk of `data_dir` below which the broker takes no records, until there are more; reads, deletions and the metadata go on. Too small: the disk fills up all the same, and replicas stop. 0 turns it off."
     "storage.clean_every": Span = storage.clean_every in "100ms" to "10m";

@@ -121,6 +121,8 @@ pub struct StorageConfig {
     pub read_threads: u32,
     /// Recent entries kept in memory, over all partitions.
     pub tail_cache: ByteSize,
+    /// Size at which the logs of the metadata and of the coordinators begin a new segment, with a snapshot.
+    pub commands_segment: ByteSize,
     /// Free bytes on the disk below which no records are taken; zero: take them until it is full.
     pub free_min: ByteSize,
     /// How often old segments are looked for.
@@ -200,6 +202,7 @@ impl Default for Config {
                 flush_threads: 8,
                 read_threads: 4,
                 tail_cache: ByteSize::mib(64),
+                commands_segment: ByteSize::mib(4),
                 free_min: ByteSize::mib(512),
                 clean_every: Span::ms(10_000),
                 scrub_every: Span::ms(7 * 24 * 60 * 60 * 1_000),

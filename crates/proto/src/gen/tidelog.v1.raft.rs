@@ -438,6 +438,9 @@ pub struct ReadLogHeader {
     /// Below this offset the log holds no record that another below it supersedes.
     #[prost(uint64, tag = "4")]
     pub compacted_to: u64,
+    /// The index of the first entry that the log holds.
+    #[prost(uint64, tag = "5")]
+    pub first: u64,
 }
 /// SurveyRequest asks for replicas.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -90,6 +90,7 @@ async fn send(
         start_bytes: bytes.len() as u64,
         end: end.0,
         compacted_to: log.compacted().to.0,
+        first: first.0,
     };
     let header = v1::ReadLogResponse { header: Some(header), ..v1::ReadLogResponse::default() };
     let gone = |_| Status::cancelled("the caller is gone");
@@ -131,7 +132,11 @@ async fn load(
         let entries = log.load(range, MESSAGE_BYTES)?;
         entries.into_iter().map(entry_out).collect::<Result<_, log::Error>>()
     });
-    read.await?.map_err(|err| Status::internal(err.to_string()))
+    read.await?.map_err(|err| match err {
+        // Whoever asks for it tells that from all other trouble.
+        log::Error::Purged { .. } => Status::out_of_range(err.to_string()),
+        _ => Status::internal(err.to_string()),
+    })
 }
 
 fn entry_out(entry: log::Entry) -> Result<v1::RaftEntry, log::Error> {
@@ -177,6 +182,8 @@ pub(crate) struct LogReading {
     pub(crate) vote: Option<Vote>,
     /// Where the entries begin, when the log does not reach back to what was asked for.
     pub(crate) start: Option<StartPoint>,
+    /// The first entry of that log.
+    pub(crate) first: LogIndex,
     /// The index after the last entry.
     pub(crate) end: LogIndex,
     /// How far the log is compacted from which they come.
@@ -214,6 +221,7 @@ impl LogReading {
         Ok(Self {
             vote: vote.map_err(|err| malformed(&err))?,
             start,
+            first: LogIndex(header.first),
             end: LogIndex(header.end),
             compacted_to: Offset(header.compacted_to),
             stream,

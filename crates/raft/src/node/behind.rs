@@ -16,7 +16,7 @@ use tidelog_log::{self as log, GroupRecord, Log, NewEntry, Salvaged, is_full};
 use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, canary};
 use tracing::{info, warn};
 
-use super::{COMMANDS_SEGMENT_BYTES, Error, Node, Refilled, RepairError};
+use super::{Error, Node, Refilled, RepairError};
 use crate::config::Members;
 use crate::executor;
 use crate::link::peer::Peer;
@@ -185,7 +185,7 @@ impl Node {
         if let Some(log) = self.shared.behind.find(group) {
             return Ok(log);
         }
-        let (env, config) = (self.log_env(), self.log_config(COMMANDS_SEGMENT_BYTES));
+        let (env, config) = (self.log_env(), self.commands_log_config());
         let open = move || -> Result<Option<Arc<Log>>, log::OpenError> {
             let salvaged = Log::salvage(&env, group, &config)?;
             // Damage may have been met, too: then more is missing than the end.

@@ -13,10 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
-use super::{
-    CAMPAIGN_PATIENCE, COMMANDS_SEGMENT_BYTES, Error, Founding, Hosted, Kind, Node, founding,
-    repair, upkeep,
-};
+use super::{CAMPAIGN_PATIENCE, Error, Founding, Hosted, Kind, Node, founding, repair, upkeep};
 use crate::config::{Timings, TypeConfig, engine};
 use crate::coordinator::Coordinator;
 use crate::executor;
@@ -44,7 +41,7 @@ impl Node {
         let (machine, published) = watch::channel(Arc::default());
         let (progress, applied) = watch::channel(Progress::default());
         let machine = MetadataMachine::new(machine, progress);
-        let config = self.log_config(COMMANDS_SEGMENT_BYTES);
+        let config = self.commands_log_config();
         let founding = if founders.is_some() { Founding::Leads } else { Founding::Over };
         let founders = founders.unwrap_or_default();
         let replica =
@@ -147,7 +144,7 @@ impl Node {
         let (tell, changes) = watch::channel(0);
         let (progress, applied) = watch::channel(Progress::default());
         let driven = CoordinatorMachine::new(Arc::clone(&machine), tell, progress);
-        let config = self.log_config(COMMANDS_SEGMENT_BYTES);
+        let config = self.commands_log_config();
         let voters = voters.iter().copied().collect();
         let replica = self.open_group(group, config, driven, applied, founding, voters).await?;
         let coordinator = Coordinator {

@@ -16,10 +16,10 @@ use tidelog_log as log;
 use tidelog_log::{Damage, DamagedFile, Log, Mending, NewEntry, Salvaged, Scrub, Scrubbed};
 use tidelog_types::{GroupId, LogIndex, NodeId};
 use tokio::sync::oneshot;
-use tonic::Status;
+use tonic::{Code, Status};
 use tracing::{debug, info};
 
-use super::{COMMANDS_SEGMENT_BYTES, Kind, Node, Shared};
+use super::{Kind, Node, Shared};
 use crate::config::{Vote, stored_vote};
 use crate::executor;
 use crate::link::reading::LogReading;
@@ -34,6 +34,9 @@ pub enum RepairError {
     /// None of the other replicas could help; the last one's reason.
     #[error("no other replica can help: {0}")]
     NoHelp(String),
+    /// None of the other replicas has it any more.
+    #[error("all other replicas have given it up: {0}")]
+    GivenUp(String),
     /// The log here refuses.
     #[error("log here")]
     Log(#[from] log::Error),
@@ -47,7 +50,11 @@ pub enum RepairError {
 
 impl From<Status> for RepairError {
     fn from(status: Status) -> Self {
-        Self::NoHelp(status.message().to_owned())
+        let reason = status.message().to_owned();
+        match status.code() {
+            Code::OutOfRange => Self::GivenUp(reason),
+            _ => Self::NoHelp(reason),
+        }
     }
 }
 
@@ -70,7 +77,7 @@ impl Node {
     pub async fn refill(&self, group: GroupId, voters: &[NodeId]) -> Result<Refilled, RepairError> {
         let shared = &self.shared;
         let _turn = Turn::take(shared, group)?;
-        let (env, config) = (self.log_env(), self.log_config(COMMANDS_SEGMENT_BYTES));
+        let (env, config) = (self.log_env(), self.commands_log_config());
         let look = {
             let env = env.clone();
             move || Log::is_behind(&env, group)
@@ -165,8 +172,15 @@ impl Node {
         reading: LogReading,
         voters: &[NodeId],
     ) -> Result<Refilled, RepairError> {
+        let first = reading.first;
         let refilled = self.append_all(log, Vec::new(), reading).await?;
-        self.mend_all(log, &voters.iter().copied().collect()).await?;
+        self.forget_before(log, first).await?;
+        let mended = self.mend_all(log, &voters.iter().copied().collect()).await;
+        if matches!(&mended, Err(RepairError::GivenUp(_))) {
+            // A segment here of which the others have no more than the end.
+            self.discard(log).await?;
+        }
+        mended?;
         let (whole, group) = (Arc::clone(log), log.group());
         executor::run(&*self.shared.env.executor, move || whole.finish_salvage()).await??;
         self.shared.scrubber.counters.repaired();
@@ -207,6 +221,13 @@ impl Node {
             return Err(RepairError::NoHelp("the leader's log came cut short".to_owned()));
         }
         Ok(refilled)
+    }
+
+    /// Drops the segments of which the leader has nothing any more: nobody could mend them, and nobody needs them.
+    async fn forget_before(&self, log: &Arc<Log>, first: LogIndex) -> Result<(), RepairError> {
+        let Some(upto) = first.0.checked_sub(1).map(LogIndex) else { return Ok(()) };
+        let log = Arc::clone(log);
+        Ok(executor::run(&*self.shared.env.executor, move || log.purge(upto)).await??)
     }
 
     /// Reads the whole log, and mends what recovery does not look at.
@@ -294,7 +315,7 @@ impl Shared {
         segment: LogIndex,
         voters: &BTreeSet<NodeId>,
     ) -> Result<PathBuf, RepairError> {
-        let mut problem = RepairError::NoHelp("the group has no other voter".to_owned());
+        let mut problem = None;
         for voter in voters.iter().filter(|voter| **voter != self.config.node) {
             let begin = {
                 let log = Arc::clone(log);
@@ -303,10 +324,13 @@ impl Shared {
             let mending = executor::run(&*self.env.executor, begin).await??;
             match self.mend_from(mending, log.group(), *voter).await {
                 Ok(aside) => return Ok(aside),
-                Err(err) => problem = err,
+                // Somebody else may still have what this one has given up.
+                Err(RepairError::GivenUp(_)) if problem.is_some() => {}
+                Err(err) => problem = Some(err),
             }
         }
-        Err(problem)
+        let alone = || RepairError::NoHelp("the group has no other voter".to_owned());
+        Err(problem.unwrap_or_else(alone))
     }
 
     async fn mend_from(

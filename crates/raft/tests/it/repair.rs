@@ -243,6 +243,32 @@ async fn a_replica_that_recovery_refuses_is_filled_up_from_its_leader() {
     goes_on(&cluster, sequence).await;
 }
 
+/// Nobody can mend what all others have deleted meanwhile, and nobody needs it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_in_what_the_others_have_deleted_keeps_no_replica_out() {
+    let (mut cluster, count) = written().await;
+    let leader = cluster.leader().await;
+    let id = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
+    let all = segments(&cluster, id);
+    cluster.cut_power(id).await;
+    // The last one takes the replica out; the first is damaged where recovery does not look.
+    for file in [&all[0], &all[all.len() - 1]] {
+        flip(&cluster, id, file);
+    }
+    cluster.partition(leader).trim(Offset(count as u64 - 1)).await.unwrap();
+    for other in cluster.ids() {
+        while segments(&cluster, other).len() > 2 {
+            cluster.running[&other].node.clean_now().await;
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+    cluster.restart_damaged(id).await;
+    let report = scrub(&cluster, id).await;
+    assert!(report.mended.is_empty() && report.left.is_empty(), "{report:?}");
+    let held = |id| cluster.partition(id).raft_status().last;
+    until("it has all", || held(id) == held(cluster.ids().into_iter().next().unwrap())).await;
+}
+
 /// Two of three replicas acked; one of the two loses it to rot while the leader is away. The third, which
 /// never had it, must not be elected by the one that has forgotten.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
