@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 use tidelog_proto::v1::list_offsets_result::Result as Listed;
@@ -13,7 +14,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_raft::{Partition, View};
 use tidelog_types::{ErrorCode, GroupId, Offset, Timestamp};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::fetch::{find_time, fresh_view, read_error, resolve, serving};
 use super::{Api, at_most, invalid};
@@ -21,6 +22,9 @@ use crate::access::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::environment::ListenerName;
 use crate::limits;
+
+/// Pause before who leads is asked instead of who did a moment ago.
+const HANDED_OVER_WITHIN: Duration = Duration::from_millis(20);
 
 /// Partitions that are asked at a time.
 const AT_A_TIME: usize = 32;
@@ -64,13 +68,39 @@ pub(super) async fn high_watermark(
     find_offset(api, cluster, topic, group, Spec::Bound(OffsetBound::Latest.into())).await
 }
 
-/// The offset that `spec` stands for in a partition, wherever its leader is.
+/// The offset that `spec` stands for in a partition, wherever its leader is. One that has just handed over is not the last
+/// that is asked.
 pub(super) async fn find_offset(
     api: &Api,
     cluster: &Arc<Cluster>,
     topic: &str,
     group: GroupId,
     spec: Spec,
+) -> Result<Offset, Error> {
+    let deadline = Instant::now() + limits::LINEARIZE_TIMEOUT;
+    let mut told = None;
+    loop {
+        match ask_leader(api, cluster, topic, group, spec, told).await {
+            Err(error)
+                if error.error_code() == Ok(ErrorCode::NotLeader) && Instant::now() < deadline =>
+            {
+                told = error.leader.map(|hint| hint.address).filter(|address| !address.is_empty());
+                sleep(HANDED_OVER_WITHIN).await;
+            }
+            // A hint would be for whoever called.
+            found => return found.map_err(|error| error.with_leader(None)),
+        }
+    }
+}
+
+/// The same, of the leader that is known here, or of who was `told` to be it.
+async fn ask_leader(
+    api: &Api,
+    cluster: &Arc<Cluster>,
+    topic: &str,
+    group: GroupId,
+    spec: Spec,
+    told: Option<String>,
 ) -> Result<Offset, Error> {
     let none = || {
         let message = format!("partition {topic}/{} has no leader", group.partition);
@@ -82,7 +112,8 @@ pub(super) async fn find_offset(
         let view = fresh_view(api, cluster, &partition).await?;
         return resolve(&partition, view, &spec).await;
     }
-    let address = cluster.address(leader.broker, ListenerName::Internal).ok_or_else(none)?;
+    let known = || cluster.address(leader.broker, ListenerName::Internal);
+    let address = told.or_else(known).ok_or_else(none)?;
     let channel = cluster.others.channel(&address).map_err(|_| none())?;
     let spec = Some(OffsetSpec { spec: Some(spec) });
     let item = ListOffsetsItem { topic: topic.to_owned(), partition: group.partition.0, spec };
