@@ -1,6 +1,7 @@
 //! Bits that flip on one broker's disk, anywhere in its logs, indexes, start points and votes, under load: each is
 //! found without anybody asking, nothing of it is served, and all of it comes back.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
@@ -73,6 +74,10 @@ async fn every_flipped_bit_is_found_and_mended_under_load() {
         // Counted since the broker started.
         let places = metric(&stage, id, "tidelog_damage_found_total").await - before;
         println!("round {round}: broker {id}, stopped {is_stopped}, {places} places, {flips:?}");
+        // Several in one stretch are one place.
+        let mended_files = flips.iter().filter(|flip| flip.fate() == Fate::Mended);
+        let mended_files: BTreeSet<&Path> = mended_files.map(|flip| &*flip.path).collect();
+        assert!(places >= mended_files.len() as f64, "what was mended was found before");
         flipped += flips.len();
         found += places;
         mended += flips.iter().filter(|flip| flip.fate() == Fate::Mended).count();

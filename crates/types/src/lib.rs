@@ -14,6 +14,8 @@ mod group_name;
 mod ids;
 mod names;
 mod positions;
+#[cfg(tidelog_faults)]
+pub mod repeats;
 
 pub use durability::Durability;
 pub use error_code::{ErrorCode, Kind};

@@ -3,7 +3,7 @@
 //! same moment. Between deaths some steps fail with `EIO`, some disks are slow, and bits of one broker
 //! flip. All under load; after each storm the audit.
 //!
-//! `TIDELOG_E2E_ROUNDS=2400` makes so many deaths at failpoints instead of the default. That takes more than an hour:
+//! `TIDELOG_E2E_ROUNDS=2700` makes so many deaths at failpoints instead of the default. That takes more than an hour:
 //! with `TIDELOG_E2E_TALLY=FILE` the counts are kept there after each audit, and a run that was broken off goes on
 //! with them. Whoever names a file again says that the code is the same.
 
@@ -38,7 +38,7 @@ const KILLS_OF_SITE: u32 = 20;
 /// So often the long run ends all brokers at the same moment.
 const ALL_AT_ONCE_MIN: u32 = 200;
 
-/// From so many deaths on, every site must have had its turn.
+/// From so many deaths on, every site must have had its turn, and so many brokers must have died under load.
 const LONG: u32 = 2_000;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,6 +63,7 @@ async fn brokers_that_die_at_any_step_lose_nothing() {
     println!("{}", tally.figures());
     if deaths >= LONG {
         assert_eq!(tally.rarer_than(KILLS_OF_SITE), Vec::<String>::new(), "{tally}");
+        assert!(tally.under_load() >= LONG, "{tally}");
         assert!(tally.all_at_once >= ALL_AT_ONCE_MIN, "{tally}");
     }
 }

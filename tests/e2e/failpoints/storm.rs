@@ -89,12 +89,14 @@ impl<'a> Storm<'a> {
     /// Forms a cluster out of brokers that die meanwhile.
     pub(super) async fn of_formation(stage: &'a mut Stage, tally: &'a mut Tally) {
         let mut storm = Self::new(stage, tally);
-        let before = storm.kills();
+        let (before, all_at_once) = (storm.kills(), storm.tally.all_at_once);
         let forms =
             |site: &Site| matches!(site.what, "identity" | "votes" | "votes-copy" | "directory");
         storm.deaths(DEATHS_OF_FORMATION, &forms).await;
         storm.end_all();
         storm.tally.forming += storm.kills() - before;
+        // There was nothing yet that could be lost.
+        storm.tally.all_at_once = all_at_once;
         storm.start_calm().await;
     }
 

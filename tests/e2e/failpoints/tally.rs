@@ -191,6 +191,11 @@ impl Tally {
 }
 
 impl Tally {
+    /// Deaths at failpoints in clusters that had been formed.
+    pub(super) fn under_load(&self) -> u32 {
+        self.kills() - self.forming
+    }
+
     /// The sums, a line each, for the report.
     pub(super) fn figures(&self) -> String {
         let reached = self.sites.values().filter(|count| count.kills > 0).count();

@@ -16,8 +16,9 @@ const ELSEWHERE: [&str; 5] =
 const HERE: [&str; 2] = ["cli/src/backup", "cli/src/record/json.rs"];
 
 /// A function that takes bytes and may refuse them.
-const DECODER: &str = r"fn\s+(\w+)\s*(?:<[^>]*>)?\s*\(([^)]*)\)\s*->\s*([^{;]+)";
-const BYTES: &str = r"&(?:mut\s+)?&?(?:'\w+\s+)?\[u8\]|:\s*&?(?:bytes::)?Bytes\b|Reader<|Vec<u8>";
+const DECODER: &str = r"fn\s+(\w+)\s*(?:<[^(]*>)?\s*\(((?:[^()]|\([^()]*\))*)\)\s*->\s*([^{;]+)";
+const BYTES: &str =
+    r"&(?:mut\s+)?&?(?:'\w+\s+)?\[u8\]|(?::\s*&?|\[)(?:bytes::)?Bytes\b|Reader<|BufRead|Vec<u8>";
 
 #[test]
 fn every_decoder_is_in_the_list_and_every_target_is_used() {

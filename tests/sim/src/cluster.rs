@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::time::Duration;
 
 use tidelog_broker::Broker;
 use tidelog_broker::config::{ByteSize, Config, HostPort, InitialBroker, Span};
@@ -23,7 +22,7 @@ use crate::trace::Trace;
 /// Where a broker's data lies on its disk.
 pub(crate) const DATA_DIR: &str = "/data";
 
-/// Replicas of each partition.
+/// Replicas of each coordinator, and of each partition where brokers come, go or are moved from.
 pub(crate) const REPLICAS: u32 = 3;
 
 /// Coordinators of consumer groups: enough to be on several brokers.
@@ -140,7 +139,7 @@ impl Machine {
             gave_up: Arc::default(),
         };
         let (machine_of_host, seed) = (machine.clone(), plan.seed);
-        let config = config(id, plan.brokers, plan.sleep_after);
+        let config = config(id, plan);
         let (lives, trace) = (AtomicU64::new(0), trace.clone());
         sim.host(name.clone(), move || {
             let life = lives.fetch_add(1, Ordering::Relaxed);
@@ -226,18 +225,17 @@ impl Machine {
     }
 }
 
-/// The broker `id`, of which the first `brokers` form the cluster and others join it. Idle groups sleep after
-/// `sleep_after`.
-fn config(id: u32, brokers: u32, sleep_after: Duration) -> Config {
+/// The broker `id`: the first ones form the cluster, and others join it.
+fn config(id: u32, plan: &Plan) -> Config {
     let at = |host: &str, port| HostPort { host: host.to_owned(), port };
     let initial = |id| InitialBroker { id: BrokerId(id), address: at(&host(id), 7171) };
     let mut config = Config {
         broker_id: Some(id),
         data_dir: PathBuf::from(DATA_DIR),
-        initial_brokers: (1..=brokers).map(initial).collect(),
+        initial_brokers: plan.first_ids().map(initial).collect(),
         ..Config::default()
     };
-    if id > brokers {
+    if id > plan.brokers {
         let seeds = std::mem::take(&mut config.initial_brokers);
         config.seeds = seeds.into_iter().map(|first| first.address).collect();
     }
@@ -246,7 +244,8 @@ fn config(id: u32, brokers: u32, sleep_after: Duration) -> Config {
     config.storage.free_min = ByteSize(if id.is_multiple_of(2) { 256 << 10 } else { 0 });
     config.storage.clean_every = Span::ms(1_000);
     config.storage.scrub_every = Span::ms(4_000);
-    config.raft.sleep_after = Span(sleep_after);
+    config.storage.commands_segment = ByteSize(plan.commands_segment_bytes);
+    config.raft.sleep_after = Span(plan.sleep_after);
     let listener = &mut config.listener;
     for (listener, port) in
         [(&mut listener.client, 7071), (&mut listener.internal, 7171), (&mut listener.http, 8071)]

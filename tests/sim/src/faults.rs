@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use tidelog_log::sim::{Action, CrashPlan, Fault as DiskFault};
-use tidelog_types::BrokerId;
+use tidelog_types::{BrokerId, repeats};
 use turmoil::Sim;
 
 use crate::cluster::{CLIENTS, Machine, host};
@@ -51,6 +51,8 @@ pub(crate) enum Kind {
     TransferStorm,
     /// Replicas of the topic move from broker to broker again and again.
     Moves,
+    /// Some messages between brokers come once more, and late.
+    Repeats,
     /// The disk is replaced by an empty one: the broker must stay out for good.
     Wipe,
     /// The machine loses power, and a bit of a record that was safe on it flips meanwhile: that replica
@@ -65,7 +67,7 @@ impl Kind {
     /// The kinds that last: one at most in a run, for the cluster bears the loss of one copy.
     pub(crate) const LASTING: [Self; 3] = [Self::Wipe, Self::Rot, Self::Decay];
 
-    /// Every other kind, but moves: those need brokers to move to.
+    /// Every other kind, but moves, which need brokers to move to, and repeats, which have dice of their own.
     pub(crate) const ALL: [Self; 14] = [
         Self::Kill,
         Self::PowerLoss,
@@ -85,8 +87,15 @@ impl Kind {
 
     /// Whether it has an effect only if the disk, or the cluster, does something meanwhile.
     const fn waits_for_calls(self) -> bool {
-        use Kind::{DiskErrors, FullDisk, Moves, PowerLossAtOperation, TransferStorm};
-        matches!(self, PowerLossAtOperation | DiskErrors | FullDisk | TransferStorm | Moves)
+        matches!(
+            self,
+            Self::PowerLossAtOperation
+                | Self::DiskErrors
+                | Self::FullDisk
+                | Self::TransferStorm
+                | Self::Moves
+                | Self::Repeats
+        )
     }
 
     /// Whether it has an effect only on a process that runs.
@@ -102,7 +111,10 @@ impl Kind {
 
     /// Whether it befalls one broker.
     const fn is_of_one(self) -> bool {
-        !matches!(self, Self::PowerLossOfAll | Self::CutAll | Self::TransferStorm | Self::Moves)
+        !matches!(
+            self,
+            Self::PowerLossOfAll | Self::CutAll | Self::TransferStorm | Self::Moves | Self::Repeats
+        )
     }
 }
 
@@ -148,9 +160,12 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { at, lasts, kind, broker, aim, other, .. } = self;
+        let Self { at, lasts, kind, broker, aim, other, dice } = self;
         let aimed = if aim.is_some() { " or a leader" } else { "" };
-        write!(f, "{at:?} {kind:?} of broker {broker}{aimed} (other {other}) for {lasts:?}")
+        write!(
+            f,
+            "{at:?} {kind:?} of broker {broker}{aimed} (other {other}) for {lasts:?}, dice {dice:x}"
+        )
     }
 }
 
@@ -164,6 +179,8 @@ pub(crate) struct Injector {
     pub(crate) fired: BTreeMap<Kind, u32>,
     /// How many began while another one lasted.
     pub(crate) paired: u32,
+    /// Messages that had been repeated when that was asked last.
+    repeated: u64,
     trace: Trace,
 }
 
@@ -171,7 +188,7 @@ impl Injector {
     /// Nothing has happened yet.
     pub(crate) fn new(faults: Vec<Fault>, trace: Trace) -> Self {
         let (ends, fired) = (BTreeMap::new(), BTreeMap::new());
-        Self { faults, next: 0, ends, fired, paired: 0, trace }
+        Self { faults, next: 0, ends, fired, paired: 0, repeated: 0, trace }
     }
 
     /// Begins and ends what is due at `now`.
@@ -242,6 +259,9 @@ impl Injector {
             Kind::FullDisk => disk.was_full(),
             Kind::TransferStorm => storms.transfers.raged(),
             Kind::Moves => storms.moves.raged(),
+            Kind::Repeats => {
+                std::mem::replace(&mut self.repeated, repeats::repeated()) < repeats::repeated()
+            }
             _ => false,
         };
         if met {
@@ -315,6 +335,7 @@ fn begin(
         }
         Kind::TransferStorm => machine.storms.transfers.begin(),
         Kind::Moves => machine.storms.moves.begin(),
+        Kind::Repeats => repeats::begin(),
         Kind::Wipe => {
             observer.wipes(fault.broker);
             machine.lose_disk(sim);
@@ -374,5 +395,6 @@ fn end(fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
         Kind::ClockJump | Kind::Decay => {}
         Kind::TransferStorm => machine.storms.transfers.end(),
         Kind::Moves => machine.storms.moves.end(),
+        Kind::Repeats => repeats::end(),
     }
 }

@@ -8,6 +8,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::cluster::REPLICAS;
 use crate::dice::Dice;
 use crate::faults::{Fault, Kind};
 use crate::roster::Roster;
@@ -27,6 +28,10 @@ const MOVES_PERCENT: u64 = 25;
 /// In so many seeds in a hundred acks do not wait for disks, if nobody comes, goes or moves.
 const REPLICATED_PERCENT: u64 = 20;
 
+/// In so many seeds in a hundred messages between brokers are repeated now and then, at most so often.
+const REPEATS_PERCENT: u64 = 40;
+const REPEATS_MAX: u64 = 6;
+
 /// When lulls begin, over and over, and how long each lasts.
 const LULL_EVERY: Duration = Duration::from_secs(10);
 const LULL: Duration = Duration::from_secs(2);
@@ -42,12 +47,16 @@ pub(crate) struct Plan {
     pub(crate) moves: bool,
     /// Who joins and who leaves, if anybody does.
     pub(crate) roster: Option<Roster>,
-    /// Partitions of the topic, of three replicas each.
+    /// Partitions of the topic.
     pub(crate) partitions: u32,
+    /// Replicas of each partition of all topics: three, or one on each of five brokers that stay.
+    pub(crate) replicas: u32,
     /// Acks do not wait for disks; then this broker's machine alone ever loses power, or its disk.
     pub(crate) powerless: Option<u32>,
     /// Size of a segment.
     pub(crate) segment_bytes: u64,
+    /// The same in the logs of the metadata and of the coordinators, where each begins with a snapshot.
+    pub(crate) commands_segment_bytes: u64,
     /// Producers, each a client of its own.
     pub(crate) producers: u32,
     /// Bytes that a record's value has at most.
@@ -86,7 +95,7 @@ impl Plan {
     /// The plan of `seed` for `length` of load; without faults when `calm`.
     pub(crate) fn new(seed: u64, length: Duration, calm: bool) -> Self {
         let mut dice = Dice::new(seed, "plan");
-        let mut sleep = Dice::new(seed, "sleep");
+        let (mut sleep, mut commands) = (Dice::new(seed, "sleep"), Dice::new(seed, "commands"));
         let moves = dice.percent(MOVES_PERCENT);
         let brokers = if !moves && dice.percent(75) { 3 } else { 5 };
         let end = length;
@@ -97,8 +106,10 @@ impl Plan {
             moves,
             roster: Roster::draw(seed, brokers, FAULTS_FROM, heal),
             partitions: dice.within(1..5) as u32,
+            replicas: REPLICAS,
             powerless: None,
             segment_bytes: dice.pick(&[4096, 16 * 1024, 64 * 1024, 1024 * 1024]),
+            commands_segment_bytes: commands.pick(&[4096, 16 * 1024, 4 * 1024 * 1024]),
             producers: dice.within(1..4) as u32,
             value_bytes_max: dice.pick(&[24, 200, 2000]),
             round_max: dice.pick(&[8, 20, 60]),
@@ -121,6 +132,9 @@ impl Plan {
         }
         let mut durability = Dice::new(seed, "durability");
         let stay = !plan.moves && plan.roster.is_none();
+        if stay && Dice::new(seed, "replicas").percent(50) {
+            plan.replicas = brokers;
+        }
         if stay && durability.percent(REPLICATED_PERCENT) {
             let powerless = durability.within(1..u64::from(brokers) + 1) as u32;
             plan.powerless = Some(powerless);
@@ -195,6 +209,13 @@ impl Plan {
                 (fault.broker, fault.aim) = (roster.leaves[0], None);
             }
             faults.push(fault);
+        }
+        let mut repeats = Dice::new(self.seed, "repeats");
+        if repeats.percent(REPEATS_PERCENT) {
+            for _ in 0..repeats.within(1..REPEATS_MAX) {
+                let at = FAULTS_FROM + repeats.ms(0..(self.heal - FAULTS_FROM).as_millis() as u64);
+                faults.push(self.fault(at, &[Kind::Repeats], &mut repeats));
+            }
         }
         if let Some(roster) = &self.roster {
             faults.extend(roster.faults(self.seed).into_iter().filter(|it| it.at < self.heal));

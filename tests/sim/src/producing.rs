@@ -104,7 +104,7 @@ impl Stage {
     /// Whether an acked record is on the disks of a majority now.
     fn look_up(&self, value: &str, at: &RecordMetadata) {
         self.history.lock().looked_up += 1;
-        let found = durable::check(&self.disks_left(), at.partition, value);
+        let found = durable::check(&self.disks_left(), at.partition, self.plan.replicas, value);
         self.history.note("acks_are_durable_at_a_majority", found);
     }
 

@@ -172,7 +172,7 @@ pub(crate) fn start(seed: u64, seconds: u64, canary: Option<&str>) -> io::Result
     command.args(["-n", "19", "timeout"]);
     // Its name may be that of a newer build by now.
     command.args(["--signal=KILL", SECONDS_MAX, &format!("/proc/{}/exe", process::id())]);
-    command.args(["--seed", &seed.to_string(), "--seconds", &seconds.to_string()]);
+    command.args(["--brief", "--seed", &seed.to_string(), "--seconds", &seconds.to_string()]);
     command.args(canary.map(|canary| format!("--canary={canary}")));
     // The allocator gives memory back by the clock, which is the simulated one: so it does nothing else.
     command.env("MIMALLOC_PURGE_DELAY", "-1");

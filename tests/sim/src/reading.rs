@@ -1,15 +1,18 @@
 //! Readers: one follows the topic, one comes and asks for what has just been acked.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tidelog_client::{Client, PartitionId, Position, ReadError, Until};
+use tidelog_client::admin::OffsetAt;
+use tidelog_client::{Client, PartitionId, Position, ReadError, TopicPartition, Until};
 use tokio::time::{sleep, timeout};
 
 use crate::dice::Dice;
 use crate::history::Place;
+use crate::invariants::ends_never_go_back::Ends;
 use crate::invariants::readers_skip_nothing::Next;
 use crate::invariants::{one_value_per_offset, reads_are_fresh};
-use crate::workload::{DELIVERY, Failure, LOOK, Stage, TOPIC, now};
+use crate::workload::{DELIVERY, Failure, LOOK, OPERATOR_PATIENCE, Stage, TOPIC, now};
 
 /// How long a reader that wants one record waits for it. A cluster in trouble may take longer; then
 /// the next one asks.
@@ -57,9 +60,12 @@ impl Stage {
         self.opened().await;
         let client = self.client("glancer").await;
         let mut dice = Dice::new(self.plan.seed, "glancer");
+        let mut ends = BTreeMap::new();
         while now() < self.plan.end {
             sleep(dice.ms(20..1_000)).await;
             let partition = PartitionId(dice.within(0..u64::from(self.plan.partitions)) as u32);
+            let at = TopicPartition { topic: TOPIC.parse()?, partition };
+            self.ask_for_ends(&client, at, ends.entry(partition).or_default()).await;
             let acked = self.history.lock().acked_last.get(&partition).cloned();
             let Some((place, value)) = acked else { continue };
             let invoked = now();
@@ -79,6 +85,17 @@ impl Stage {
             }
         }
         Ok(())
+    }
+
+    /// Asks where a partition begins and ends, and compares that with what was told before.
+    pub(crate) async fn ask_for_ends(&self, client: &Client, at: TopicPartition, ends: &mut Ends) {
+        let asked = [(at.clone(), OffsetAt::Earliest), (at, OffsetAt::Latest)];
+        let told = timeout(OPERATOR_PATIENCE, client.admin().list_offsets(asked)).await;
+        let Ok(told) = told else { return };
+        if let [(_, Ok(start)), (_, Ok(end))] = &told[..] {
+            let found = ends.check(start.offset, end.offset);
+            self.history.note("ends_never_go_back", found);
+        }
     }
 
     /// The record at `place`; `None` when the partition ends before it.

@@ -32,7 +32,7 @@ const TESTS: [Tests; 4] = [
     Tests {
         what: "brokers that end at failpoints",
         arguments: &["test", "-p", "tidelog", "--test", "e2e", "failpoints", "--", "--nocapture"],
-        variables: &[("TIDELOG_E2E_ROUNDS", "2400")],
+        variables: &[("TIDELOG_E2E_ROUNDS", "2700")],
     },
     Tests {
         what: "bits that flip under load",

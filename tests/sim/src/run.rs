@@ -35,6 +35,9 @@ struct Arguments {
     /// No faults
     #[arg(long)]
     calm: bool,
+    /// Print the plan only when something is violated
+    #[arg(long, conflicts_with = "seeds")]
+    brief: bool,
     /// Plant this bug
     #[arg(long, value_name = "BUG", value_parser = canaries::parse, conflicts_with = "canaries")]
     canary: Option<Canary>,
@@ -114,6 +117,9 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
     if violations.is_empty() {
         let void = report.void();
         let held = void.as_ref().map_or("held".to_owned(), |why| format!("void, {why}"));
+        if !arguments.brief {
+            eprintln!("plan {plan}");
+        }
         eprintln!("seed {seed} {held}: {report}, {what}");
         if void.is_some() && !arguments.calm { ExitCode::from(VOID) } else { ExitCode::SUCCESS }
     } else {

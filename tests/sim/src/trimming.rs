@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use tidelog_client::admin::{NewTopic, OffsetAt};
+use tidelog_client::admin::NewTopic;
 use tidelog_client::{
     Client, Offset, PartitionId, Position, Producer, Record, TopicPartition, Until,
 };
@@ -51,7 +51,7 @@ impl Stage {
             while goes_on && now() < self.plan.end {
                 let count = dice.within(1..12);
                 goes_on = self.write(&producer, count, &mut number, &mut known.acked).await;
-                self.ask_for_ends(&client, &mut known).await;
+                self.ask_for_ends(&client, ledger(), &mut known.ends).await;
                 if dice.percent(10) {
                     self.trim(&client, &mut dice, &mut known).await;
                 }
@@ -96,16 +96,6 @@ impl Stage {
             }
         }
         all
-    }
-
-    async fn ask_for_ends(&self, client: &Client, known: &mut Known) {
-        let asked = [(ledger(), OffsetAt::Earliest), (ledger(), OffsetAt::Latest)];
-        let told = timeout(OPERATOR_PATIENCE, client.admin().list_offsets(asked)).await;
-        let Ok(told) = told else { return };
-        if let [(_, Ok(start)), (_, Ok(end))] = &told[..] {
-            let found = known.ends.check(start.offset, end.offset);
-            self.history.note("ends_never_go_back", found);
-        }
     }
 
     async fn trim(&self, client: &Client, dice: &mut Dice, known: &mut Known) {

@@ -197,7 +197,7 @@ impl Stage {
 
     /// Creates a topic, however often `who` has to ask for it.
     pub(crate) async fn create(&self, client: &Client, who: &str, new: NewTopic) {
-        let new = new.replication_factor(REPLICAS);
+        let new = new.replication_factor(self.plan.replicas);
         loop {
             let created = client.admin().create_topics([new.clone()]).await;
             match created.map(|all| all.into_iter().next()) {

@@ -9,6 +9,8 @@ pub(crate) mod connector;
 pub(crate) mod network;
 pub(crate) mod peer;
 pub(crate) mod reading;
+#[cfg(tidelog_faults)]
+mod repeats;
 pub(crate) mod server;
 pub(crate) mod session;
 pub(crate) mod wire;

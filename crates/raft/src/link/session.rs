@@ -51,11 +51,18 @@ pub(crate) struct Session {
 }
 
 #[derive(Debug)]
-struct Queued {
+pub(super) struct Queued {
     request: RaftRequest,
     bytes: usize,
     /// Returned to the budget once the request is in HTTP/2's hands.
     _permit: Option<OwnedSemaphorePermit>,
+}
+
+#[cfg(tidelog_faults)]
+impl Queued {
+    pub(super) fn small(request: RaftRequest) -> Self {
+        Self { request, bytes: 0, _permit: None }
+    }
 }
 
 impl Session {
@@ -145,6 +152,12 @@ impl Session {
         bytes: usize,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Result<(), Lost> {
+        #[cfg(tidelog_faults)]
+        super::repeats::repeat(
+            &self.queue,
+            &request,
+            self.next_stream.fetch_add(1, Ordering::Relaxed),
+        );
         self.queue.send(Queued { request, bytes, _permit: permit }).map_err(|_| Lost)
     }
 

@@ -59,6 +59,9 @@ fn run(input: &[u8]) -> String {
         let read = batch::records(&left, INFLATE_BYTES_MAX).expect("it inflates to less");
         assert!(read.map(|record| record.expect("it was read")).all(|left| left.key.is_none()));
     }
+    if let Ok(anew) = batch::set_producer(bytes.clone(), None) {
+        assert!(batch::verify_crc(&anew).is_ok(), "what was changed has a checksum that holds");
+    }
     let keys = batch::check_keys(&bytes, INFLATE_BYTES_MAX);
     // One after the other in one buffer, as a reader gets them: never out of its bounds.
     let whole: usize = batch::split(&bytes).map_while(Result::ok).map(|part| part.len()).sum();

@@ -11,20 +11,22 @@ use std::path::Path;
 use tidelog_client::PartitionId;
 use tidelog_log::sim::Image;
 
-use crate::cluster::{DATA_DIR, REPLICAS};
+use crate::cluster::DATA_DIR;
 use crate::disk::TracedDisk;
 
 /// Segments, the newest first, that are searched before the older ones of any disk are: what has just
 /// been acked lies at the end, wherever it lies at all.
 const NEWEST: usize = 3;
 
-/// Counts the `disks`, given with their brokers, that would hold `value` after a power loss now.
+/// Counts the `disks`, given with their brokers, that would hold `value` after a power loss now: there must be a majority of
+/// so many `replicas`.
 pub(crate) fn check(
     disks: &[(u32, &TracedDisk)],
     partition: PartitionId,
+    replicas: u32,
     value: &str,
 ) -> Result<(), String> {
-    let enough = REPLICAS as usize / 2 + 1;
+    let enough = replicas as usize / 2 + 1;
     let copies = |segments_max| {
         let holds = |(_, disk): &&(u32, &TracedDisk)| {
             disk.was_durable(|image| holds(image, partition, value.as_bytes(), segments_max))
@@ -89,7 +91,7 @@ mod tests {
     fn record_that_one_disk_has_synced_and_another_only_written_is_found() {
         let check = |disks: &[TracedDisk]| {
             let disks: Vec<_> = (1..).zip(disks).collect();
-            check(&disks, PartitionId(1), "value")
+            check(&disks, PartitionId(1), 3, "value")
         };
         let (synced, written) = (|| disk("value", true), || disk("value", false));
         assert_eq!(check(&[synced(), written(), synced()]), Ok(()));

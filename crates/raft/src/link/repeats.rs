@@ -1,0 +1,32 @@
+//! Requests that come once more, and late, when a test wants it so; see [`tidelog_types::repeats`].
+
+use std::time::Duration;
+
+use tidelog_proto::v1::raft_request::Body as Ask;
+use tidelog_proto::v1::{EndStream, RaftRequest};
+use tidelog_types::repeats;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use super::session::Queued;
+
+/// How late they are, each in its turn.
+const DELAYS_MS: [u64; 7] = [1, 400, 5, 3_000, 30, 1_000, 100];
+
+/// Sends `request` again later, on `stream`, to whose answers nobody listens.
+pub(super) fn repeat(queue: &mpsc::UnboundedSender<Queued>, request: &RaftRequest, stream: u64) {
+    let is_asked = !matches!(request.body, Some(Ask::End(_) | Ask::Probe(_)) | None);
+    let Some(number) = is_asked.then(repeats::is_due).flatten() else { return };
+    let delay = DELAYS_MS[number as usize % DELAYS_MS.len()];
+    let (queue, group) = (queue.downgrade(), request.group.clone());
+    let request = RaftRequest { stream, ..request.clone() };
+    tokio::spawn(async move {
+        sleep(Duration::from_millis(delay)).await;
+        let Some(queue) = queue.upgrade() else { return };
+        let end = RaftRequest { group, stream, body: Some(Ask::End(EndStream {})) };
+        for request in [request, end] {
+            // The connection may be gone, as the first of them was.
+            drop(queue.send(Queued::small(request)));
+        }
+    });
+}
