@@ -200,8 +200,12 @@ impl Tally {
     pub(super) fn figures(&self) -> String {
         let reached = self.sites.values().filter(|count| count.kills > 0).count();
         let rarest = self.sites.values().map(|count| count.kills).min().unwrap_or_default();
+        let place =
+            |(site, count): (&Site, &Count)| format!("figure deaths at {site}: {}\n", count.kills);
+        let places: String = self.sites.iter().map(place).collect();
+        let failed: u32 = self.failures.values().sum();
         format!(
-            "figure deaths at failpoints: {}\nfigure deaths while a cluster formed: {}\n\
+            "{places}figure steps that failed: {failed}\nfigure deaths at failpoints: {}\nfigure deaths while a cluster formed: {}\n\
              figure failpoints reached: {reached}\n\
              figure failpoints: {}\nfigure deaths at the rarest failpoint: {rarest}\n\
              figure deaths of all at once: {}",

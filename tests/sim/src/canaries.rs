@@ -54,42 +54,46 @@ pub(crate) fn parse(name: &str) -> Result<Canary, String> {
     Canary::named(name).ok_or_else(|| format!("no bug is called {name:?}"))
 }
 
+/// What caught a bug, and holds without it.
+#[derive(Clone, Debug)]
+pub(crate) struct Caught {
+    /// The invariant, or the test.
+    pub(crate) by: String,
+    /// How many seeds it took; none for a test.
+    pub(crate) seeds: u64,
+}
+
 /// Runs every bug until something catches it, and that again without the bug. Prints a table.
 pub(crate) fn run(seconds: u64, jobs: usize) -> ExitCode {
     eprintln!("{:<22} {:<48} {:>5}", "bug", "caught by", "seeds");
-    let caught = Canary::ALL.iter().filter(|canary| is_caught(**canary, seconds, jobs)).count();
+    let caught = Canary::ALL.iter().filter_map(|canary| catch(*canary, seconds, jobs)).count();
     eprintln!("{caught} of {} bugs caught", Canary::ALL.len());
     if caught == Canary::ALL.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs a bug until something catches it, and that again without the bug. Prints the bug, what caught it, and how
-/// many seeds that took.
-pub(crate) fn is_caught(canary: Canary, seconds: u64, jobs: usize) -> bool {
-    match elsewhere(canary) {
-        Some(test) => caught_by_test(canary, test),
-        None => caught_by_seed(canary, seconds, jobs),
+/// Runs a bug until something catches it, and that again without the bug. Prints its row of the table.
+pub(crate) fn catch(canary: Canary, seconds: u64, jobs: usize) -> Option<Caught> {
+    let name = format!("{canary:?}");
+    let caught = match elsewhere(canary) {
+        Some(test) => caught_by_test(&name, test),
+        None => caught_by_seed(&name, seconds, jobs),
+    };
+    match &caught {
+        Ok(Caught { by, seeds: 0 }) => eprintln!("{name:<22} {by:<48}  test"),
+        Ok(Caught { by, seeds }) => eprintln!("{name:<22} {by:<48} {seeds:>5}"),
+        Err(why) => eprintln!("{name:<22} {why}"),
     }
+    caught.ok()
 }
 
-fn caught_by_seed(canary: Canary, seconds: u64, jobs: usize) -> bool {
-    let name = format!("{canary:?}");
-    match first_caught(&name, seconds, jobs) {
-        Ok(Some((seed, by))) => {
-            let without = range::start(seed, seconds, None);
-            let passes = without.is_ok_and(|ended| ended.status.success());
-            let but = if passes { "" } else { ", but the seed fails without it, too" };
-            eprintln!("{name:<22} {by:<48} {seed:>5}{but}");
-            passes
-        }
-        Ok(None) => {
-            eprintln!("{name:<22} not caught in {SEEDS_MAX} seeds");
-            false
-        }
-        Err(err) => {
-            eprintln!("{name:<22} could not be started: {err}");
-            false
-        }
+fn caught_by_seed(canary: &str, seconds: u64, jobs: usize) -> Result<Caught, String> {
+    let unstarted = |err| format!("could not be started: {err}");
+    let first = first_caught(canary, seconds, jobs).map_err(unstarted)?;
+    let (seed, by) = first.ok_or_else(|| format!("not caught in {SEEDS_MAX} seeds"))?;
+    if !range::start(seed, seconds, None).map_err(unstarted)?.status.success() {
+        return Err(format!("seed {seed} violates {by}, but does not hold without the bug either"));
     }
+    Ok(Caught { by, seeds: seed })
 }
 
 /// The first seed with which something is violated that says what is wrong, and that.
@@ -121,24 +125,13 @@ fn violated(ended: &Output) -> Option<String> {
     named.find(|name| !WEAK.contains(name)).map(str::to_owned)
 }
 
-/// Whether `test` fails with the bug and passes without it.
-fn caught_by_test(canary: Canary, test: Test) -> bool {
-    let (name, Test { package, name: by }) = (format!("{canary:?}"), test);
-    match (outcome(test, Some(&name)), outcome(test, None)) {
-        (Ok(false), Ok(true)) => {
-            eprintln!("{name:<22} {by:<48}  test of {package}");
-            true
-        }
-        (Ok(true), Ok(true)) => {
-            eprintln!("{name:<22} {by} of {package} passes with the bug");
-            false
-        }
-        (with, without) => {
-            eprintln!(
-                "{name:<22} {by} of {package}: {with:?} with the bug, {without:?} without it"
-            );
-            false
-        }
+/// `test` must fail with the bug and pass without it.
+fn caught_by_test(canary: &str, test: Test) -> Result<Caught, String> {
+    let Test { package, name } = test;
+    match (outcome(test, Some(canary))?, outcome(test, None)?) {
+        (false, true) => Ok(Caught { by: name.to_owned(), seeds: 0 }),
+        (true, true) => Err(format!("{name} of {package} passes with the bug")),
+        (_, false) => Err(format!("{name} of {package} fails without the bug")),
     }
 }
 

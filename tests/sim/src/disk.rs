@@ -1,5 +1,6 @@
 //! The simulated disk of one broker, with every operation in the trace, and the power that it needs.
 
+use std::fmt::Display;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tidelog_log::disk::{Disk, File, Open};
 use tidelog_log::sim::{CrashPlan, Fault, Image, SimDisk};
 
-use crate::trace::Trace;
+use crate::trace::{Digest, Trace};
 
 /// A disk that tells what is done to it. Clones are the same disk.
 #[derive(Clone, Debug)]
@@ -143,7 +144,7 @@ impl TracedDisk {
     /// Carries an operation out that changes something, if the power is on.
     fn change<T>(
         &self,
-        what: &str,
+        what: impl Display,
         path: &Path,
         change: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<T> {
@@ -159,8 +160,8 @@ impl TracedDisk {
         self.done(what, path, outcome)
     }
 
-    fn done<T>(&self, what: &str, path: &Path, outcome: io::Result<T>) -> io::Result<T> {
-        let end = outcome.as_ref().err().map_or("ok".to_owned(), ToString::to_string);
+    fn done<T>(&self, what: impl Display, path: &Path, outcome: io::Result<T>) -> io::Result<T> {
+        let end = outcome.as_ref().err().map_or(&"ok" as &dyn Display, |err| err);
         match &outcome {
             Err(err) if err.raw_os_error().is_some() => self.failed.store(true, Ordering::Relaxed),
             Err(err) if err.kind() == io::ErrorKind::StorageFull => {
@@ -168,7 +169,7 @@ impl TracedDisk {
             }
             _ => {}
         }
-        self.trace.line(format_args!("disk {} {what} {} {end}", self.node, path.display()));
+        self.trace.operation(format_args!("disk {} {what} {} {end}", self.node, path.display()));
         outcome
     }
 }
@@ -226,7 +227,11 @@ struct TracedFile {
 }
 
 impl TracedFile {
-    fn change<T>(&self, what: &str, change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    fn change<T>(
+        &self,
+        what: impl Display,
+        change: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<T> {
         self.disk.change(what, &self.path, change)
     }
 }
@@ -234,16 +239,13 @@ impl TracedFile {
 impl File for TracedFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let read = self.file.read_at(buffer, position);
-        let crc = read.as_ref().map_or(0, |bytes| crc32c::crc32c(&buffer[..*bytes]));
-        let bytes = read.as_ref().copied().unwrap_or_default();
-        self.disk.done(&format!("read @{position} {bytes} {crc:08x}"), &self.path, read)
+        let digest = Digest(&[IoSlice::new(&buffer[..read.as_ref().copied().unwrap_or_default()])]);
+        self.disk.done(format_args!("read @{position} {digest}"), &self.path, read)
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
-        let crc = slices.iter().fold(0, |crc, slice| crc32c::crc32c_append(crc, slice));
-        let what = format!("write @{position} {bytes} {crc:08x}");
-        self.change(&what, || self.file.write_at(slices, position))
+        let write = || self.file.write_at(slices, position);
+        self.change(format_args!("write @{position} {}", Digest(slices)), write)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -255,7 +257,7 @@ impl File for TracedFile {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.change(&format!("truncate {bytes}"), || self.file.set_len(bytes))
+        self.change(format_args!("truncate {bytes}"), || self.file.set_len(bytes))
     }
 
     fn len(&self) -> io::Result<u64> {

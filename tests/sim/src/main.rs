@@ -25,9 +25,13 @@ mod history;
 #[cfg(tokio_unstable)]
 mod invariants;
 #[cfg(tokio_unstable)]
+mod logs;
+#[cfg(tokio_unstable)]
 mod network;
 #[cfg(tokio_unstable)]
 mod observer;
+#[cfg(tokio_unstable)]
+mod page;
 #[cfg(tokio_unstable)]
 mod parts;
 #[cfg(tokio_unstable)]

@@ -1,7 +1,7 @@
 //! The simulated network as brokers and clients see it, with every byte in the trace.
 
 use std::fmt;
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tidelog_broker::{Listener, ListenerName, Network};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::trace::Trace;
+use crate::trace::{Digest, Trace};
 
 /// The network as one host sees it.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ impl HostNetwork {
     fn traced(&self, stream: TcpStream) -> io::Result<TracedStream> {
         let (local, peer) = (stream.local_addr()?, stream.peer_addr()?);
         let name = format!("{} {local} {peer}", self.host);
-        self.trace.line(format_args!("net {name} connected"));
+        self.trace.operation(format_args!("net {name} connected"));
         Ok(TracedStream { stream, name, trace: self.trace.clone() })
     }
 
@@ -39,7 +39,7 @@ impl HostNetwork {
         match TcpStream::connect(address.as_str()).await {
             Ok(stream) => self.traced(stream),
             Err(err) => {
-                self.trace.line(format_args!("net {} {address} {}", self.host, err.kind()));
+                self.trace.operation(format_args!("net {} {address} {}", self.host, err.kind()));
                 Err(err)
             }
         }
@@ -101,8 +101,8 @@ struct TracedStream {
 
 impl TracedStream {
     fn told(&self, what: &str, bytes: &[u8]) {
-        let (length, crc) = (bytes.len(), crc32c::crc32c(bytes));
-        self.trace.line(format_args!("net {} {what} {length} {crc:08x}", self.name));
+        let digest = Digest(&[IoSlice::new(bytes)]);
+        self.trace.operation(format_args!("net {} {what} {digest}", self.name));
     }
 }
 

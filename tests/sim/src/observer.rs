@@ -1,17 +1,18 @@
 //! What is seen from outside while a cluster runs: who leads, and what is durable on its disks.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_types::{BrokerId, Term};
 
-use crate::cluster::REPLICAS;
 use crate::disk::TracedDisk;
 use crate::history::Shared;
 use crate::invariants::rot_is_found::Rotten;
 use crate::invariants::{
     leaders_have_durable_votes, votes_cover_the_log, votes_never_go_back, wiped_brokers_stay_out,
 };
+use crate::plan::Plan;
 use crate::trace::Trace;
 use crate::votes::{self, Votes};
 
@@ -40,8 +41,7 @@ pub(crate) struct Observer {
     wiped: Option<(u32, Votes)>,
     /// Replicas with damage on their disks, and how long the trace was when it came.
     rotten: Rotten,
-    /// How many votes it takes at least to lead the metadata.
-    metadata_votes: usize,
+    plan: Arc<Plan>,
 }
 
 impl Observer {
@@ -50,7 +50,7 @@ impl Observer {
         trace: Trace,
         history: Shared,
         disks: Vec<TracedDisk>,
-        metadata_votes: usize,
+        plan: Arc<Plan>,
     ) -> Self {
         let votes = vec![Votes::new(); disks.len()];
         let (votes_at, logs_at) = (Duration::ZERO, Duration::ZERO);
@@ -66,7 +66,7 @@ impl Observer {
             leaders,
             wiped,
             rotten,
-            metadata_votes,
+            plan,
         }
     }
 
@@ -107,8 +107,7 @@ impl Observer {
             if let Some((broker, lost)) = &self.wiped {
                 votes[*broker as usize - 1].clone_from(lost);
             }
-            let is_metadata = group == "metadata";
-            let enough = if is_metadata { self.metadata_votes } else { REPLICAS as usize / 2 + 1 };
+            let enough = self.plan.voters_min(&group) / 2 + 1;
             let found = leaders_have_durable_votes::check((leader, &group, term), &votes, enough);
             self.history.note("leaders_have_durable_votes", found);
             self.leaders.insert(group, leader);

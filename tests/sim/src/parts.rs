@@ -9,7 +9,7 @@ use std::process::Command;
 use crate::figures::Figures;
 
 /// The figure of how often parts did not hold before they did.
-pub(crate) const FAILURES: &str = "proofs that failed before";
+const FAILURES: &str = "proofs that failed before";
 
 /// The parts that held for one state of the code, a file each.
 #[derive(Debug, PartialEq, Eq)]

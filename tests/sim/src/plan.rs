@@ -8,6 +8,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use tidelog_types::TopicId;
+
 use crate::cluster::REPLICAS;
 use crate::dice::Dice;
 use crate::faults::{Fault, Kind};
@@ -166,6 +168,17 @@ impl Plan {
     /// Ids of those that form the cluster.
     pub(crate) const fn first_ids(&self) -> RangeInclusive<u32> {
         1..=self.brokers
+    }
+
+    /// How many vote in the group of this name, at least.
+    pub(crate) fn voters_min(&self, group: &str) -> usize {
+        let voters = match group {
+            _ if self.moves || self.roster.is_some() => REPLICAS,
+            _ if group.starts_with(&TopicId::CONSUMER_GROUPS.to_string()) => REPLICAS,
+            "metadata" => self.brokers,
+            _ => self.replicas,
+        };
+        voters as usize
     }
 
     /// Whether a broker loses its disk for good.

@@ -62,7 +62,7 @@ impl Stage {
         let mut deliveries = FuturesOrdered::new();
         for _ in 0..count {
             let padding = dice.within(0..self.plan.value_bytes_max) as usize;
-            let value = format!("p{number}-{sent}-{:.<padding$}|", "");
+            let value = format!("p{number}-{sent}-{}|", ".".repeat(padding));
             *sent += 1;
             self.history.lock().sent.insert(value.clone());
             let record = Record::to(TOPIC).value(value.clone());

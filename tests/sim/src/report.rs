@@ -1,7 +1,6 @@
 //! Every proof there is, one after the other, and what each counted: `docs/reliability.md`.
 
 use std::env;
-use std::fmt::Write;
 use std::fs;
 use std::io::{self, BufRead, BufReader};
 use std::path::PathBuf;
@@ -10,9 +9,10 @@ use std::thread;
 
 use tidelog_types::canary::Canary;
 
-use crate::canaries;
+use crate::canaries::{self, Caught};
 use crate::figures::Figures;
-use crate::parts::{FAILURES, Parts};
+use crate::page;
+use crate::parts::Parts;
 use crate::range::{self, Seeds};
 
 /// Tests that print figures.
@@ -118,8 +118,7 @@ impl Proven {
     }
 }
 
-/// Runs all proofs, those first that take the least. The seeds are run beside the real processes, which wait for
-/// disks and elections half of the time.
+/// Runs all proofs, side by side: real processes wait for disks and elections half of the time, which seeds make use of.
 fn prove(
     simulated: &Parts,
     real: &Parts,
@@ -130,14 +129,16 @@ fn prove(
     if seconds < SECONDS_MIN {
         return Err(format!("a report is about seeds of {SECONDS_MIN} simulated seconds and more"));
     }
-    let mut proven = plant(simulated, seconds, jobs);
-    // Who mends that changes what all others are about.
-    proven.must_hold()?;
-    let (tested, held) = thread::scope(|scope| {
-        let held = scope.spawn(|| simulate(simulated, seconds, seeds, jobs));
-        (test_all(real), held.join().expect("it panics nowhere"))
+    let all = thread::scope(|scope| {
+        let proofs = [
+            scope.spawn(|| plant(simulated, seconds, jobs)),
+            scope.spawn(|| simulate(simulated, seconds, seeds, jobs)),
+            scope.spawn(|| test_all(real)),
+        ];
+        proofs.map(|proof| proof.join().expect("it panics nowhere"))
     });
-    for Proven { figures, failed } in [tested, held] {
+    let mut proven = Proven::default();
+    for Proven { figures, failed } in all {
         proven.figures.add(figures);
         proven.failed.extend(failed);
     }
@@ -156,10 +157,10 @@ fn plant(simulated: &Parts, seconds: u64, jobs: usize) -> Proven {
     for canary in Canary::ALL {
         let name = format!("planted bug {canary:?}");
         let counted = simulated.take(&name, || {
+            let Caught { by, seeds } = canaries::catch(canary, seconds, jobs)?;
             let mut figures = Figures::default();
-            figures.count("bugs planted", 1);
-            figures.count("bugs caught", 1);
-            canaries::is_caught(canary, seconds, jobs).then_some(figures)
+            figures.count(format!("bug {canary:?} caught by {by}"), seeds);
+            Some(figures)
         });
         proven.note(name, counted);
     }
@@ -243,149 +244,7 @@ fn write(seeds: Seeds, seconds: u64, figures: &Figures) -> Result<PathBuf, Strin
     let commit = Command::new("git").args(["rev-parse", "--short=12", "HEAD"]).output();
     let commit = commit.map_err(|err| format!("git could not be asked for the commit: {err}"))?;
     let commit = String::from_utf8_lossy(&commit.stdout).trim().to_owned();
-    let text = page(seeds, seconds, &commit, figures)?;
+    let text = page::fill(seeds, seconds, &commit, figures)?;
     fs::write(&path, text).map_err(|err| format!("{} cannot be written: {err}", path.display()))?;
     Ok(path)
-}
-
-/// The page. Every figure must have been counted, and each stands beside what it is a part of.
-fn page(seeds: Seeds, seconds: u64, commit: &str, figures: &Figures) -> Result<String, String> {
-    let of = |name: &str| figures.get(name).ok_or_else(|| format!("nothing counted {name:?}"));
-    let hours = of("simulated ms")? as f64 / 3_600_000.0;
-    let mut page = format!(
-        "# Reliability\n\n\
-         Made by `cd tests/sim && cargo run --release -- --report {seeds}` at commit `{commit}`. It is \
-         written only when no seed violated anything, every planted bug was caught and every test passed. \
-         What is run, and what must hold in it, stands in [simulation.md](simulation.md) and [faults.md](faults.md).\n\n\
-         | what | seen | of |\n|---|---|---|\n"
-    );
-    let mut row = |what: &str, seen: String, of: String| {
-        let _ = writeln!(page, "| {what} | {seen} | {of} |");
-    };
-    row(
-        "seeds that held",
-        of("seeds held")?.to_string(),
-        format!(
-            "{} of {seconds} simulated seconds, {hours:.1} h in all; {} void",
-            of("seeds")?,
-            of("seeds void")?
-        ),
-    );
-    let none = |what: &str| (what.to_owned(), "0".to_owned());
-    for (what, seen) in
-        [none("records lost"), none("records duplicated"), none("records skipped by a reader")]
-    {
-        row(
-            &what,
-            seen,
-            format!(
-                "{} acked, {} read back in the end, {} as readers and groups followed, {} of them by groups",
-                of("records acked")?,
-                of("records read")?,
-                of("records followed")?,
-                of("records delivered to groups")?
-            ),
-        );
-    }
-    row(
-        "acks that came before the record was durable at a majority",
-        "0".to_owned(),
-        format!("{} looked up on the simulated disks", of("acks looked up on disks")?),
-    );
-    row(
-        "calls on a group's offsets that no order explains",
-        "0".to_owned(),
-        of("calls on offsets")?.to_string(),
-    );
-    row(
-        "brokers that joined a running cluster",
-        of("brokers joined")?.to_string(),
-        of("brokers to join")?.to_string(),
-    );
-    row(
-        "brokers that were drained until they held nothing, and removed",
-        of("brokers removed")?.to_string(),
-        format!(
-            "{}; drains were called off and begun again {} times",
-            of("brokers to leave")?,
-            of("drains called off")?
-        ),
-    );
-    row("planted bugs caught", of("bugs caught")?.to_string(), of("bugs planted")?.to_string());
-    row(
-        "states of a disk after a power loss from which log or votes did not recover",
-        "0".to_owned(),
-        format!(
-            "{}, between {} operations",
-            of("crash states")?,
-            of("operations that crashes came between")?
-        ),
-    );
-    row(
-        "brokers that ended at a failpoint",
-        of("deaths at failpoints")?.to_string(),
-        format!(
-            "at {} of {} places, each at least {} times; {} times all brokers at once; {} while a cluster was formed, the \
-             others under load",
-            of("failpoints reached")?,
-            of("failpoints")?,
-            of("deaths at the rarest failpoint")?,
-            of("deaths of all at once")?,
-            of("deaths while a cluster formed")?
-        ),
-    );
-    row(
-        "records lost, duplicated or changed in these and in what follows",
-        "0".to_owned(),
-        format!("{} acked by real brokers", of("records audited")?),
-    );
-    row(
-        "bits flipped in closed segments that were not found, or not mended to the bit",
-        "0".to_owned(),
-        format!("{}, one in every 13th byte", of("flips")?),
-    );
-    row(
-        "bits flipped in logs, indexes, start points and votes under load that were not mended",
-        "0".to_owned(),
-        format!(
-            "{}: {} to the bit, the others with their whole file, anew or no longer needed; {} damaged places were \
-             reported",
-            of("flips under load")?,
-            of("flips mended to the bit")?,
-            of("damaged places found under load")?
-        ),
-    );
-    row(
-        "proofs that held only when they were run again",
-        of(FAILURES)?.to_string(),
-        "all of the above".to_owned(),
-    );
-    row(
-        "inputs of decoders that panicked, or allocated more than they pay for",
-        "0".to_owned(),
-        format!("{} of {} decoders", of("inputs")?, of("fuzz targets")?),
-    );
-    let _ = write!(
-        page,
-        "\n## Faults in the simulated cluster\n\nThose that had an effect, in {} seeds; {} began while another one \
-         lasted.\n\n| fault | times |\n|---|---|\n",
-        of("seeds")?,
-        of("faults beside others")?
-    );
-    for (kind, times) in figures.with("fault ") {
-        let _ = writeln!(page, "| `{kind}` | {times} |");
-    }
-    Ok(page)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_page_without_a_figure_is_none() {
-        let seeds: Seeds = "1..3".parse().unwrap();
-        let refused = page(seeds, 60, "abc", &Figures::default()).unwrap_err();
-        assert!(refused.contains("simulated ms"), "{refused}");
-    }
 }

@@ -18,11 +18,12 @@ use tidelog_types::canary::{Canary, plant};
 
 use crate::canaries;
 use crate::history::{Shared, Violation};
+use crate::logs;
 use crate::plan::Plan;
 use crate::range::{self, Seeds};
 use crate::report;
 use crate::simulation::{self, Verdict};
-use crate::trace::Trace;
+use crate::trace::{Detail, Trace};
 
 /// Run a simulated cluster, everything of which follows from a seed
 #[derive(Debug, Parser)]
@@ -35,7 +36,7 @@ struct Arguments {
     /// No faults
     #[arg(long)]
     calm: bool,
-    /// Print the plan only when something is violated
+    /// Print the plan only when something is violated, and trace neither messages nor disks
     #[arg(long, conflicts_with = "seeds")]
     brief: bool,
     /// Plant this bug
@@ -90,8 +91,8 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
     // Hashers, generators of dependencies and the engine's election timeouts: all of them draw their
     // seeds from the system, which from here on answers from this seed.
     mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
-    let trace = Trace::default();
-    trace.take_logs();
+    let trace = Trace::new(if arguments.brief { Detail::Events } else { Detail::Operations });
+    logs::write_to(&trace);
     let plan = Plan::new(seed, Duration::from_secs(arguments.seconds), arguments.calm);
     let history = Shared::default();
     end_at_a_panic(seed, &plan, &history, &trace, arguments.trace.clone());

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use turmoil::Sim;
 
-use crate::cluster::{CLIENTS, Machine, REPLICAS, Storms};
+use crate::cluster::{CLIENTS, Machine, Storms};
 use crate::faults::{Injector, Kind};
 use crate::figures::Figures;
 use crate::grouping::MEMBERS;
@@ -151,8 +151,8 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
     add_clients(&stage, &mut sim);
     let mut injector = Injector::new(plan.faults.clone(), trace.clone());
     let disks = stage.disks.to_vec();
-    let metadata_votes = metadata_votes(plan);
-    let mut observer = Observer::new(trace.clone(), stage.history.clone(), disks, metadata_votes);
+    let mut observer =
+        Observer::new(trace.clone(), stage.history.clone(), disks, Arc::clone(&stage.plan));
     let worst_day = WorstDay::of(plan);
     let hung = |err| ("clients_come_to_an_end", err);
     let mut held =
@@ -187,12 +187,6 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         simulated: sim.elapsed(),
     };
     Verdict { violations: invariants::check(&history, trace), report }
-}
-
-/// How many votes it takes at least to lead the metadata: all first brokers vote on them, as long as none is drained.
-const fn metadata_votes(plan: &Plan) -> usize {
-    let voters = if plan.moves || plan.roster.is_some() { REPLICAS } else { plan.brokers };
-    voters as usize / 2 + 1
 }
 
 /// Adds the clients, all on one machine: a simulation looks at each of its machines in every
@@ -275,7 +269,7 @@ pub(crate) fn go_on(sim: &mut Sim<'_>, time: Duration) -> Result<(), String> {
 fn settle(sim: &mut Sim<'_>, stage: &Stage) -> Result<(), String> {
     let deadline = sim.elapsed() + AGREE_WITHIN;
     let disks = stage.disks_left();
-    let copies_min = REPLICAS as usize - usize::from(stage.plan.wipes());
+    let copies_min = |group: &str| stage.plan.voters_min(group) - usize::from(stage.plan.wipes());
     loop {
         go_on(sim, COMPARE_EVERY)?;
         match replicas_agree::check(&disks, copies_min) {

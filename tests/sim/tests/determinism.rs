@@ -13,8 +13,12 @@ const SEEDS: [u64; 5] = [1, 2, 3, 8, 45];
 const VOID: i32 = 3;
 
 fn trace(seed: u64, name: &Path) -> Vec<u8> {
+    trace_with(&[], seed, name)
+}
+
+fn trace_with(flags: &[&str], seed: u64, name: &Path) -> Vec<u8> {
     let mut run = Command::new(env!("CARGO_BIN_EXE_tidelog-sim"));
-    run.args(["--seed", &seed.to_string(), "--seconds", "20", "--trace"]).arg(name);
+    run.args(["--seed", &seed.to_string(), "--seconds", "20", "--trace"]).arg(name).args(flags);
     let ended = run.output().unwrap();
     // So short a run may prove nothing; it must not break anything either.
     let held = matches!(ended.status.code(), Some(0 | VOID));
@@ -34,6 +38,23 @@ fn same_seed_gives_the_same_trace() {
         assert!(one == two, "seed {seed} did not repeat itself, first at line {shown:?}");
         assert!(one.lines().count() >= LINES_MIN, "{} lines", one.lines().count());
     }
+}
+
+/// Ranges run their seeds so; what one of them violates must come again when it is run alone.
+#[test]
+fn brief_run_is_the_same_but_for_messages_and_disks() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut dropped = 0;
+    for seed in SEEDS {
+        let [whole, brief] = [&[][..], &["--brief"]].map(|flags| {
+            String::from_utf8(trace_with(flags, seed, &dir.path().join("trace"))).unwrap()
+        });
+        let is_event =
+            |line: &&str| !matches!(line.split_whitespace().nth(1), Some("net" | "disk"));
+        assert!(whole.lines().filter(is_event).eq(brief.lines()), "seed {seed}");
+        dropped += whole.matches(" net Drop ").count();
+    }
+    assert!(dropped > 0, "no trace tells of a message that was dropped");
 }
 
 #[test]

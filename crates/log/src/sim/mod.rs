@@ -418,7 +418,7 @@ impl File for SimFile {
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         let mut inner = self.lock_to_write(Action::Write)?;
-        let mut bytes = slices.iter().flat_map(|slice| slice.iter().copied()).collect::<Vec<_>>();
+        let mut bytes = slices.iter().map(|slice| &**slice).collect::<Vec<_>>().concat();
         let len = inner.now.file(self.file)?.len() as u64;
         let growth = (position + bytes.len() as u64).saturating_sub(len);
         let free = inner.free_bytes();

@@ -8,6 +8,7 @@
 
 use std::path::Path;
 
+use memchr::memmem;
 use tidelog_client::PartitionId;
 use tidelog_log::sim::Image;
 
@@ -51,14 +52,8 @@ fn holds(image: &Image, partition: PartitionId, value: &[u8], segments_max: usiz
         let dir = data.join(dir);
         let logs = image.names(&dir).rev().filter(|file| file.ends_with(".log"));
         let mut logs = logs.take(segments_max).filter_map(|file| image.bytes(&dir.join(file)));
-        logs.any(|bytes| contains(bytes, value))
+        logs.any(|bytes| memmem::find(bytes, value).is_some())
     })
-}
-
-fn contains(bytes: &[u8], value: &[u8]) -> bool {
-    // The first byte apart: comparing whole windows would be most of what a simulation does.
-    let begins = |window: &&[u8]| window[0] == value[0];
-    bytes.windows(value.len()).rev().filter(begins).any(|window| window == value)
 }
 
 #[cfg(test)]

@@ -16,7 +16,10 @@ type Entries = Vec<(u64, u64, u32)>;
 /// Whether all replicas of all groups hold the same durable entries, those whose disks have rotted
 /// included: they are to be filled up again. Each of the `disks` comes with its broker; there must be
 /// `copies_min` of each partition.
-pub(crate) fn check(disks: &[(u32, &TracedDisk)], copies_min: usize) -> Result<(), String> {
+pub(crate) fn check(
+    disks: &[(u32, &TracedDisk)],
+    copies_min: impl Fn(&str) -> usize,
+) -> Result<(), String> {
     let mut groups: BTreeMap<String, Vec<(u32, Entries)>> = BTreeMap::new();
     for (broker, disk) in disks {
         let disk = disk.durable();
@@ -33,7 +36,7 @@ pub(crate) fn check(disks: &[(u32, &TracedDisk)], copies_min: usize) -> Result<(
     }
     groups.iter().try_for_each(|(group, replicas)| {
         // Who votes on the metadata depends on how many brokers there are.
-        if group != "metadata" && replicas.len() < copies_min {
+        if group != "metadata" && replicas.len() < copies_min(group) {
             return Err(format!("{group} has {} replicas", replicas.len()));
         }
         agree(group, replicas)
