@@ -2,17 +2,19 @@
 
 from .kafka import Kafka
 from .nats import Nats
-from .tidelog import Tidelog
+from .tidelog import Tidelog, TidelogReplicated
 
 REFERENCE = "tidelog"
 
-NAMES = ("tidelog", "nats", "nats-always", "nats-batched", "kafka", "kafka-flush")
+NAMES = ("tidelog", "tidelog-replicated", "nats", "nats-always", "nats-batched", "kafka",
+         "kafka-flush")
 
 
 def contenders(names, options):
     """The contenders of these names, in the order in which they take turns."""
     known = {
         "tidelog": lambda: Tidelog(options),
+        "tidelog-replicated": lambda: TidelogReplicated(options),
         "nats": lambda: Nats("nats", options),
         "nats-always": lambda: Nats("nats-always", options, always=True),
         "nats-batched": lambda: Nats("nats-batched", options, batched=True),

@@ -23,6 +23,7 @@ class Tidelog(Contender):
     label = "Tidelog"
     ack = "In the logs of a majority, each of which has fsynced it."
     figures = ("produce", "consume", "latency", "failover", "partitions", "disk")
+    durability = "fsync"
 
     def __init__(self, options):
         self.program = options.tidelog
@@ -37,7 +38,7 @@ class Tidelog(Contender):
         return run_tool([self.program, "--version"], 10).strip()
 
     def start(self, data):
-        cluster = TidelogCluster(self.program, data)
+        cluster = TidelogCluster(self.program, data, self.durability)
         return started(cluster, cluster.wait_ready)
 
     def failover(self, data, rounds):
@@ -50,11 +51,22 @@ class Tidelog(Contender):
         return bench(self.program, "disk", ["--dir", data])
 
 
+class TidelogReplicated(Tidelog):
+    """Tidelog with acks that do not wait for disks, as its peers' are by default."""
+
+    name = "tidelog-replicated"
+    label = "Tidelog, durability=replicated"
+    ack = "In the page caches of a majority, each of which fsyncs it later."
+    figures = ("produce", "latency")
+    durability = "replicated"
+
+
 class TidelogCluster(Cluster):
     """A `tidelog dev` with three brokers."""
 
-    def __init__(self, program, data):
+    def __init__(self, program, data, durability):
         self.program = program
+        self.durability = durability
         self.data = data
         command = [program, "dev", "--nodes", BROKERS, "--dir", data / "cluster", "--free-ports"]
         self.process = Process(command, data / "dev.log", read_stdout=True)
@@ -111,7 +123,8 @@ class TidelogCluster(Cluster):
 
     def create(self, topic, partitions):
         """Creates a topic."""
-        self.run("topic", "create", topic, "--partitions", partitions, "--timeout", "120s")
+        self.run("topic", "create", topic, "--partitions", partitions, "--timeout", "120s",
+                 "--config", f"durability={self.durability}")
 
     def end_of(self, topic):
         """The number of records of a new topic."""
