@@ -71,13 +71,17 @@ async fn every_flipped_bit_is_found_and_mended_under_load() {
                 && metric(&stage, id, "tidelog_replicas_out").await == 0.0
         })
         .await;
-        // Counted since the broker started.
-        let places = metric(&stage, id, "tidelog_damage_found_total").await - before;
-        println!("round {round}: broker {id}, stopped {is_stopped}, {places} places, {flips:?}");
-        // Several in one stretch are one place.
-        let mended_files = flips.iter().filter(|flip| flip.fate() == Fate::Mended);
-        let mended_files: BTreeSet<&Path> = mended_files.map(|flip| &*flip.path).collect();
-        assert!(places >= mended_files.len() as f64, "what was mended was found before");
+        println!("round {round}: broker {id}, stopped {is_stopped}, {flips:?}");
+        // A replica that is filled up anew counts once, however many of its files were damaged.
+        let counted = flips.iter().filter(|flip| flip.is_counted && flip.fate() == Fate::Mended);
+        let replicas: BTreeSet<_> = counted.map(|flip| flip.path.parent()).collect();
+        let mut places = 0.0;
+        until("what was mended is counted as found", async || {
+            // Since the broker started.
+            places = metric(&stage, id, "tidelog_damage_found_total").await - before;
+            places >= replicas.len() as f64
+        })
+        .await;
         flipped += flips.len();
         found += places;
         mended += flips.iter().filter(|flip| flip.fate() == Fate::Mended).count();
@@ -138,6 +142,9 @@ struct Flip {
     bytes: (u8, u8),
     /// Kept open: no other file can have its number.
     file: File,
+    /// Whether the broker must count it as damage. Indexes and votes may be written anew before anybody looks, and the
+    /// last writes of a broker that was killed look torn.
+    is_counted: bool,
 }
 
 /// What became of it.
@@ -166,14 +173,18 @@ impl Flip {
             if whose == Whose::Cluster && !is_stopped {
                 files.extend(with_length(data.join("votes.log")));
             }
-            if let Ok(Some(flip)) = Self::within(rng, &files) {
+            if let Ok(Some(flip)) = Self::within(rng, &files, is_stopped) {
                 return flip;
             }
         }
     }
 
     /// `None` where nothing was written yet: behind the last entry there may be blank room.
-    fn within(rng: &mut StdRng, files: &[(PathBuf, u64)]) -> io::Result<Option<Self>> {
+    fn within(
+        rng: &mut StdRng,
+        files: &[(PathBuf, u64)],
+        is_stopped: bool,
+    ) -> io::Result<Option<Self>> {
         let (path, at) = place(rng, files);
         let file = File::options().read(true).write(true).open(&path)?;
         let mut rest = vec![0; file.metadata()?.len().saturating_sub(at) as usize];
@@ -183,7 +194,12 @@ impl Flip {
         }
         let damaged = rest[0] ^ 1 << rng.random_range(0..8);
         file.write_all_at(&[damaged], at)?;
-        Ok(Some(Self { path, at, bytes: (rest[0], damaged), file }))
+        let is_log = |path: &Path| path.extension().is_some_and(|it| it == "log");
+        let is_later =
+            |other: &PathBuf| is_log(other) && other.parent() == path.parent() && *other > path;
+        let may_look_torn = is_stopped && !files.iter().any(|(other, _)| is_later(other));
+        let is_counted = is_log(&path) && !path.ends_with("votes.log") && !may_look_torn;
+        Ok(Some(Self { path, at, bytes: (rest[0], damaged), file, is_counted }))
     }
 
     fn fate(&self) -> Fate {

@@ -311,7 +311,7 @@ impl Node {
             Raft::new(me, settings, network, store, applier).await.map_err(|err| {
                 // The engine looks at entries which recovery has not read, for it needs none of them.
                 match damage.get().cloned() {
-                    Some(reason) => Error::Quarantined { group, reason, is_repairable: true },
+                    Some(reason) => self.found_damaged(group, reason),
                     None => Error::Engine { group, reason: err.to_string() },
                 }
             })?;
@@ -347,9 +347,11 @@ impl Node {
         };
         match open.await? {
             Ok(log) => Ok(log),
-            Err(err @ (log::OpenError::Corrupt { .. } | log::OpenError::Unfinished { .. })) => {
-                quarantined(&err, true)
+            Err(err @ log::OpenError::Corrupt { .. }) => {
+                Err(self.found_damaged(group, err.to_string()))
             }
+            // Whoever marked it so has counted what was found.
+            Err(err @ log::OpenError::Unfinished { .. }) => quarantined(&err, true),
             Err(err @ (log::OpenError::Missing { .. } | log::OpenError::Exists { .. })) => {
                 quarantined(&err, false)
             }
@@ -359,5 +361,11 @@ impl Node {
             }
             Err(source) => Err(Error::Log { what: group.to_string(), source }),
         }
+    }
+
+    /// Counts damage that keeps a replica from being opened: it is back too soon for anything else to be seen by monitoring.
+    fn found_damaged(&self, group: GroupId, reason: String) -> Error {
+        self.shared.scrubber.counters.found();
+        Error::Quarantined { group, reason, is_repairable: true }
     }
 }

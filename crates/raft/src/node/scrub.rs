@@ -121,7 +121,7 @@ struct Left {
     pause: Duration,
 }
 
-/// What scrubbers have done since the node started.
+/// What was read again, found damaged and mended since the node started.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(super) bytes: AtomicU64,
@@ -130,6 +130,10 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
+    pub(super) fn found(&self) {
+        self.found.fetch_add(1, Ordering::Relaxed);
+    }
+
     pub(super) fn repaired(&self) {
         self.repaired.fetch_add(1, Ordering::Relaxed);
     }
@@ -252,7 +256,7 @@ impl Shared {
             Ok(None) => {}
             Ok(Some(damage)) => {
                 error!(damage, "votes were damaged on disk and are written anew");
-                self.scrubber.counters.found.fetch_add(1, Ordering::Relaxed);
+                self.scrubber.counters.found();
                 self.scrubber.counters.repaired();
                 report.mended.push(damage);
             }
@@ -350,7 +354,7 @@ impl Shared {
 
     fn blanked(&self, what: String, report: &mut ScrubReport) {
         warn!(what, "damage was found on disk between entries, and is mended");
-        self.scrubber.counters.found.fetch_add(1, Ordering::Relaxed);
+        self.scrubber.counters.found();
         self.scrubber.counters.repaired();
         report.mended.push(what);
     }
@@ -366,7 +370,7 @@ impl Shared {
         let before = self.scrubber.left().get(&(group, segment)).copied();
         if before.is_none() {
             error!(%group, %segment, reason, "damage was found on disk");
-            self.scrubber.counters.found.fetch_add(1, Ordering::Relaxed);
+            self.scrubber.counters.found();
         }
         let mended = match place {
             DamagedFile::Start => {

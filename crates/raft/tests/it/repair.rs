@@ -237,6 +237,8 @@ async fn a_replica_that_recovery_refuses_is_filled_up_from_its_leader() {
         sequence += 1;
         let refilled = cluster.restart_damaged(id).await;
         assert!(refilled.entries > 0, "{id}: {refilled:?}");
+        let stats = cluster.running[&id].node.stats();
+        assert_eq!((stats.damage_found, stats.damage_repaired), (1, 1), "on node {id}");
         let seen = cluster.read(id, Offset(sequence as u64)).await;
         assert_eq!(seen, records(sequence), "on node {id}");
     }
