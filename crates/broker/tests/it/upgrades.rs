@@ -141,19 +141,18 @@ async fn a_broker_that_went_back_behind_the_level_is_refused_and_serves_nothing(
     ] {
         cluster.stop(3).await;
         start(&mut cluster, 3, range).await;
-        let broker = cluster.seat(3).broker.take().unwrap();
+        let broker = cluster.seat(3).broker.as_ref().unwrap();
         // It finds out by itself, or is told as it registers, whichever is first.
-        let said = reason(&broker).await;
+        let said = reason(broker).await;
         assert!(said.contains(expected), "{said}");
         assert!(broker.not_ready().is_some(), "it serves nothing");
     }
     // Nobody is there to ask: its own metadata tell.
     cluster.stop_all().await;
     start(&mut cluster, 3, (1, 1)).await;
-    let broker = cluster.seat(3).broker.take().unwrap();
-    let said = reason(&broker).await;
+    let said = reason(cluster.seat(3).broker.as_ref().unwrap()).await;
     assert!(said.contains("at feature level 2, but broker 3 supports 1"), "{said}");
-    drop(broker);
+    cluster.stop(3).await;
     for id in 1..=3 {
         start(&mut cluster, id, (1, 2)).await;
     }
