@@ -5,6 +5,9 @@
 //! whoever sent them, what takes the damaged file's place are the entries that were here. That makes it
 //! safe while the group goes on: to Raft nothing has happened.
 //!
+//! What the other replica lacks at the end is taken from behind the damage: a leader's newest entries are nowhere else,
+//! and may get nowhere before its followers can be sent what is damaged.
+//!
 //! The other replica may have compacted them less, or further. From then on the segment counts as not
 //! compacted, so that the next compaction takes out again what was superseded.
 
@@ -20,7 +23,7 @@ use super::{Log, lock};
 use crate::disk::{self, Disk, File, Open};
 use crate::entry::NewEntry;
 use crate::error::Error;
-use crate::segment::Scanned;
+use crate::segment::{Scanned, Scanner};
 
 /// How much is read at a time.
 const CHUNK_BYTES: usize = 1024 * 1024;
@@ -36,6 +39,8 @@ pub(super) const ROTTEN: &str = "rotten";
 pub struct Mending {
     log: Arc<Log>,
     rewrite: Rewrite,
+    /// Over the damaged file.
+    scanner: Scanner,
 }
 
 impl Log {
@@ -49,17 +54,11 @@ impl Log {
         let closed = self.closed_segment(first)?;
         // Before anything is fetched: from then on nobody may be told that it is compacted.
         self.uncompact(closed.segment.base_offset())?;
-        let mut scanner = closed.segment.scan_apart(CHUNK_BYTES)?;
-        let mut rewrite = Rewrite::begin(self, closed)?;
-        while let Ok(Some(entry)) = scanner.next() {
-            match rewrite.push(vec![as_new(entry)]) {
-                Ok(()) => {}
-                Err(err @ Error::Io { .. }) => return Err(err),
-                // Damage that its CRC does not show, such as an entry of another place.
-                Err(_) => break,
-            }
-        }
-        Ok(Mending { log: Arc::clone(self), rewrite })
+        let scanner = closed.segment.scan_apart(CHUNK_BYTES)?;
+        let rewrite = Rewrite::begin(self, closed)?;
+        let mut mending = Mending { log: Arc::clone(self), rewrite, scanner };
+        mending.copy_whole()?;
+        Ok(mending)
     }
 
     /// Takes the damaged start point of a segment away that is not the first: the segment then counts
@@ -113,8 +112,13 @@ impl Mending {
     /// # Errors
     /// [`Error::Gone`] when the segment was purged or cut meanwhile; [`Error::Refused`] when entries
     /// are missing, or are not those that were here; the disk.
-    pub fn finish(self) -> Result<PathBuf, Error> {
-        let Self { log, rewrite } = self;
+    pub fn finish(mut self) -> Result<PathBuf, Error> {
+        let missing = self.wanted();
+        // Where they cannot be read they stay missing, which is refused below.
+        if !missing.is_empty() && self.scanner.skip_to(missing.start).is_ok() {
+            self.copy_whole()?;
+        }
+        let Self { log, rewrite, .. } = self;
         let segment = Arc::clone(rewrite.segment());
         let aside = segment.beside(ROTTEN);
         let disk = &*log.env.disk;
@@ -129,6 +133,19 @@ impl Mending {
             disk::remove_if_there(disk, &aside).map_err(Error::io("remove", &aside))?;
         }
         finished.map(|()| aside)
+    }
+
+    /// Copies entries of the damaged file up to the next that is not whole.
+    fn copy_whole(&mut self) -> Result<(), Error> {
+        while let Ok(Some(entry)) = self.scanner.next() {
+            match self.rewrite.push(vec![as_new(entry)]) {
+                Ok(()) => {}
+                Err(err @ Error::Io { .. }) => return Err(err),
+                // Damage that its CRC does not show, such as an entry of another place.
+                Err(_) => break,
+            }
+        }
+        Ok(())
     }
 }
 

@@ -362,6 +362,29 @@ fn a_damaged_start_point_is_found_and_one_behind_the_first_can_be_forgotten() {
     assert!(matches!(log.forget_start(second), Err(Error::Refused { .. })));
 }
 
+/// As those of a new leader, whose followers wait for what is damaged.
+#[test]
+fn entries_behind_the_damage_that_nobody_else_has_are_kept() {
+    let template = written().image();
+    let twin = Node::start(&SimDisk::of(template.clone())).open().log;
+    let first = twin.segments()[0].clone();
+    let mut kept = 0;
+    for byte in (0..first.bytes).step_by(29) {
+        let disk = SimDisk::of(template.clone());
+        let log = Node::start(&disk).open().log;
+        disk.flip(&path(0, "log"), byte * 8).unwrap();
+        let mut mending = log.mend(LogIndex::ZERO).unwrap();
+        let mut damaged = sent(&twin, mending.wanted());
+        damaged.truncate(1);
+        mending.push(&damaged).unwrap();
+        kept += usize::from(!mending.wanted().is_empty());
+        mending.finish().unwrap();
+        assert_eq!(scrub(&log), [], "byte {byte}");
+        assert_eq!(contents(&log), contents(&twin), "byte {byte}");
+    }
+    assert!(kept > 0, "nothing lay behind the damage");
+}
+
 #[test]
 fn entries_of_another_history_do_not_mend_a_segment() {
     let disk = written();
