@@ -11,7 +11,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tidelog_proto::v1::AppendRequest;
 use tidelog_proto::v1::raft_request::Body as Ask;
 use tidelog_proto::v1::raft_response::Body as Answer;
-use tidelog_types::NodeId;
+use tidelog_types::{NodeId, Term};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -72,7 +72,9 @@ impl<M: Machine> Replica<M> {
 
     async fn ask_whether_followed(&self) -> Result<bool, String> {
         let vote = self.held_vote().await?;
-        if !vote.is_committed() || vote.leader_id.voted_for != self.me {
+        let leads = vote.is_committed() && vote.leader_id.voted_for == self.me;
+        // To the others the question is a heartbeat.
+        if !leads || self.succession.has_resigned(Term(vote.leader_id.term)) {
             return Ok(false);
         }
         Ok(self.most_agree(|voter| self.is_followed_by(voter, &vote)).await)

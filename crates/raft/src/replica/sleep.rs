@@ -68,7 +68,7 @@ impl<M: Machine> Replica<M> {
     /// Offers sleep to the others, if this replica leads and all have what it has.
     pub(super) fn fall_asleep(&self, able: &BTreeSet<NodeId>) {
         let now = *self.leadership.borrow();
-        if now.role != Role::Leader || !now.ready {
+        if now.role != Role::Leader || !now.ready || self.succession.has_resigned(now.term) {
             return;
         }
         if !self.quiescence.is_settled() {

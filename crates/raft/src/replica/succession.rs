@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -80,6 +81,8 @@ pub(super) struct Succession {
     /// When the leader said something last. Groups that sleep go by its beats.
     heard: Mutex<Option<Instant>>,
     election: Mutex<Election>,
+    /// The last term in which this replica, as its leader, told the engine to hand over.
+    resigned: AtomicU64,
     /// Held while this replica tries to take over.
     turn: tokio::sync::Mutex<()>,
     /// Somebody has died or come back, so that it is tried again at once.
@@ -124,6 +127,7 @@ impl Succession {
             opened: Instant::now(),
             heard: Mutex::default(),
             election: Mutex::default(),
+            resigned: AtomicU64::default(),
             turn: tokio::sync::Mutex::default(),
             news: Notify::new(),
         }
@@ -136,6 +140,12 @@ impl Succession {
 
     fn heard(&self) -> Option<Instant> {
         *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether this leader of `term` has begun to hand over. It serves no more then, even if nobody has heard of it: so it
+    /// must fall silent, and be missed.
+    pub(super) fn has_resigned(&self, term: Term) -> bool {
+        self.resigned.load(Ordering::Relaxed) >= term.0
     }
 
     fn election(&self) -> MutexGuard<'_, Election> {
@@ -305,8 +315,13 @@ impl<M: Machine> Replica<M> {
         }
         self.rouse().await;
         self.caught_up(to, status.last.map(|last| last.index)).await?;
+        let now = *self.leadership.borrow();
+        if now.term != before.term {
+            return Err(Refused::NotLeader(now.leader));
+        }
         let stopped = |err: Fatal<TypeConfig>| Refused::Other(err.to_string());
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
+        self.succession.resigned.fetch_max(before.term.0, Ordering::Relaxed);
         if self.led_by_another(before.term).await {
             return Ok(());
         }

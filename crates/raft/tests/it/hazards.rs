@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidelog_raft::{DiskSpace, Founding, PartitionConfig, ProposeError, Role};
 use tidelog_types::batch::Info;
 use tidelog_types::{GroupId, NodeId, Offset, PartitionId, TopicId};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, PATIENCE, Timings, batch, until};
 
@@ -87,6 +87,38 @@ async fn transfer_to_a_voter_that_falls_silent_is_ended_by_another_one() {
     moved.expect("leadership has moved, if not to whom it was meant for");
     for id in [leader, third] {
         assert_eq!(cluster.read(id, Offset(2)).await, ["record 0", "record 1"], "on node {id}");
+    }
+}
+
+/// Hazard H14 when nobody hears of the transfer at all. The others must come to miss their leader, however often it is
+/// asked to confirm a read.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_whose_transfer_reached_nobody_is_replaced_while_reads_go_on() {
+    let cluster = Cluster::simulated(3, Timings::Usual).await;
+    let leader = cluster.leader().await;
+    let resigned = cluster.partition(leader);
+    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
+    until("the target has the whole log", || {
+        let now = resigned.raft_status();
+        now.matched.get(&others[0]).copied().flatten() == now.last.map(|last| last.index)
+    })
+    .await;
+    let cut_leader = |is_cut| others.iter().for_each(|id| cluster.cut(leader, *id, is_cut));
+    cluster.cut(others[0], others[1], true);
+    cut_leader(true);
+    resigned.transfer_leader(others[0]).await.unwrap_err();
+
+    let record = ["record 0".to_owned()];
+    let reads = async {
+        loop {
+            let _confirmed = resigned.linearize().await;
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    cut_leader(false);
+    tokio::select! {
+        () = reads => {}
+        _ = cluster.produce(0, &record) => {}
     }
 }
 
