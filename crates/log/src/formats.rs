@@ -1,4 +1,7 @@
 //! The formats of this crate's files, for who tells people what a build reads and writes.
+//!
+//! A format is believed only if the checksum over it holds: a newer one keeps a log from opening, whereas damage is
+//! mended. So every later format must keep magic, format and checksum where they are.
 
 use crate::segment::Head;
 use crate::{start, votes};

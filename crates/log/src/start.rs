@@ -13,7 +13,7 @@ use crate::wire::Reader;
 /// ```text
 ///  0  magic        8  "tidestrt"
 ///  8  format       4  1
-/// 12  crc32c       4  of all that follows
+/// 12  crc32c       4  of all that follows, seeded with the format less 1
 /// 16  index        8
 /// 24  frontier    64
 /// 88  machine         to the end
@@ -53,7 +53,7 @@ impl StartPoint {
         let mut covered = BytesMut::with_capacity(8 + FRONTIER_BYTES);
         covered.put_u64(self.index.0);
         covered.put_slice(&self.frontier.encode());
-        let crc = crc32c::crc32c_append(crc32c::crc32c(&covered), &self.machine);
+        let crc = crc32c::crc32c_append(checksum(FORMAT, &covered), &self.machine);
 
         let mut out = BytesMut::with_capacity(HEADER_BYTES + self.machine.len());
         out.put_slice(MAGIC);
@@ -71,15 +71,15 @@ impl StartPoint {
             return Err(MalformedStart::Damaged("wrong magic"));
         }
         let format = reader.u32();
-        if format > FORMAT {
-            return Err(MalformedStart::NewerFormat(format));
-        }
         if format == 0 {
             return Err(MalformedStart::Damaged("no format"));
         }
         let crc = reader.u32();
-        if crc32c::crc32c(reader.rest()) != crc {
+        if checksum(format, reader.rest()) != crc {
             return Err(MalformedStart::Damaged("CRC mismatch"));
+        }
+        if format > FORMAT {
+            return Err(MalformedStart::NewerFormat(format));
         }
         let index = LogIndex(reader.u64());
         let frontier = Frontier::decode(&mut reader);
@@ -92,6 +92,10 @@ impl StartPoint {
         }
         Ok(Self { index, frontier, machine: bytes.slice(HEADER_BYTES..) })
     }
+}
+
+fn checksum(format: u32, bytes: &[u8]) -> u32 {
+    crc32c::crc32c_append(format - 1, bytes)
 }
 
 #[cfg(test)]
@@ -123,7 +127,8 @@ mod tests {
         for bit in 0..good.len() * 8 {
             let mut bytes = good.to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(StartPoint::decode(&bytes.into()).is_err(), "bit {bit}");
+            let decoded = StartPoint::decode(&bytes.into());
+            assert!(matches!(decoded, Err(MalformedStart::Damaged(_))), "bit {bit}");
         }
         for end in 0..good.len() {
             assert!(StartPoint::decode(&good.slice(..end)).is_err(), "cut at {end}");
@@ -134,6 +139,8 @@ mod tests {
     fn newer_format_is_named() {
         let mut bytes = sample().encode().to_vec();
         bytes[11] = 9;
+        let crc = checksum(9, &bytes[16..]);
+        bytes[12..16].copy_from_slice(&crc.to_be_bytes());
         assert_eq!(StartPoint::decode(&bytes.into()), Err(MalformedStart::NewerFormat(9)));
     }
 }

@@ -82,8 +82,8 @@ pub struct Opened {
     pub log: Arc<Log>,
     /// Bytes of a torn tail that were cut: written before a crash, never acknowledged.
     pub torn_bytes: u64,
-    /// Start points that were damaged and are derived again; an older one took their place.
-    pub starts_ignored: Vec<LogIndex>,
+    /// Start points that were damaged, and are removed: their segments count as such without one.
+    pub damaged_starts: Vec<LogIndex>,
 }
 
 /// What [`Log::read`] found.

@@ -1,11 +1,11 @@
 //! Making a closed segment whole again whose bytes have rotted.
 //!
-//! The entries before the damage are kept; those from there on come from another replica. The chain
+//! The entries that are whole are kept; the damaged ones come from another replica. The chain
 //! vouches for them: the head of the next segment holds the chain value that they must end with, so
 //! whoever sent them, what takes the damaged file's place are the entries that were here. That makes it
 //! safe while the group goes on: to Raft nothing has happened.
 //!
-//! What the other replica lacks at the end is taken from behind the damage: a leader's newest entries are nowhere else,
+//! Nothing else may be asked for: a leader's newest entries are nowhere else,
 //! and may get nowhere before its followers can be sent what is damaged.
 //!
 //! The other replica may have compacted them less, or further. From then on the segment counts as not
@@ -41,6 +41,8 @@ pub struct Mending {
     rewrite: Rewrite,
     /// Over the damaged file.
     scanner: Scanner,
+    /// Its first whole entry that is not copied yet; `None` when all the rest must come from others.
+    whole: Option<NewEntry>,
 }
 
 impl Log {
@@ -54,9 +56,10 @@ impl Log {
         let closed = self.closed_segment(first)?;
         // Before anything is fetched: from then on nobody may be told that it is compacted.
         self.uncompact(closed.segment.base_offset())?;
-        let scanner = closed.segment.scan_apart(CHUNK_BYTES)?;
+        let mut scanner = closed.segment.scan_apart(CHUNK_BYTES)?;
         let rewrite = Rewrite::begin(self, closed)?;
-        let mut mending = Mending { log: Arc::clone(self), rewrite, scanner };
+        let whole = scanner.next_whole().map(as_new);
+        let mut mending = Mending { log: Arc::clone(self), rewrite, scanner, whole };
         mending.copy_whole()?;
         Ok(mending)
     }
@@ -92,18 +95,20 @@ impl Mending {
         self.rewrite.end_offset()
     }
 
-    /// Which entries are wanted; empty when there is nothing to fetch any more.
+    /// Which entries are wanted next; empty when there is nothing to fetch any more.
     #[must_use]
     pub fn wanted(&self) -> Range<LogIndex> {
-        self.rewrite.missing()
+        let Range { start, end } = self.rewrite.missing();
+        start..self.whole.as_ref().map_or(end, |whole| whole.position.index.min(end))
     }
 
-    /// Takes the next of the wanted entries, as another replica has them. Blocks.
+    /// Takes the next of the wanted entries, as another replica has them, and what is whole behind them. Blocks.
     ///
     /// # Errors
     /// [`Error::ChainMismatch`] and the like when they are not what was here; the disk.
     pub fn push(&mut self, entries: &[NewEntry]) -> Result<(), Error> {
-        self.rewrite.push(entries.to_vec())
+        self.rewrite.push(entries.to_vec())?;
+        self.copy_whole()
     }
 
     /// Puts the whole segment in the place of the damaged one, whose bytes are kept aside; says
@@ -112,12 +117,7 @@ impl Mending {
     /// # Errors
     /// [`Error::Gone`] when the segment was purged or cut meanwhile; [`Error::Refused`] when entries
     /// are missing, or are not those that were here; the disk.
-    pub fn finish(mut self) -> Result<PathBuf, Error> {
-        let missing = self.wanted();
-        // Where they cannot be read they stay missing, which is refused below.
-        if !missing.is_empty() && self.scanner.skip_to(missing.start).is_ok() {
-            self.copy_whole()?;
-        }
+    pub fn finish(self) -> Result<PathBuf, Error> {
         let Self { log, rewrite, .. } = self;
         let segment = Arc::clone(rewrite.segment());
         let aside = segment.beside(ROTTEN);
@@ -137,9 +137,11 @@ impl Mending {
 
     /// Copies entries of the damaged file up to the next that is not whole.
     fn copy_whole(&mut self) -> Result<(), Error> {
-        while let Ok(Some(entry)) = self.scanner.next() {
-            match self.rewrite.push(vec![as_new(entry)]) {
-                Ok(()) => {}
+        while let Some(entry) =
+            self.whole.take_if(|it| it.position.index <= self.rewrite.missing().start)
+        {
+            match self.rewrite.push(vec![entry]) {
+                Ok(()) => self.whole = self.scanner.next_whole().map(as_new),
                 Err(err @ Error::Io { .. }) => return Err(err),
                 // Damage that its CRC does not show, such as an entry of another place.
                 Err(_) => break,

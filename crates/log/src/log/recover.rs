@@ -79,12 +79,12 @@ impl Log {
             dir,
             mark,
             torn_bytes: 0,
-            starts_ignored: Vec::new(),
+            damaged_starts: Vec::new(),
         };
         let state = recovery.run()?;
-        let Recovery { torn_bytes, starts_ignored, .. } = recovery;
+        let Recovery { torn_bytes, damaged_starts, .. } = recovery;
         env.votes.raise_mark(group, state.synced_end);
-        Ok(Opened { log: Self::new(env, group, config, state), torn_bytes, starts_ignored })
+        Ok(Opened { log: Self::new(env, group, config, state), torn_bytes, damaged_starts })
     }
 }
 
@@ -95,7 +95,7 @@ struct Recovery<'a> {
     dir: PathBuf,
     mark: LogIndex,
     torn_bytes: u64,
-    starts_ignored: Vec<LogIndex>,
+    damaged_starts: Vec<LogIndex>,
 }
 
 /// The files of a log, by first index.
@@ -240,16 +240,19 @@ impl Recovery<'_> {
                 continue;
             }
             if names.starts.contains(&index) {
+                let path = segment.beside("start");
                 match self.load_start(segment)? {
                     Ok(()) => {
                         segment.set_started();
                         base = n;
                         continue;
                     }
-                    // Derived again by apply, from the older one.
-                    Err(_) if n > 0 => self.starts_ignored.push(index),
+                    // Another one does as well; apply derives this one again if it comes by.
+                    Err(_) if n > 0 => {
+                        self.env.disk.remove_file(&path).map_err(self.io("remove", &path))?;
+                        self.damaged_starts.push(index);
+                    }
                     Err(reason) => {
-                        let path = segment.beside("start");
                         let index = Some(index);
                         return Err(OpenError::Corrupt { path, position: 0, index, reason });
                     }

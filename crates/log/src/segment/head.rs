@@ -56,14 +56,13 @@ impl Head {
         if &reader.array::<8>() != MAGIC {
             return Err(HeadError::Bad("no segment head"));
         }
-        // Checked before the CRC: a newer format may keep it elsewhere.
         let format = reader.u32();
         let covered = bytes.get(..124);
         let crc = bytes.get(124..Self::BYTES).map(|crc| crc.try_into().unwrap_or([0; 4]));
         let intact = covered
             .zip(crc)
             .is_some_and(|(covered, crc)| crc32c::crc32c(covered) == u32::from_be_bytes(crc));
-        if format > Self::FORMAT && format < 1 << 16 {
+        if intact && format > Self::FORMAT {
             return Err(HeadError::NewerFormat(format));
         }
         if !intact || format != Self::FORMAT {

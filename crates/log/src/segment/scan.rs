@@ -191,6 +191,17 @@ impl Scanner {
         Ok(Some(Scanned { position, end, envelope, parts, cuts, batches, stain }))
     }
 
+    /// The next entry that is whole, behind whatever damage; `None` at the end, and where the disk refuses.
+    pub(crate) fn next_whole(&mut self) -> Option<Scanned> {
+        loop {
+            let behind = match self.next() {
+                Err(ScanError::Flaw(position, _)) => position + ALIGN,
+                read => return read.ok()?,
+            };
+            self.position = find_any(&*self.file, self.generation, behind, self.end).ok()??;
+        }
+    }
+
     /// The next `bytes` bytes at the position, fewer at the end of the file.
     fn window(&mut self, bytes: usize) -> Result<Bytes, ScanError> {
         let skip = usize::try_from(self.position - self.chunk_position).unwrap_or(usize::MAX);

@@ -68,15 +68,15 @@ impl Head {
             return Err(corrupt("no votes"));
         }
         let format = reader.u32();
-        if format > FORMAT && format < 1 << 16 {
+        let intact = crc32c::crc32c(&head[..60]) == Reader::new(&head[60..]).u32();
+        if intact && format > FORMAT {
             return Err(OpenError::NewerFormat {
                 path: path.to_owned(),
                 format,
                 supported: FORMAT,
             });
         }
-        let crc = Reader::new(&head[60..]).u32();
-        if crc32c::crc32c(&head[..60]) != crc || format != FORMAT {
+        if !intact || format != FORMAT {
             return Err(corrupt("head fails its CRC"));
         }
         reader.u32();

@@ -1,5 +1,7 @@
 //! Recovery: torn is cut, corrupt is refused.
 
+use std::io::IoSlice;
+
 use tidelog_log::OpenError;
 use tidelog_log::disk::{Disk, Open};
 use tidelog_log::flusher::FlushJob;
@@ -173,7 +175,7 @@ fn a_bad_head_is_corrupt_and_a_head_that_was_never_finished_is_swept_away() {
         let disk = SimDisk::of(image.clone());
         disk.flip(&path(last.0, "log"), bit).unwrap();
         match Node::start(&disk).try_open().unwrap_err() {
-            OpenError::Corrupt { .. } | OpenError::NewerFormat { .. } => {}
+            OpenError::Corrupt { .. } => {}
             err => panic!("bit {bit}: {err}"),
         }
     }
@@ -194,8 +196,12 @@ fn a_bad_head_is_corrupt_and_a_head_that_was_never_finished_is_swept_away() {
 #[test]
 fn a_newer_format_is_refused_with_a_sentence() {
     let disk = written(2);
-    // The lowest byte of the format.
-    disk.flip(&path(0, "log"), 11 * 8 + 1).unwrap();
+    let file = disk.open(&path(0, "log"), Open::Write).unwrap();
+    let mut head = [0; HEAD_BYTES as usize - 4];
+    file.read_at(&mut head, 0).unwrap();
+    head[8..12].copy_from_slice(&3_u32.to_be_bytes());
+    let crc = crc32c::crc32c(&head).to_be_bytes();
+    file.write_at(&[IoSlice::new(&head), IoSlice::new(&crc)], 0).unwrap();
     let err = Node::start(&disk).try_open().unwrap_err();
     assert!(matches!(err, OpenError::NewerFormat { format: 3, supported: 1, .. }), "{err}");
     assert!(err.to_string().ends_with("start a newer version"), "{err}");

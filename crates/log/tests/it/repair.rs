@@ -71,7 +71,9 @@ pub(crate) fn sent(from: &Log, range: std::ops::Range<LogIndex>) -> Vec<NewEntry
 
 fn mend(log: &Arc<Log>, segment: LogIndex, twin: &Log) -> Result<PathBuf, Error> {
     let mut mending = log.mend(segment)?;
-    mending.push(&sent(twin, mending.wanted()))?;
+    while !mending.wanted().is_empty() {
+        mending.push(&sent(twin, mending.wanted()))?;
+    }
     mending.finish()
 }
 
@@ -88,7 +90,6 @@ fn a_flip_anywhere_in_a_closed_segment_is_found_and_mended_to_the_bit() {
     let twin_disk = SimDisk::of(template.clone());
     let twin = Node::start(&twin_disk).open().log;
     let segments = twin.segments();
-    let mut flips = 0;
     for segment in &segments[..segments.len() - 1] {
         let name = path(segment.first_index.0, "log");
         let whole = bytes_of(&twin_disk, &name);
@@ -96,7 +97,6 @@ fn a_flip_anywhere_in_a_closed_segment_is_found_and_mended_to_the_bit() {
             let disk = SimDisk::of(template.clone());
             let log = Node::start(&disk).open().log;
             disk.flip(&name, byte * 8 + byte % 8).unwrap();
-            flips += 1;
             let (found, blanked) = scrub_all(&log);
             if blanked == 1 {
                 assert_eq!((found, bytes_of(&disk, &name)), (vec![], whole.clone()), "byte {byte}");
@@ -116,7 +116,6 @@ fn a_flip_anywhere_in_a_closed_segment_is_found_and_mended_to_the_bit() {
             assert_eq!(contents(&Node::start(&disk).open().log), contents(&twin));
         }
     }
-    println!("figure flips: {flips}");
 }
 
 /// A leader must be able to send on what others lack, and only then can they help to mend the damage.
@@ -299,7 +298,7 @@ fn a_start_point_that_cannot_be_read_is_damaged() {
     assert_eq!((found[0].segment, found[0].place), (third, DamagedFile::Start));
     drop(log);
     let opened = Node::start(&disk).open();
-    assert_eq!(opened.starts_ignored, [third]);
+    assert_eq!(opened.damaged_starts, [third]);
 }
 
 #[test]
@@ -362,27 +361,30 @@ fn a_damaged_start_point_is_found_and_one_behind_the_first_can_be_forgotten() {
     assert!(matches!(log.forget_start(second), Err(Error::Refused { .. })));
 }
 
-/// As those of a new leader, whose followers wait for what is damaged.
+/// The followers of a new leader wait for what is damaged: behind it they have nothing, or entries of another leader.
 #[test]
-fn entries_behind_the_damage_that_nobody_else_has_are_kept() {
+fn only_what_is_damaged_is_asked_of_others() {
     let template = written().image();
     let twin = Node::start(&SimDisk::of(template.clone())).open().log;
-    let first = twin.segments()[0].clone();
-    let mut kept = 0;
-    for byte in (0..first.bytes).step_by(29) {
+    let file = path(0, "log");
+    let entries = dump::segment(&SimDisk::of(template.clone()), &file).unwrap();
+    let places: Vec<u64> = entries.map(|entry| entry.unwrap().unwrap().position).collect();
+    // In envelopes, and in bodies.
+    for into in [0, 20, 90] {
         let disk = SimDisk::of(template.clone());
         let log = Node::start(&disk).open().log;
-        disk.flip(&path(0, "log"), byte * 8).unwrap();
+        for damaged in [0, 1, 3] {
+            disk.flip(&file, (places[damaged] + into) * 8).unwrap();
+        }
         let mut mending = log.mend(LogIndex::ZERO).unwrap();
-        let mut damaged = sent(&twin, mending.wanted());
-        damaged.truncate(1);
-        mending.push(&damaged).unwrap();
-        kept += usize::from(!mending.wanted().is_empty());
+        for wanted in [LogIndex(0)..LogIndex(2), LogIndex(3)..LogIndex(4)] {
+            assert_eq!(mending.wanted(), wanted, "byte {into}");
+            mending.push(&sent(&twin, wanted)).unwrap();
+        }
         mending.finish().unwrap();
-        assert_eq!(scrub(&log), [], "byte {byte}");
-        assert_eq!(contents(&log), contents(&twin), "byte {byte}");
+        assert_eq!(scrub(&log), [], "byte {into}");
+        assert_eq!(contents(&log), contents(&twin), "byte {into}");
     }
-    assert!(kept > 0, "nothing lay behind the damage");
 }
 
 #[test]
@@ -400,7 +402,7 @@ fn entries_of_another_history_do_not_mend_a_segment() {
     assert!(matches!(refused, Err(Error::ChainMismatch { .. })), "{refused:?}");
 
     let mut mending = log.mend(LogIndex::ZERO).unwrap();
-    let mut unvouched = sent(&other, mending.wanted());
+    let mut unvouched = sent(&other, mending.wanted().start..first.end_index);
     unvouched.iter_mut().for_each(|entry| entry.expect_chain = None);
     mending.push(&unvouched).unwrap();
     assert!(matches!(mending.finish(), Err(Error::Refused { .. })));
@@ -505,6 +507,62 @@ fn what_recovery_refuses_is_salvaged_and_filled_up_again() {
     }
     println!("{refused} damaged logs filled up again");
     assert!(refused > 20);
+}
+
+/// Does what a node does about damage, whether its log is `open` or not; the whole log, and whether anything was found.
+fn heal(disk: &SimDisk, open: Option<Arc<Log>>, twin: &Log) -> (Arc<Log>, bool) {
+    let refilled = || {
+        refill(disk, twin, false);
+        (Node::start(disk).open().log, true)
+    };
+    let reopen = || match Node::start(disk).try_open() {
+        Ok(opened) => (opened.log, !opened.damaged_starts.is_empty()),
+        Err(OpenError::Corrupt { .. }) => refilled(),
+        Err(err) => panic!("{err}"),
+    };
+    let (log, was_met) = open.map_or_else(reopen, |log| (log, false));
+    let (found, blanked) = scrub_all(&log);
+    for Damage { segment, place, is_last, .. } in &found {
+        match place {
+            DamagedFile::Start => log.forget_start(*segment).unwrap(),
+            DamagedFile::Entries if !is_last => drop(mend(&log, *segment, twin).unwrap()),
+            DamagedFile::Entries | DamagedFile::FirstStart => {
+                log.retire();
+                return refilled();
+            }
+        }
+    }
+    (log, was_met || found.len() + blanked > 0)
+}
+
+/// No sample: the few bytes of one field may have a fate of their own.
+#[test]
+fn a_flip_in_every_byte_of_every_file_is_mended_whether_the_log_is_open_or_not() {
+    let whole = written();
+    let twin = Node::start(&whole).open().log;
+    // So that the first segment needs a start point.
+    twin.purge(LogIndex(twin.segments()[1].first_index.0 - 1)).unwrap();
+    let (template, entries) = (whole.image(), contents(&twin));
+    let mut flips = 0;
+    for name in whole.list(&dir()).unwrap() {
+        let file = dir().join(&name);
+        let bytes = 0..whole.file_len(&file).unwrap();
+        for (byte, is_open) in bytes.flat_map(|byte| [(byte, false), (byte, true)]) {
+            let case = format!("{name} at {byte}, open: {is_open}");
+            let disk = SimDisk::of(template.clone());
+            let open = is_open.then(|| Node::start(&disk).open().log);
+            disk.flip(&file, byte * 8 + byte % 8).unwrap();
+            let damaged = bytes_of(&disk, &file);
+            let (log, is_found) = heal(&disk, open, &twin);
+            // An index is derived again without a word.
+            assert!(is_found || name.ends_with(".idx"), "{case}");
+            assert!(!disk.exists(&file).unwrap() || bytes_of(&disk, &file) != damaged, "{case}");
+            assert_eq!(scrub_all(&log), (vec![], 0), "{case}");
+            assert_eq!(contents(&log), entries, "{case}");
+            flips += 1;
+        }
+    }
+    println!("figure flips: {flips}");
 }
 
 #[test]

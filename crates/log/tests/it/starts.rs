@@ -75,7 +75,7 @@ fn a_damaged_start_point_is_derived_again_unless_it_is_the_first() {
     let damaged = firsts[firsts.len() - 1];
     disk.flip(&path(damaged.0, "start"), 800).unwrap();
     let opened = node.open();
-    assert_eq!(opened.starts_ignored, [damaged]);
+    assert_eq!(opened.damaged_starts, [damaged]);
     let log = opened.log;
     assert!(log.starts_at(damaged));
     assert_eq!(contents(&log), before);

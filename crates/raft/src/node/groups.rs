@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
+use super::scrub::Counters;
 use super::{CAMPAIGN_PATIENCE, Error, Founding, Hosted, Kind, Node, founding, repair, upkeep};
 use crate::config::{Timings, TypeConfig, engine};
 use crate::coordinator::Coordinator;
@@ -329,15 +330,11 @@ impl Node {
     /// is a lost replica: it may have voted and forgotten.
     async fn open_log(&self, group: GroupId, config: log::Config) -> Result<Arc<Log>, Error> {
         let known = self.holds(group);
-        let env = self.log_env();
+        let (env, shared) = (self.log_env(), Arc::clone(&self.shared));
         let open = executor::run(&*self.shared.env.executor, move || {
             if known {
-                Log::open(env, group, config).map(|opened| {
-                    if opened.torn_bytes > 0 {
-                        info!(%group, bytes = opened.torn_bytes, "cut a torn tail");
-                    }
-                    opened.log
-                })
+                Log::open(env, group, config)
+                    .map(|opened| recovered(opened, &shared.scrubber.counters))
             } else {
                 Log::create(env, group, config, None)
             }
@@ -368,4 +365,18 @@ impl Node {
         self.shared.scrubber.counters.found();
         Error::Quarantined { group, reason, is_repairable: true }
     }
+}
+
+/// Tells what recovery had to do to a log.
+fn recovered(opened: log::Opened, counters: &Counters) -> Arc<Log> {
+    let group = opened.log.group();
+    if opened.torn_bytes > 0 {
+        info!(%group, bytes = opened.torn_bytes, "cut a torn tail");
+    }
+    for segment in opened.damaged_starts {
+        error!(%group, %segment, "damage was found on disk, in a start point that is done without");
+        counters.found();
+        counters.repaired();
+    }
+    opened.log
 }

@@ -141,13 +141,8 @@ impl Node {
             vote.ok_or_else(|| RepairError::NoHelp("an answer without a vote".to_owned()))?;
         let votes = &self.shared.votes;
         let held = votes.get(group).and_then(|record| record.vote);
-        if held == Some(vote) {
-            return Ok(());
-        }
-        if held.is_some_and(|held| !vote.may_replace(&held)) {
-            debug!(%group, ?vote, ?held, "the vote here is for a later term than the leader's");
-            return Ok(());
-        }
+        // Also one that is held already: an earlier try may have left it in memory only.
+        let vote = held.filter(|held| !vote.may_replace(held)).unwrap_or(vote);
         let (done, saved) = oneshot::channel();
         votes.save_vote(group, vote, Box::new(move |result| drop(done.send(result))));
         settled(saved.await)
@@ -339,8 +334,8 @@ impl Shared {
         group: GroupId,
         voter: NodeId,
     ) -> Result<PathBuf, RepairError> {
-        let wanted = mending.wanted();
-        if !wanted.is_empty() {
+        while !mending.wanted().is_empty() {
+            let wanted = mending.wanted();
             let peer = self.peers.get(voter);
             let mut reading =
                 LogReading::open(&peer, group, wanted.start, Some(wanted.end)).await?;
@@ -348,6 +343,9 @@ impl Shared {
             while let Some(entries) = reading.next().await? {
                 let push = move || mending.push(&entries).map(|()| mending);
                 mending = executor::run(&*self.env.executor, push).await??;
+            }
+            if mending.wanted() == wanted {
+                return Err(RepairError::NoHelp(format!("{voter} lacks entry {}", wanted.start)));
             }
         }
         Ok(executor::run(&*self.env.executor, move || mending.finish()).await??)

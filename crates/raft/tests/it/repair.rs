@@ -477,3 +477,44 @@ async fn damaged_start_points_stop_no_replica() {
     assert_eq!(cluster.leader().await, leader, "it goes on");
     cluster.produce(count as i32, &[record(count)]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_point_that_rots_while_its_node_is_down_is_counted() {
+    let (mut cluster, count) = written().await;
+    let id = cluster.leader().await;
+    cluster.kill(id).await;
+    let start = segments(&cluster, id)[1].with_extension("start");
+    disk(&cluster, id).flip(&start, 400).unwrap();
+    cluster.restart(id).await;
+    let stats = cluster.running[&id].node.stats();
+    assert_eq!((stats.damage_found, stats.damage_repaired), (1, 1));
+    goes_on(&cluster, count).await;
+}
+
+/// After a restart it would hold entries of a term that it does not know of, and could vote in it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_cannot_save_its_leaders_vote_takes_no_entry() {
+    let (cluster, count) = written().await;
+    let leader = cluster.leader().await;
+    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
+    let (id, heir) = (others[0], others[1]);
+    let (node, disk) = (&cluster.running[&id].node, disk(&cluster, id));
+    assert!(node.step_out(cluster.group).await.unwrap());
+    let held = || {
+        let last = segments(&cluster, id).pop().unwrap();
+        let entries = dump::segment(&disk, &last).unwrap().filter_map(|entry| entry.ok()?.ok());
+        entries.map(|entry| entry.header.position).last()
+    };
+    let before = held();
+    cluster.partition(leader).transfer_leader(heir).await.unwrap();
+    cluster.produce(count as i32, &[record(count)]).await;
+
+    // Such a log stays open from one try to the next.
+    let mark = cluster.data(id).join(cluster.group.to_string()).join("unfinished");
+    tidelog_log::disk::replace(&disk, &mark, b"behind").unwrap();
+    disk.fail(Fault { action: Action::Write, path: "votes".into(), after: 0, times: u64::MAX });
+    for _ in 0..2 {
+        node.refill(cluster.group, &[leader, heir, id]).await.unwrap_err();
+    }
+    assert_eq!(held(), before);
+}

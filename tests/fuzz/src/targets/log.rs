@@ -308,7 +308,8 @@ fn number(bytes: &[u8], at: usize) -> usize {
 
 fn mend_start(bytes: &mut [u8]) {
     if bytes.len() >= 16 {
-        let crc = crc32c::crc32c(&bytes[16..]);
+        let format = u32::from_be_bytes([bytes[8], bytes[9], bytes[10], bytes[11]]);
+        let crc = crc32c::crc32c_append(format.wrapping_sub(1), &bytes[16..]);
         seal(bytes, 12, crc);
     }
 }
