@@ -33,10 +33,19 @@ const FLIPS: usize = 4;
 /// One in so many flips hits a log of the cluster itself, which are short beside those of topics.
 const OWN_IN: u32 = 3;
 
+/// Rounds of flips that one cluster goes through: it has ever more to read again.
+const ROUNDS_OF_CLUSTER: u32 = 9;
+
 const GROUP: &str = "billing";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_flipped_bit_is_found_and_mended_under_load() {
+    for _ in 0..rounds(ROUNDS_OF_CLUSTER).div_ceil(ROUNDS_OF_CLUSTER) {
+        one_cluster().await;
+    }
+}
+
+async fn one_cluster() {
     let mut stage = Stage::with(3, |setup| setup.settings = SCRUBBING.parse().unwrap()).await;
     stage.start_all().await;
     let client = stage.client().await;
@@ -52,47 +61,51 @@ async fn every_flipped_bit_is_found_and_mended_under_load() {
     let witness = Witness::start(&stage.cluster.bootstrap()).await;
     acks_go_on(&load, 3_000).await;
 
-    let (mut flipped, mut found, mut mended) = (0, 0.0, 0);
-    for round in 0..rounds(9) {
+    for round in 0..ROUNDS_OF_CLUSTER {
         commit(&client, round).await;
-        let id = stage.rng.random_range(1..4);
-        let is_stopped = round % 3 == 2;
-        let mut before = metric(&stage, id, "tidelog_damage_found_total").await;
-        if is_stopped {
-            stage.cluster.broker_mut(id).kill().unwrap();
-            before = 0.0;
-        }
-        let data = stage.cluster.broker(id).data_dir().to_owned();
-        let flips: Vec<Flip> =
-            (0..FLIPS).map(|_| Flip::anywhere(&mut stage.rng, &data, is_stopped)).collect();
-        stage.start_all().await;
-        until("every flipped bit is mended", async || {
-            !flips.iter().any(|flip| flip.fate() == Fate::Stands)
-                && metric(&stage, id, "tidelog_replicas_out").await == 0.0
-        })
-        .await;
-        println!("round {round}: broker {id}, stopped {is_stopped}, {flips:?}");
-        // A replica that is filled up anew counts once, however many of its files were damaged.
-        let counted = flips.iter().filter(|flip| flip.is_counted && flip.fate() == Fate::Mended);
-        let replicas: BTreeSet<_> = counted.map(|flip| flip.path.parent()).collect();
-        let mut places = 0.0;
-        until("what was mended is counted as found", async || {
-            // Since the broker started.
-            places = metric(&stage, id, "tidelog_damage_found_total").await - before;
-            places >= replicas.len() as f64
-        })
-        .await;
-        flipped += flips.len();
-        found += places;
-        mended += flips.iter().filter(|flip| flip.fate() == Fate::Mended).count();
+        flips_are_mended(&mut stage, round % 3 == 2).await;
         acks_go_on(&load, 500).await;
         assert_eq!(committed(&client).await, Some(Offset(u64::from(round))));
     }
-    println!("figure flips under load: {flipped}");
-    println!("figure flips mended to the bit: {mended}");
-    println!("figure damaged places found under load: {found}");
     stage.audit_with(load, &acks, witness).await;
+    all_is_whole(&mut stage).await;
+}
 
+/// Flips bits on the disk of any broker, while it runs or while it is stopped.
+async fn flips_are_mended(stage: &mut Stage, is_stopped: bool) {
+    let id = stage.rng.random_range(1..4);
+    let mut before = metric(stage, id, "tidelog_damage_found_total").await;
+    if is_stopped {
+        stage.cluster.broker_mut(id).kill().unwrap();
+        before = 0.0;
+    }
+    let data = stage.cluster.broker(id).data_dir().to_owned();
+    let flips: Vec<Flip> =
+        (0..FLIPS).map(|_| Flip::anywhere(&mut stage.rng, &data, is_stopped)).collect();
+    println!("broker {id}, stopped {is_stopped}, {flips:?}");
+    stage.start_all().await;
+    until("every flipped bit is mended", async || {
+        !flips.iter().any(|flip| flip.fate() == Fate::Stands)
+            && metric(stage, id, "tidelog_replicas_out").await == 0.0
+    })
+    .await;
+    let mended: Vec<_> = flips.iter().filter(|flip| flip.fate() == Fate::Mended).collect();
+    // A replica that is filled up anew counts once, however many of its files were damaged.
+    let counted = mended.iter().filter(|flip| flip.is_counted);
+    let replicas: BTreeSet<_> = counted.map(|flip| flip.path.parent()).collect();
+    let mut found = 0.0;
+    until("what was mended is counted as found", async || {
+        // Since the broker started.
+        found = metric(stage, id, "tidelog_damage_found_total").await - before;
+        found >= replicas.len() as f64
+    })
+    .await;
+    println!("figure flips under load: {FLIPS}");
+    println!("figure flips mended to the bit: {}", mended.len());
+    println!("figure damaged places found under load: {found}");
+}
+
+async fn all_is_whole(stage: &mut Stage) {
     // Nobody has forgotten a vote.
     stage.cluster.kill_all().unwrap();
     stage.start_all().await;
@@ -102,10 +115,10 @@ async fn every_flipped_bit_is_found_and_mended_under_load() {
         let logs = [Whose::Users, Whose::Cluster].map(|whose| replicas(data, whose).concat());
         let bytes: u64 = logs.concat().iter().map(|(_, bytes)| bytes).sum();
         until("everything was read again", async || {
-            metric(&stage, id, "tidelog_scrubbed_bytes_total").await >= bytes as f64
+            metric(stage, id, "tidelog_scrubbed_bytes_total").await >= bytes as f64
         })
         .await;
-        assert_eq!(metric(&stage, id, "tidelog_damage_found_total").await, 0.0, "broker {id}");
+        assert_eq!(metric(stage, id, "tidelog_damage_found_total").await, 0.0, "broker {id}");
     }
     for partition in 0..PARTITIONS {
         let (name, bootstrap) =
@@ -159,7 +172,7 @@ enum Fate {
 
 impl fmt::Debug for Flip {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {}: {:?}", self.path.display(), self.at, self.fate())
+        write!(f, "{} at {}", self.path.display(), self.at)
     }
 }
 
@@ -194,11 +207,9 @@ impl Flip {
         }
         let damaged = rest[0] ^ 1 << rng.random_range(0..8);
         file.write_all_at(&[damaged], at)?;
-        let is_log = |path: &Path| path.extension().is_some_and(|it| it == "log");
-        let is_later =
-            |other: &PathBuf| is_log(other) && other.parent() == path.parent() && *other > path;
-        let may_look_torn = is_stopped && !files.iter().any(|(other, _)| is_later(other));
-        let is_counted = is_log(&path) && !path.ends_with("votes.log") && !may_look_torn;
+        let is_segment =
+            path.extension().is_some_and(|it| it == "log") && !path.ends_with("votes.log");
+        let is_counted = is_segment && (!is_stopped || is_closed(&path, files));
         Ok(Some(Self { path, at, bytes: (rest[0], damaged), file, is_counted }))
     }
 
@@ -243,14 +254,17 @@ pub(crate) fn flip(rng: &mut StdRng, files: &[(PathBuf, u64)]) {
 /// counts as damage, and never as a copy that was not written.
 #[cfg(tidelog_faults)]
 pub(crate) fn settled_files(data: &Path) -> Vec<(PathBuf, u64)> {
-    let mut settled = Vec::new();
-    for mut files in replicas(data, Whose::Users) {
-        files.retain(|(path, _)| path.extension().is_some_and(|it| it != "idx"));
-        let newest = files.iter().map(|(path, _)| path.with_extension("log")).max();
-        files.retain(|(path, _)| Some(path.with_extension("log")) != newest);
-        settled.extend(files);
-    }
-    settled
+    let files = replicas(data, Whose::Users).concat();
+    let is_settled =
+        |path: &Path| path.extension().is_some_and(|it| it != "idx") && is_closed(path, &files);
+    files.iter().filter(|(path, _)| is_settled(path)).cloned().collect()
+}
+
+/// Whether a later segment of the same replica is among `files`.
+fn is_closed(path: &Path, files: &[(PathBuf, u64)]) -> bool {
+    files
+        .iter()
+        .any(|(other, _)| other.parent() == path.parent() && other.file_stem() > path.file_stem())
 }
 
 /// Whose logs.

@@ -3,7 +3,7 @@
 //! same moment. Between deaths some steps fail with `EIO`, some disks are slow, and bits of one broker
 //! flip. All under load; after each storm the audit.
 //!
-//! `TIDELOG_E2E_ROUNDS=2700` makes so many deaths at failpoints instead of the default. That takes more than an hour:
+//! `TIDELOG_E2E_ROUNDS=2100` makes so many deaths at failpoints instead of the default. That takes more than an hour:
 //! with `TIDELOG_E2E_TALLY=FILE` the counts are kept there after each audit, and a run that was broken off goes on
 //! with them. Whoever names a file again says that the code is the same.
 

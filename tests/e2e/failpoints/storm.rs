@@ -26,6 +26,9 @@ pub(super) const ROTTING: u32 = 3;
 /// About as much as the head of a segment.
 const HEAD_BYTES: u64 = 128;
 
+/// One in so many flips hits one. More: all behind it is fetched anew, and nothing is left to be mended in place.
+const HEADS: u32 = 6;
+
 /// Deaths between two calms.
 const DEATHS: u32 = 20;
 
@@ -44,8 +47,9 @@ const LONG: u32 = 4;
 /// Bits that flip at a time while there is a place that only rot leads to.
 const FLIPS: u32 = 3;
 
-/// One in so many deaths strands another broker, while there is a place that only such a one comes to.
-const STRANDS: u32 = 10;
+/// One in so many deaths strands another broker, while there is a place that only such a one comes to; more
+/// when few other places are left.
+const STRANDS: usize = 10;
 
 /// How long a stranded broker writes what no other one gets, and how long the others then write what it does not
 /// get: more than they keep.
@@ -156,10 +160,7 @@ impl<'a> Storm<'a> {
         match ended {
             Some(status) => {
                 self.bury(id, Some(status));
-                if self.away.is_empty()
-                    && self.tally.is_due(&|site| of(site) && is_of_stranded(site))
-                    && self.stage.rng.random_ratio(1, STRANDS)
-                {
+                if self.is_time_to_strand(of) {
                     self.strand_another(id).await;
                 } else if self.stage.rng.random_ratio(1, ALL_AT_ONCE) {
                     self.end_all();
@@ -177,6 +178,13 @@ impl<'a> Storm<'a> {
             }
             None => {}
         }
+    }
+
+    fn is_time_to_strand(&mut self, of: &impl Fn(&Site) -> bool) -> bool {
+        let others = self.tally.count_due(&|site| of(site) && !is_of_stranded(site));
+        self.away.is_empty()
+            && self.tally.is_due(&|site| of(site) && is_of_stranded(site))
+            && self.stage.rng.random_range(0..others.clamp(2, STRANDS)) == 0
     }
 
     /// Has another broker than the one that ended be left alone for a moment, and then stay away. What it has
@@ -299,7 +307,7 @@ impl<'a> Storm<'a> {
     /// or where a segment begins, which is looked at by whoever opens it.
     fn flip(&mut self) {
         let mut files = rot::settled_files(self.stage.cluster.broker(ROTTING).data_dir());
-        if self.stage.rng.random() {
+        if self.stage.rng.random_ratio(1, HEADS) {
             files.iter_mut().for_each(|(_, bytes)| *bytes = (*bytes).min(HEAD_BYTES));
         }
         if !files.is_empty() {
