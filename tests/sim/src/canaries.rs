@@ -60,7 +60,7 @@ pub(crate) struct Caught {
     /// The invariant, or the test.
     pub(crate) by: String,
     /// How many seeds it took; none for a test.
-    pub(crate) seeds: u64,
+    pub(crate) seeds: Option<u64>,
 }
 
 /// Runs every bug until something catches it, and that again without the bug. Prints a table.
@@ -79,8 +79,8 @@ pub(crate) fn catch(canary: Canary, seconds: u64, jobs: usize) -> Option<Caught>
         None => caught_by_seed(&name, seconds, jobs),
     };
     match &caught {
-        Ok(Caught { by, seeds: 0 }) => eprintln!("{name:<22} {by:<48}  test"),
-        Ok(Caught { by, seeds }) => eprintln!("{name:<22} {by:<48} {seeds:>5}"),
+        Ok(Caught { by, seeds: None }) => eprintln!("{name:<22} {by:<48}  test"),
+        Ok(Caught { by, seeds: Some(seeds) }) => eprintln!("{name:<22} {by:<48} {seeds:>5}"),
         Err(why) => eprintln!("{name:<22} {why}"),
     }
     caught.ok()
@@ -93,7 +93,7 @@ fn caught_by_seed(canary: &str, seconds: u64, jobs: usize) -> Result<Caught, Str
     if !range::start(seed, seconds, None).map_err(unstarted)?.status.success() {
         return Err(format!("seed {seed} violates {by}, but does not hold without the bug either"));
     }
-    Ok(Caught { by, seeds: seed })
+    Ok(Caught { by, seeds: Some(seed) })
 }
 
 /// The first seed with which something is violated that says what is wrong, and that.
@@ -129,7 +129,7 @@ fn violated(ended: &Output) -> Option<String> {
 fn caught_by_test(canary: &str, test: Test) -> Result<Caught, String> {
     let Test { package, name } = test;
     match (outcome(test, Some(canary))?, outcome(test, None)?) {
-        (false, true) => Ok(Caught { by: name.to_owned(), seeds: 0 }),
+        (false, true) => Ok(Caught { by: name.to_owned(), seeds: None }),
         (true, true) => Err(format!("{name} of {package} passes with the bug")),
         (_, false) => Err(format!("{name} of {package} fails without the bug")),
     }

@@ -245,6 +245,7 @@ fn config(id: u32, plan: &Plan) -> Config {
     config.storage.clean_every = Span::ms(1_000);
     config.storage.scrub_every = Span::ms(4_000);
     config.storage.commands_segment = ByteSize(plan.commands_segment_bytes);
+    config.raft.probe = Span(plan.probe);
     config.raft.sleep_after = Span(plan.sleep_after);
     let listener = &mut config.listener;
     for (listener, port) in

@@ -61,6 +61,9 @@ pub(crate) struct Plan {
     pub(crate) commands_segment_bytes: u64,
     /// Producers, each a client of its own.
     pub(crate) producers: u32,
+    /// Records that all of them together send in a second, at most, over all of their time: after an outage they send
+    /// faster until they have caught up. Most seeds send few: more of the same costs time that other seeds make better use of.
+    pub(crate) records_per_second: u64,
     /// Bytes that a record's value has at most.
     pub(crate) value_bytes_max: u64,
     /// Records that a producer sends at once, at most.
@@ -77,6 +80,8 @@ pub(crate) struct Plan {
     pub(crate) trims: bool,
     /// Pause of a producer between two rounds, at most.
     pub(crate) pause_ms_max: u64,
+    /// Pause between two probes of another broker.
+    pub(crate) probe: Duration,
     /// How soon an idle group sleeps; zero: never.
     pub(crate) sleep_after: Duration,
     /// Whether all producers rest now and then, so that partitions fall asleep.
@@ -98,6 +103,7 @@ impl Plan {
     pub(crate) fn new(seed: u64, length: Duration, calm: bool) -> Self {
         let mut dice = Dice::new(seed, "plan");
         let (mut sleep, mut commands) = (Dice::new(seed, "sleep"), Dice::new(seed, "commands"));
+        let mut pace = Dice::new(seed, "pace");
         let moves = dice.percent(MOVES_PERCENT);
         let brokers = if !moves && dice.percent(75) { 3 } else { 5 };
         let end = length;
@@ -113,6 +119,7 @@ impl Plan {
             segment_bytes: dice.pick(&[4096, 16 * 1024, 64 * 1024, 1024 * 1024]),
             commands_segment_bytes: commands.pick(&[4096, 16 * 1024, 4 * 1024 * 1024]),
             producers: dice.within(1..4) as u32,
+            records_per_second: pace.pick(&[25, 25, 40, 80]),
             value_bytes_max: dice.pick(&[24, 200, 2000]),
             round_max: dice.pick(&[8, 20, 60]),
             batch_bytes: dice.pick(&[400, 4_000, 256 * 1024]),
@@ -120,6 +127,7 @@ impl Plan {
             groups: dice.percent(30),
             views: dice.percent(30),
             pause_ms_max: dice.pick(&[20, 40, 100]),
+            probe: pace.pick(&[100, 250].map(Duration::from_millis)),
             sleep_after: sleep.pick(&[0, 100, 400, 2_000].map(Duration::from_millis)),
             lulls: sleep.percent(50),
             trims: sleep.percent(30),

@@ -12,11 +12,6 @@ use crate::history::Ack;
 use crate::invariants::acks_are_durable_at_a_majority as durable;
 use crate::workload::{DELIVERY, Failure, Stage, TOPIC, now};
 
-/// Records that all producers together send in a second, at most, over all of their time: after an outage
-/// they send faster until they have caught up. More of the same would cost time that other seeds make
-/// better use of.
-const RECORDS_PER_SECOND_MAX: u64 = 80;
-
 /// One ack in so many is looked up on the disks.
 const ACKS_PER_LOOK_UP: u64 = 8;
 
@@ -41,7 +36,7 @@ impl Stage {
             {
                 sleep(dice.ms(1..self.plan.pause_ms_max) + self.plan.lull(now())).await;
                 let all = sent * u64::from(self.plan.producers);
-                let due = begun + Duration::from_millis(all * 1_000 / RECORDS_PER_SECOND_MAX);
+                let due = begun + Duration::from_millis(all * 1_000 / self.plan.records_per_second);
                 sleep(due.saturating_sub(now())).await;
             }
         }

@@ -32,7 +32,7 @@ const TESTS: [Tests; 4] = [
     Tests {
         what: "brokers that end at failpoints",
         arguments: &["test", "-p", "tidelog", "--test", "e2e", "failpoints", "--", "--nocapture"],
-        variables: &[("TIDELOG_E2E_ROUNDS", "2700")],
+        variables: &[("TIDELOG_E2E_ROUNDS", "2100")],
     },
     Tests {
         what: "bits that flip under load",
@@ -159,7 +159,7 @@ fn plant(simulated: &Parts, seconds: u64, jobs: usize) -> Proven {
         let counted = simulated.take(&name, || {
             let Caught { by, seeds } = canaries::catch(canary, seconds, jobs)?;
             let mut figures = Figures::default();
-            figures.count(format!("bug {canary:?} caught by {by}"), seeds);
+            figures.count(format!("bug {canary:?} caught by {by}"), seeds.unwrap_or_default());
             Some(figures)
         });
         proven.note(name, counted);

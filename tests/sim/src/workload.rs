@@ -159,6 +159,7 @@ impl Stage {
         // What has just been healed is given some time: brokers start.
         sleep(STARTS_WITHIN).await;
         self.write_everywhere(&client, WRITES_WITHIN).await?;
+        self.change_metadata(&client.admin()).await?;
         // Where brokers leave, whoever has them leave looks at more than this.
         if self.plan.moves && self.plan.roster.is_none() {
             self.drains_end(&client.admin()).await;
@@ -387,6 +388,15 @@ impl Stage {
                 let what = format!("partition {partition} after {took:?}: {sent:?}");
                 self.history.violated("healed_partitions_take_writes", what);
             }
+        }
+        Ok(())
+    }
+
+    /// So do the metadata, without which partitions can go on for long.
+    async fn change_metadata(&self, admin: &Admin) -> Result<(), Failure> {
+        let for_ever = ("retention.ms".to_owned(), Some("-1".to_owned()));
+        if let Err(err) = admin.alter_configs(&TOPIC.parse()?, [for_ever]).await {
+            self.history.violated("healed_metadata_take_writes", err.to_string());
         }
         Ok(())
     }
