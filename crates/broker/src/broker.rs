@@ -517,6 +517,7 @@ async fn open_metadata(
             opened => return opened,
         }
         loop {
+            node.call_back();
             let others: BTreeSet<NodeId> = first.iter().copied().chain(node.live()).collect();
             let others: Vec<NodeId> = others.into_iter().collect();
             let Err(err) = node.refill(GroupId::METADATA, &others).await else { break };

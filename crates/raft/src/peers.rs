@@ -15,6 +15,9 @@ use crate::link::connector::Connector;
 use crate::link::peer::{Peer, PeerStatus, Probing};
 use crate::pace::Pace;
 
+/// Callers that are remembered though nobody has named them.
+const STRANGERS_MAX: usize = 1024;
+
 /// A death or a return, told to whoever follows liveness.
 pub(crate) type Liveness = BTreeMap<NodeId, PeerStatus>;
 
@@ -44,6 +47,8 @@ pub(crate) struct Peers {
 struct Known {
     peers: BTreeMap<NodeId, Arc<Peer>>,
     addresses: BTreeMap<NodeId, String>,
+    /// Nodes that have called without having been named, and where they say that they listen.
+    strangers: BTreeMap<NodeId, String>,
     tasks: JoinSet<()>,
 }
 
@@ -160,14 +165,27 @@ impl Peers {
         self.cast_out.subscribe()
     }
 
-    /// A node that this one has heard of says where it listens. It counts beside the address that was
+    /// A node says where it listens. It counts beside the address that was
     /// told for it, which may be of before: a leader that does not find a broker any more is the very
     /// one that the broker would have to tell.
     pub(crate) fn met(&self, node: NodeId, address: &str) {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(peer) = known.peers.get(&node) {
             peer.said(address);
         }
+        if !known.addresses.contains_key(&node) && known.strangers.len() < STRANGERS_MAX {
+            known.strangers.insert(node, address.to_owned());
+        }
+    }
+
+    /// Adds the addresses of those who have called to those that were told.
+    pub(crate) fn call_back(self: &Arc<Self>) {
+        let addresses = {
+            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let strangers = std::mem::take(&mut known.strangers);
+            strangers.into_iter().chain(known.addresses.clone()).collect()
+        };
+        self.set_addresses(addresses);
     }
 
     /// The state of every peer, as it changes.

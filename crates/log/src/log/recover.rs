@@ -365,12 +365,13 @@ impl Recovery<'_> {
             let torn_end = segment::blank_from(&*file, position, end);
             let torn_end = torn_end.map_err(unread)?;
             self.torn_bytes += torn_end - position;
-            file.set_len(position).map_err(self.io("cut", &segment.path))?;
             segment.cut(position);
             break;
         }
         segment.set_index(index);
         if is_last {
+            // Also where it seems to end there: the sync of an earlier cut may have failed.
+            file.set_len(position).map_err(self.io("cut", &segment.path))?;
             // What a killed process wrote may be in the page cache only. If it died of a failed sync
             // the system takes those pages for clean, and only a new write makes them dirty.
             disk::rewrite(&*file, safe_end..position).map_err(self.io("rewrite", &segment.path))?;

@@ -5,7 +5,7 @@ use std::io::IoSlice;
 use tidelog_log::OpenError;
 use tidelog_log::disk::{Disk, Open};
 use tidelog_log::flusher::FlushJob;
-use tidelog_log::sim::{CrashPlan, SimDisk};
+use tidelog_log::sim::{Action, CrashPlan, Fault, SimDisk};
 use tidelog_types::LogIndex;
 
 use crate::support::*;
@@ -290,4 +290,19 @@ fn rot(
     file.read_at(&mut byte, at).unwrap();
     file.write_at(&[std::io::IoSlice::new(&[byte[0] ^ 0x10])], at).unwrap();
     std::sync::Arc::clone(log)
+}
+
+/// Blank room that came back behind a closed segment would be taken for damage.
+#[test]
+fn a_cut_whose_sync_failed_is_made_again() {
+    let disk = written(3);
+    let (name, end) = (path(0, "log"), entries_end(&disk, &path(0, "log")));
+    let file = disk.open(&name, Open::Write).unwrap();
+    assert!(file.len().unwrap() > end);
+    file.set_len(end).unwrap();
+    disk.fail(Fault { action: Action::Sync, path: ".log".into(), after: 0, times: 1 });
+    file.sync_data().unwrap_err();
+    drop(Node::start(&disk).open());
+    disk.crash(CrashPlan::LoseAll);
+    assert_eq!(disk.file_len(&name).unwrap(), end);
 }

@@ -125,6 +125,12 @@ impl Node {
         Err(RepairError::NoHelp(problem))
     }
 
+    /// Dials the nodes that have called this one, too, until [`Node::set_addresses`] says otherwise: while its metadata are
+    /// damaged it knows in no other way of those that joined later, and one of them may lead.
+    pub fn call_back(&self) {
+        self.shared.peers.call_back();
+    }
+
     /// Takes the leader's vote over, as its append would, unless the one here is for a later term.
     ///
     /// Then nobody was elected in that term before this replica stepped out: one of its voters would have

@@ -1,5 +1,6 @@
 //! Damage to a disk is found, and mended with what the other replicas hold, while acks go on.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -517,4 +518,31 @@ async fn a_replica_that_cannot_save_its_leaders_vote_takes_no_entry() {
         node.refill(cluster.group, &[leader, heir, id]).await.unwrap_err();
     }
     assert_eq!(held(), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_read_that_fails_at_a_start_takes_no_replica_out() {
+    let (mut cluster, count) = written().await;
+    let id = cluster.leader().await;
+    cluster.kill(id).await;
+    let path = segments(&cluster, id)[0].to_string_lossy().into_owned();
+    disk(&cluster, id).fail(Fault { action: Action::Read, path, after: 0, times: 1 });
+    cluster.restart(id).await;
+    goes_on(&cluster, count).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_knows_of_nobody_calls_back_who_has_called() {
+    let (mut cluster, _) = written().await;
+    let (id, caller) = (*cluster.ids().first().unwrap(), *cluster.ids().last().unwrap());
+    cluster.running[&id].node.set_addresses(BTreeMap::new());
+    cluster.kill(caller).await;
+    until("it is missed", || !cluster.running[&id].node.live().contains(&caller)).await;
+    cluster.restart(caller).await;
+    let node = &cluster.running[&id].node;
+    until("it is found", || {
+        node.call_back();
+        node.live().contains(&caller)
+    })
+    .await;
 }
