@@ -425,7 +425,7 @@ async fn a_replica_that_is_alone_is_left_as_it_is_when_it_cannot_be_read() {
     cluster.kill(id).await;
     let disk = disk(&cluster, id);
     // The head can be read, and what is behind it cannot.
-    disk.fail(Fault { action: Action::Read, path: "0.log".to_owned(), after: 1, times: 1 });
+    disk.fail(Fault { action: Action::Read, path: "0.log".to_owned(), after: 1, times: u64::MAX });
     let out = cluster.stays_out(id).await;
     assert!(out.contains("no other voter"), "{out}");
     disk.heal();
