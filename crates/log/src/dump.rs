@@ -9,12 +9,11 @@ use smallvec::SmallVec;
 use tidelog_types::batch::Info;
 use tidelog_types::{GroupId, LogIndex};
 
-use crate::disk::{Disk, File, Open};
+use crate::disk::{self, Disk, File, Open};
 use crate::entry::{Header, Kind};
-use crate::envelope;
 use crate::error::OpenError;
 use crate::frontier::Frontier;
-use crate::segment::{Head, HeadError, ScanError, Scanned, Scanner, blank_from, find_any};
+use crate::segment::{Head, HeadError, ScanError, Scanned, Scanner, blank_from};
 use crate::start::{MalformedStart, StartPoint};
 use crate::votes::{self, GroupRecord};
 
@@ -124,7 +123,7 @@ pub fn segment(disk: &dyn Disk, path: &Path) -> Result<Segment, OpenError> {
     let file = disk.open(path, Open::Read).map_err(OpenError::io("open", path))?;
     let bytes = file.len().map_err(OpenError::io("open", path))?;
     let mut head = [0; Head::BYTES];
-    let read = file.read_at(&mut head, 0).map_err(OpenError::io("read", path))?;
+    let read = disk::read(&*file, &mut head, 0).map_err(OpenError::io("read", path))?;
     let head = Head::decode(&head[..read]).map_err(|err| match err {
         HeadError::NewerFormat(format) => {
             OpenError::NewerFormat { path: path.to_owned(), format, supported: Head::FORMAT }
@@ -140,7 +139,7 @@ pub fn segment(disk: &dyn Disk, path: &Path) -> Result<Segment, OpenError> {
 
 /// Reads a start point.
 pub fn start_point(disk: &dyn Disk, path: &Path) -> Result<StartPoint, OpenError> {
-    let bytes = crate::disk::read_all(disk, path).map_err(OpenError::io("read", path))?;
+    let bytes = disk::read_all(disk, path).map_err(OpenError::io("read", path))?;
     StartPoint::decode(&bytes.into()).map_err(|err| match err {
         MalformedStart::NewerFormat(format) => {
             let supported = StartPoint::FORMAT;
@@ -152,7 +151,7 @@ pub fn start_point(disk: &dyn Disk, path: &Path) -> Result<StartPoint, OpenError
 
 /// Reads a node's votes: the newest record of each group.
 pub fn votes(disk: &dyn Disk, path: &Path) -> Result<Vec<(GroupId, GroupRecord)>, OpenError> {
-    let bytes = crate::disk::read_all(disk, path).map_err(OpenError::io("read", path))?;
+    let bytes = disk::read_all(disk, path).map_err(OpenError::io("read", path))?;
     votes::read(&bytes, path)
 }
 
@@ -170,21 +169,10 @@ impl Segment {
     /// Steps over what is damaged, to the next whole entry. Nothing is, if all that is left is room for entries
     /// that were never written.
     fn damaged(&mut self, position: u64, reason: String) -> io::Result<Option<Damage>> {
-        let (generation, end) = (self.head.generation, self.head.bytes);
-        let behind = position + envelope::ALIGN;
-        let resumes_at = find_any(&*self.file, generation, behind, end)?;
-        match resumes_at {
-            Some(at) => {
-                let file = Arc::clone(&self.file);
-                self.scanner = Scanner::new(file, generation, at, end, CHUNK_BYTES);
-                self.frontier = None;
-            }
-            None => {
-                self.ended = true;
-                if blank_from(&*self.file, position, end)? == position {
-                    return Ok(None);
-                }
-            }
+        let resumes_at = self.scanner.pass_damage(|_| true)?;
+        (self.frontier, self.ended) = (None, resumes_at.is_none());
+        if self.ended && blank_from(&*self.file, position, self.head.bytes)? == position {
+            return Ok(None);
         }
         Ok(Some(Damage { position, reason, resumes_at }))
     }

@@ -19,7 +19,7 @@
 //!   [`TimedDisk`](disk::TimedDisk) looks at a clock, for people to read.
 //! - `append` does no I/O. No lock is held across I/O, except a log's own flush lock.
 //! - A completion is called after the fsync that covers it, in the order of the appends.
-//! - The first failed write or fsync poisons a log or the votes: nothing is ever retried. A full disk
+//! - The first failed write or fsync poisons a log or the votes: neither is ever retried. A full disk
 //!   alone is waited out, see [`Room`].
 //! - Every byte that is served was checked against a CRC after it came from the disk.
 

@@ -106,6 +106,19 @@ pub(crate) fn is_unreadable(err: &io::Error) -> bool {
     err.raw_os_error() == Some(EIO)
 }
 
+/// [`File::read_at`], a second time if the disk answers EIO. What cannot be read counts as damaged, and one read that
+/// fails must not cost a copy: it may be the one that a majority needs.
+pub(crate) fn read(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    match file.read_at(buffer, position) {
+        Err(error) if is_unreadable(&error) => {
+            let read = file.read_at(buffer, position)?;
+            tracing::warn!(%error, position, "the disk answered a read only when it was asked again");
+            Ok(read)
+        }
+        read => read,
+    }
+}
+
 /// Reads a whole small file.
 ///
 /// # Errors
@@ -122,7 +135,7 @@ pub fn read_up_to(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Ve
     let file = disk.open(path, Open::Read)?;
     let wanted = file.len()?.min(bytes_max);
     let mut bytes = vec![0; usize::try_from(wanted).map_err(io::Error::other)?];
-    let read = file.read_at(&mut bytes, 0)?;
+    let read = read(&*file, &mut bytes, 0)?;
     bytes.truncate(read);
     Ok(bytes)
 }
@@ -134,7 +147,7 @@ pub(crate) fn rewrite(file: &dyn File, range: Range<u64>) -> io::Result<()> {
     let mut chunk = vec![0; bytes_max];
     while position < range.end {
         let wanted = (range.end - position).min(bytes_max as u64) as usize;
-        let read = file.read_at(&mut chunk[..wanted], position)?;
+        let read = read(file, &mut chunk[..wanted], position)?;
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -181,7 +181,7 @@ fn copy(disk: &dyn Disk, from: &Path, to: &dyn File, range: Range<u64>) -> io::R
     let mut position = range.start;
     while position < range.end {
         let wanted = (range.end - position).min(chunk.len() as u64) as usize;
-        match file.read_at(&mut chunk[..wanted], position) {
+        match disk::read(&*file, &mut chunk[..wanted], position) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(read) => {
                 to.write_at(&[IoSlice::new(&chunk[..read])], position)?;
@@ -209,8 +209,8 @@ mod tests {
         let (from, aside) = (Path::new("/damaged"), Path::new("/kept"));
         let bytes: Vec<u8> = (0..SECTOR_BYTES * 3).map(|n| (n / SECTOR_BYTES) as u8 + 1).collect();
         disk.open(from, Open::Create).unwrap().write_at(&[IoSlice::new(&bytes)], 0).unwrap();
-        // All at once, and then the first sector.
-        disk.fail(Fault { action: Action::Read, path: "damaged".into(), after: 0, times: 2 });
+        // All at once, and then the first sector, each twice.
+        disk.fail(Fault { action: Action::Read, path: "damaged".into(), after: 0, times: 4 });
         keep_aside(&disk, from, aside).unwrap();
         let kept = disk::read_all(&disk, aside).unwrap();
         assert_eq!(kept.len(), bytes.len());

@@ -183,7 +183,7 @@ impl Recovery<'_> {
         let file = file.map_err(self.io("open", &path))?;
         let bytes = file.len().map_err(self.io("open", &path))?;
         let mut head = [0; Head::BYTES];
-        let read = match file.read_at(&mut head, 0) {
+        let read = match disk::read(&*file, &mut head, 0) {
             Ok(read) => read,
             Err(err) => return Err(self.unread(&path, 0, Some(index), err)),
         };

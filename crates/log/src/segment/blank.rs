@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::Segment;
-use crate::disk::{File, Open};
+use crate::disk::{self, File, Open};
 use crate::envelope::ALIGN;
 use crate::room::Failure;
 
@@ -86,7 +86,7 @@ pub(crate) fn blank_from(file: &dyn File, mut position: u64, end: u64) -> io::Re
     let mut chunk = vec![0; end.saturating_sub(position).min(CHUNK_BYTES) as usize];
     while position < end {
         let wanted = (end - position).min(CHUNK_BYTES) as usize;
-        let read = file.read_at(&mut chunk[..wanted], position)?;
+        let read = disk::read(file, &mut chunk[..wanted], position)?;
         if read == 0 {
             break;
         }

@@ -16,7 +16,7 @@ use tidelog_types::{LogIndex, Offset, Timestamp, canary};
 pub(crate) use blank::blank_from;
 pub(crate) use head::{Head, HeadError};
 pub(crate) use index::{Index, Point};
-pub(crate) use scan::{ScanError, Scanned, Scanner, find_any, find_behind};
+pub(crate) use scan::{ScanError, Scanned, Scanner, find_behind};
 pub use slice::SegmentSlice;
 
 use crate::disk::{self, Disk, File, Open};
@@ -286,7 +286,7 @@ impl Segment {
         let file = self.disk.open(&self.path, Open::Read);
         let file = file.map_err(Error::io("open segment", &self.path))?;
         let mut head = [0; Head::BYTES];
-        let read = file.read_at(&mut head, 0).map_err(|err| self.unread(0, err))?;
+        let read = disk::read(&*file, &mut head, 0).map_err(|err| self.unread(0, err))?;
         Ok(Head::decode(&head[..read]) == Ok(self.head))
     }
 
@@ -372,7 +372,7 @@ impl Segment {
             Err(err) => return Err(Error::io("open index", path)(err)),
         };
         let mut head = [0; Index::HEAD_BYTES];
-        match file.read_at(&mut head, 0) {
+        match disk::read(&*file, &mut head, 0) {
             Ok(_) => Ok(Index::decode_newest(&head, self.head.generation, self.end())),
             Err(err) if disk::is_unreadable(&err) => Ok(None),
             Err(err) => Err(Error::io("read index", path)(err)),

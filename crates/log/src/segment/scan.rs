@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use tidelog_types::batch::Info;
 use tidelog_types::{LogIndex, Timestamp};
 
-use crate::disk::File;
+use crate::disk::{self, File};
 use crate::entry::Kind;
 use crate::envelope::{self, ALIGN, ENVELOPE_BYTES_MIN, Envelope, Extent, Flaw};
 use crate::frontier::Frontier;
@@ -133,16 +133,24 @@ impl Scanner {
                 Ok((_, extent)) => self.position += extent.padded(),
                 Err(ScanError::Flaw(position, flaw)) => {
                     let is_wanted = |found: &Envelope| found.header.position.index == index;
-                    let behind = position + ALIGN;
-                    let found = find(&*self.file, self.generation, behind, self.end, is_wanted);
-                    let found = found.map_err(ScanError::Io)?;
-                    self.position = found.ok_or(ScanError::Flaw(position, flaw))?.0;
+                    let found = self.pass_damage(is_wanted).map_err(ScanError::Io)?;
+                    found.ok_or(ScanError::Flaw(position, flaw))?;
                     break;
                 }
                 Err(err) => return Err(err),
             }
         }
         Ok(())
+    }
+
+    /// Goes on behind the damage at the position, at the first whole envelope that is `wanted`; where that is. Without
+    /// one it stays where it is.
+    pub(crate) fn pass_damage(
+        &mut self,
+        wanted: impl Fn(&Envelope) -> bool,
+    ) -> io::Result<Option<u64>> {
+        let found = find(&*self.file, self.generation, self.position + ALIGN, self.end, wanted)?;
+        Ok(found.map(|(position, _)| position).inspect(|position| self.position = *position))
     }
 
     fn envelope(&mut self) -> Result<(Envelope, Extent), ScanError> {
@@ -194,11 +202,10 @@ impl Scanner {
     /// The next entry that is whole, behind whatever damage; `None` at the end, and where the disk refuses.
     pub(crate) fn next_whole(&mut self) -> Option<Scanned> {
         loop {
-            let behind = match self.next() {
-                Err(ScanError::Flaw(position, _)) => position + ALIGN,
+            match self.next() {
+                Err(ScanError::Flaw(..)) => self.pass_damage(|_| true).ok()??,
                 read => return read.ok()?,
             };
-            self.position = find_any(&*self.file, self.generation, behind, self.end).ok()??;
         }
     }
 
@@ -219,7 +226,7 @@ impl Scanner {
 
 fn read(file: &dyn File, position: u64, bytes: usize) -> io::Result<Bytes> {
     let mut chunk = BytesMut::zeroed(bytes);
-    let read = file.read_at(&mut chunk, position)?;
+    let read = disk::read(file, &mut chunk, position)?;
     chunk.truncate(read);
     Ok(chunk.freeze())
 }
@@ -240,16 +247,6 @@ pub(crate) fn find_behind(
         |envelope: &Envelope| envelope.header.position.index > index && envelope.synced_end > index;
     let found = find(file, generation, from, end, witnesses)?;
     Ok(found.map(|(_, envelope)| envelope.header.position.index))
-}
-
-/// Looks for the next whole envelope of this file; where it begins.
-pub(crate) fn find_any(
-    file: &dyn File,
-    generation: u64,
-    from: u64,
-    end: u64,
-) -> io::Result<Option<u64>> {
-    Ok(find(file, generation, from, end, |_| true)?.map(|(position, _)| position))
 }
 
 fn find(

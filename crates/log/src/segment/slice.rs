@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::{Scanned, Segment};
+use crate::disk;
 use crate::entry::Header;
 use crate::envelope::Envelope;
 use crate::error::Error;
@@ -43,10 +44,7 @@ impl SegmentSlice {
 
     fn read(&self) -> Result<SmallVec<[Bytes; 1]>, Error> {
         let mut bytes = BytesMut::zeroed(self.bytes);
-        let read = self
-            .segment
-            .file()?
-            .read_at(&mut bytes, self.position)
+        let read = disk::read(&*self.segment.file()?, &mut bytes, self.position)
             .map_err(|err| self.segment.unread(self.position, err))?;
         bytes.truncate(read);
         let bytes = bytes.freeze();

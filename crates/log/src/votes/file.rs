@@ -121,9 +121,8 @@ impl VotesFile {
 
         let (groups, next) = replay(&bytes, &head, &path)?;
         let end = position(next);
-        if end < bytes.len() as u64 {
-            file.set_len(end).map_err(io("cut"))?;
-        }
+        // Also where it seems to end there: the sync of an earlier cut may have failed.
+        file.set_len(end).map_err(io("cut"))?;
         // What a killed process wrote, or renamed, may be in the page cache only. If it died of a
         // failed sync the system takes those pages for clean, and only a new write makes them dirty.
         disk::rewrite(&*file, 0..end).map_err(io("rewrite"))?;

@@ -55,12 +55,23 @@ fn the_first_failure_poisons_the_log_and_nothing_is_lost() {
 }
 
 #[test]
+fn no_read_that_fails_once_keeps_a_log_from_being_opened_and_read() {
+    for after in 0..100 {
+        let disk = SimDisk::new();
+        fill(&Node::start(&disk).create(), 1, 30);
+        disk.fail(Fault { action: Action::Read, path: String::new(), after, times: 1 });
+        let log = Node::start(&disk).cache_bytes(0).open().log;
+        assert_eq!(all(&log).len(), 30, "read {after}");
+    }
+}
+
+#[test]
 fn a_failed_read_is_an_error_and_not_the_end_of_the_log() {
     let disk = SimDisk::new();
     let node = Node::start(&disk).cache_bytes(0);
     let log = node.create();
     fill(&log, 1, 30);
-    disk.fail(Fault { action: Action::Read, path: ".log".into(), after: 0, times: 3 });
+    disk.fail(Fault { action: Action::Read, path: ".log".into(), after: 0, times: 6 });
     assert_eq!(log.read(offset(0), offset(60), 100).unwrap_err().kind(), ErrorKind::Corrupt);
     assert!(log.entries(LogIndex(3)..LogIndex(9), 100).is_err());
     assert!(log.position_of(LogIndex(2)).is_err());

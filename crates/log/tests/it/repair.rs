@@ -307,7 +307,7 @@ fn recovery_takes_what_cannot_be_read_for_damage() {
     let all = Node::start(&disk).open().log.segments();
     let last = path(all.last().unwrap().first_index.0, "log").to_string_lossy().into_owned();
     // Its head can be read the first time.
-    disk.fail(Fault { action: Action::Read, path: last, after: 1, times: 2 });
+    disk.fail(Fault { action: Action::Read, path: last, after: 1, times: 4 });
     let node = Node::start(&disk);
     let refused = node.try_open().map(|opened| opened.log).unwrap_err();
     assert!(matches!(refused, OpenError::Corrupt { .. }), "{refused}");

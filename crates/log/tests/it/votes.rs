@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tidelog_log::disk::{Disk, Open};
 use tidelog_log::flusher::{InlineFlusher, StepFlusher};
 use tidelog_log::sim::{Action, CrashPlan, Fault, SimDisk};
 use tidelog_log::{OpenError, Vote, VotesLog};
@@ -234,9 +235,23 @@ fn votes_that_are_not_read_again_for_want_of_something_are_not_damaged() {
     votes.scrub().unwrap_err();
     assert!(votes.poisoned().is_none());
     assert_eq!(votes.scrub().unwrap(), None);
-    disk.fail(Fault { action: Action::Read, path: "votes".into(), after: 0, times: 1 });
+    disk.fail(Fault { action: Action::Read, path: "votes".into(), after: 0, times: 2 });
     assert!(votes.scrub().unwrap().is_some(), "what the disk cannot read is");
     assert_eq!(votes.scrub().unwrap(), None);
+}
+
+/// Records that came back behind newer ones could pass for the newest.
+#[test]
+fn a_cut_whose_sync_failed_is_made_again() {
+    let disk = SimDisk::new();
+    open(&disk).unwrap().create(group(), sure());
+    let votes = disk.open(&file(), Open::Write).unwrap();
+    votes.set_len(HEAD_BYTES).unwrap();
+    disk.fail(Fault { action: Action::Sync, path: "votes".into(), after: 0, times: 1 });
+    votes.sync_all().unwrap_err();
+    let _open = open(&disk).unwrap();
+    disk.crash(CrashPlan::LoseAll);
+    assert!(open(&disk).unwrap().get(group()).is_none());
 }
 
 #[test]

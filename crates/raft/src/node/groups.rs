@@ -333,12 +333,7 @@ impl Node {
         let (env, shared) = (self.log_env(), Arc::clone(&self.shared));
         let open = executor::run(&*self.shared.env.executor, move || {
             if known {
-                let open = || Log::open(env.clone(), group, config.clone());
-                let opened = match open() {
-                    // One read that fails must not cost a copy: it may be the one that a majority needs.
-                    Err(log::OpenError::Corrupt { .. }) => open(),
-                    opened => opened,
-                };
+                let opened = Log::open(env, group, config);
                 opened.map(|opened| recovered(opened, &shared.scrubber.counters))
             } else {
                 Log::create(env, group, config, None)
