@@ -254,10 +254,15 @@ pub(crate) fn flip(rng: &mut StdRng, files: &[(PathBuf, u64)]) {
 /// counts as damage, and never as a copy that was not written.
 #[cfg(tidelog_faults)]
 pub(crate) fn settled_files(data: &Path) -> Vec<(PathBuf, u64)> {
-    let files = replicas(data, Whose::Users).concat();
-    let is_settled =
-        |path: &Path| path.extension().is_some_and(|it| it != "idx") && is_closed(path, &files);
-    files.iter().filter(|(path, _)| is_settled(path)).cloned().collect()
+    let settled = |mut files: Vec<(PathBuf, u64)>| {
+        let last =
+            files.iter().filter_map(|(path, _)| path.file_stem()).max().map(ToOwned::to_owned);
+        files.retain(|(path, _)| {
+            path.extension().is_some_and(|it| it != "idx") && path.file_stem() < last.as_deref()
+        });
+        files
+    };
+    replicas(data, Whose::Users).into_iter().flat_map(settled).collect()
 }
 
 /// Whether a later segment of the same replica is among `files`.

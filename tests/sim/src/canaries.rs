@@ -49,6 +49,11 @@ fn elsewhere(canary: Canary) -> Option<Test> {
     }
 }
 
+/// Whether a seed is to catch the bug, and not a test.
+pub(crate) fn is_simulated(canary: Canary) -> bool {
+    elsewhere(canary).is_none()
+}
+
 /// The bug of this name.
 pub(crate) fn parse(name: &str) -> Result<Canary, String> {
     Canary::named(name).ok_or_else(|| format!("no bug is called {name:?}"))

@@ -61,11 +61,13 @@ pub(crate) enum Kind {
     /// Bits of records, commands and commits flip that were safe, on a disk that is in use: all of them must be found
     /// and mended, though nobody reads them.
     Decay,
+    /// A read fails, and fails when it is made again: that counts as damage.
+    Unreadable,
 }
 
 impl Kind {
     /// The kinds that last: one at most in a run, for the cluster bears the loss of one copy.
-    pub(crate) const LASTING: [Self; 3] = [Self::Wipe, Self::Rot, Self::Decay];
+    pub(crate) const LASTING: [Self; 4] = [Self::Wipe, Self::Rot, Self::Decay, Self::Unreadable];
 
     /// Every other kind, but moves, which need brokers to move to, and repeats, which have dice of their own.
     pub(crate) const ALL: [Self; 14] = [
@@ -91,6 +93,7 @@ impl Kind {
             self,
             Self::PowerLossAtOperation
                 | Self::DiskErrors
+                | Self::Unreadable
                 | Self::FullDisk
                 | Self::TransferStorm
                 | Self::Moves
@@ -105,8 +108,8 @@ impl Kind {
     }
 
     /// Whether a process may end by itself for it, then or when it starts.
-    const fn hurts_disk(self) -> bool {
-        matches!(self, Self::DiskErrors | Self::FullDisk | Self::Wipe | Self::Rot | Self::Decay)
+    fn hurts_disk(self) -> bool {
+        matches!(self, Self::DiskErrors | Self::FullDisk) || Self::LASTING.contains(&self)
     }
 
     /// Whether it befalls one broker.
@@ -147,6 +150,7 @@ impl Fault {
             | Kind::PowerLossAtOperation
             | Kind::HungDisk
             | Kind::DiskErrors
+            | Kind::Unreadable
             | Kind::Wipe
             | Kind::Rot
             | Kind::Decay => (self.broker, self.aim) = (powerless, None),
@@ -255,7 +259,7 @@ impl Injector {
     fn end(&mut self, fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
         let Machine { disk, storms, .. } = &machines[fault.broker as usize - 1];
         let met = match fault.kind {
-            Kind::DiskErrors => disk.failed(),
+            Kind::DiskErrors | Kind::Unreadable => disk.failed(),
             Kind::FullDisk => disk.was_full(),
             Kind::TransferStorm => storms.transfers.raged(),
             Kind::Moves => storms.moves.raged(),
@@ -325,6 +329,11 @@ fn begin(
             machine.disk.fail(DiskFault { action, path, after: dice.within(0..30), times: 1 });
             machine.hurt = true;
         }
+        Kind::Unreadable => {
+            let (action, path) = (Action::Read, String::new());
+            machine.disk.fail(DiskFault { action, path, after: dice.within(0..30), times: 2 });
+            machine.hurt = true;
+        }
         Kind::FullDisk => {
             machine.disk.fill(dice.within(0..20_000));
         }
@@ -381,7 +390,7 @@ fn end(fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
             }
             machine.flusher.hang(0);
         }
-        Kind::DiskErrors => {
+        Kind::DiskErrors | Kind::Unreadable => {
             machine.disk.heal();
             machine.restart(sim);
         }

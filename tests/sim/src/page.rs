@@ -53,8 +53,10 @@ fn rows(figures: &Figures, prefix: &str, row: fn((&str, u64)) -> String) -> Stri
 }
 
 fn bug_row((caught, seeds): (&str, u64)) -> String {
-    let seeds = if seeds == 0 { "a test".to_owned() } else { seeds.to_string() };
-    format!("| `{}` | {seeds} |", caught.replace(" caught by ", "` | `"))
+    match caught.split_once(" fails test ") {
+        Some((bug, test)) => format!("| `{bug}` | `{test}` | a test |"),
+        None => format!("| `{}` | {seeds} |", caught.replace(" caught by ", "` | `")),
+    }
 }
 
 fn fault_row((kind, times): (&str, u64)) -> String {

@@ -30,8 +30,8 @@ impl Parts {
         if !changed.is_empty() {
             return Err(format!("commit first what is to be proven:\n{changed}"));
         }
-        let trees = git(&["ls-tree", "HEAD", "--"], code)?;
-        let name = format!("{:08x}", crc32c::crc32c(trees.as_bytes()));
+        let files = git(&["ls-files", "--stage", "--"], code)?;
+        let name = format!("{:08x}", crc32c::crc32c(files.as_bytes()));
         let folder =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reliability").join(name);
         fs::create_dir_all(&folder).map_err(|err| format!("{}: {err}", folder.display()))?;

@@ -21,8 +21,8 @@ const FAULTS_FROM: Duration = Duration::from_secs(5);
 /// The part of a run that is left for healing.
 const HEALED_SHARE: u32 = 3;
 
-/// Of so many seeds in a hundred one copy of something is gone for good.
-const LASTING_PERCENT: u64 = 25;
+/// Of so many seeds in a hundred one copy of something is damaged, or gone for good.
+const LASTING_PERCENT: u64 = 33;
 
 /// In so many seeds in a hundred replicas move; with them there are five brokers.
 const MOVES_PERCENT: u64 = 25;
@@ -223,7 +223,8 @@ impl Plan {
             let at = FAULTS_FROM + dice.ms(0..(self.heal - FAULTS_FROM).as_millis() as u64);
             // A replica that has moved away need not find its rot.
             let stay = !self.moves && self.roster.is_none();
-            let kinds: &[Kind] = if stay { &Kind::LASTING } else { &[Kind::Wipe] };
+            let kinds: &[Kind] =
+                if stay { &Kind::LASTING } else { &[Kind::Wipe, Kind::Unreadable] };
             let mut fault = self.fault(at, kinds, dice);
             if let Some(roster) = &self.roster {
                 // It is the broker with the lost disk that is replaced.

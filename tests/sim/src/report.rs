@@ -31,40 +31,39 @@ const TESTS: [Tests; 4] = [
     },
     Tests {
         what: "brokers that end at failpoints",
-        arguments: &["test", "-p", "tidelog", "--test", "e2e", "failpoints", "--", "--nocapture"],
+        arguments: &["test", "-p", "tidelog", "--test", "e2e", "failpoints::", "--", "--nocapture"],
         variables: &[("TIDELOG_E2E_ROUNDS", "2100")],
     },
     Tests {
         what: "bits that flip under load",
-        arguments: &["test", "-p", "tidelog", "--test", "e2e", "rot", "--", "--nocapture"],
+        arguments: &["test", "-p", "tidelog", "--test", "e2e", "rot::", "--", "--nocapture"],
         variables: &[("TIDELOG_E2E_ROUNDS", "90")],
     },
     Tests {
         what: "inputs that nobody meant",
-        arguments: &["run", "--release", "-p", "tidelog-fuzz"],
+        // Not as released: so arithmetic that overflows panics.
+        arguments: &["run", "-p", "tidelog-fuzz"],
         variables: &[],
     },
 ];
 
-/// What the simulated cluster is made of, and the tests that planted bugs are caught by.
-const SIMULATED: [&str; 12] = [
-    "Cargo.lock",
-    "Cargo.toml",
-    "crates/broker",
-    "crates/client",
-    "crates/log",
-    "crates/proto",
-    "crates/raft",
-    "crates/state",
-    "crates/testing",
-    "crates/types",
+/// What the simulated cluster is made of, as pathspecs of git.
+const SIMULATED: &[&str] = &[
+    "Cargo.*",
+    "crates",
     "proto",
     "tests/sim",
+    ":!crates/cli",
+    ":!*/tests/*",
+    ":!*.md",
+    // These only tell of it.
+    ":!tests/sim/src/page.rs",
+    ":!tests/sim/src/report.rs",
 ];
 
-/// What real processes are made of, and what tests them.
-const REAL: [&str; 7] =
-    ["Cargo.lock", "Cargo.toml", "crates", "proto", "tests/checker", "tests/e2e", "tests/fuzz"];
+/// What real processes are made of, and all tests.
+const REAL: &[&str] =
+    &["Cargo.*", "crates", "proto", "tests/checker", "tests/e2e", "tests/fuzz", ":!*.md"];
 
 /// Simulated seconds of a seed that counts.
 const SECONDS_MIN: u64 = 60;
@@ -87,7 +86,7 @@ pub(crate) fn run(seeds: Seeds, seconds: u64, jobs: usize) -> ExitCode {
 }
 
 fn report(seeds: Seeds, seconds: u64, jobs: usize) -> Result<PathBuf, String> {
-    let (simulated, real) = (Parts::of_commit(&SIMULATED)?, Parts::of_commit(&REAL)?);
+    let (simulated, real) = (Parts::of_commit(SIMULATED)?, Parts::of_commit(REAL)?);
     let figures = prove(&simulated, &real, seconds, seeds, jobs)?;
     let path = write(seeds, seconds, &figures)?;
     Parts::forget_others(&[&simulated, &real]).map_err(|err| err.to_string())?;
@@ -131,7 +130,7 @@ fn prove(
     }
     let all = thread::scope(|scope| {
         let proofs = [
-            scope.spawn(|| plant(simulated, seconds, jobs)),
+            scope.spawn(|| plant(simulated, real, seconds, jobs)),
             scope.spawn(|| simulate(simulated, seconds, seeds, jobs)),
             scope.spawn(|| test_all(real)),
         ];
@@ -152,14 +151,18 @@ fn prove(
 }
 
 /// Plants every bug, each of which must be caught.
-fn plant(simulated: &Parts, seconds: u64, jobs: usize) -> Proven {
+fn plant(simulated: &Parts, real: &Parts, seconds: u64, jobs: usize) -> Proven {
     let mut proven = Proven::default();
     for canary in Canary::ALL {
         let name = format!("planted bug {canary:?}");
-        let counted = simulated.take(&name, || {
+        let parts = if canaries::is_simulated(canary) { simulated } else { real };
+        let counted = parts.take(&name, || {
             let Caught { by, seeds } = canaries::catch(canary, seconds, jobs)?;
             let mut figures = Figures::default();
-            figures.count(format!("bug {canary:?} caught by {by}"), seeds.unwrap_or_default());
+            match seeds {
+                Some(seeds) => figures.count(format!("bug {canary:?} caught by {by}"), seeds),
+                None => figures.count(format!("bug {canary:?} fails test {by}"), 1),
+            }
             Some(figures)
         });
         proven.note(name, counted);
