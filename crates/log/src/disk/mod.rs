@@ -106,17 +106,24 @@ pub(crate) fn is_unreadable(err: &io::Error) -> bool {
     err.raw_os_error() == Some(EIO)
 }
 
-/// [`File::read_at`], a second time if the disk answers EIO. What cannot be read counts as damaged, and one read that
-/// fails must not cost a copy: it may be the one that a majority needs.
-pub(crate) fn read(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-    match file.read_at(buffer, position) {
-        Err(error) if is_unreadable(&error) => {
-            let read = file.read_at(buffer, position)?;
-            tracing::warn!(%error, position, "the disk answered a read only when it was asked again");
-            Ok(read)
-        }
-        read => read,
+/// Makes a call that changes nothing, a second time if the disk answers EIO. What cannot be read counts as damaged, and
+/// one call that fails must not cost a copy: it may be the one that a majority needs.
+fn insist<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    match call() {
+        Err(error) if is_unreadable(&error) => call()
+            .inspect(|_| tracing::warn!(%error, "the disk answered only when it was asked again")),
+        answer => answer,
     }
+}
+
+/// Opens a file to read only; see [`insist`].
+pub(crate) fn open_to_read(disk: &dyn Disk, path: &Path) -> io::Result<Arc<dyn File>> {
+    insist(|| disk.open(path, Open::Read))
+}
+
+/// [`File::read_at`]; see [`insist`].
+pub(crate) fn read(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    insist(|| file.read_at(buffer, position))
 }
 
 /// Reads a whole small file.
@@ -132,7 +139,7 @@ pub fn read_all(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
 /// # Errors
 /// As the disk fails.
 pub fn read_up_to(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let file = disk.open(path, Open::Read)?;
+    let file = open_to_read(disk, path)?;
     let wanted = file.len()?.min(bytes_max);
     let mut bytes = vec![0; usize::try_from(wanted).map_err(io::Error::other)?];
     let read = read(&*file, &mut bytes, 0)?;

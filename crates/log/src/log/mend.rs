@@ -169,14 +169,14 @@ fn as_new(entry: Scanned) -> NewEntry {
 pub(super) fn keep_aside(disk: &dyn Disk, path: &Path, aside: &Path) -> io::Result<()> {
     disk::remove_if_there(disk, aside)?;
     let kept = disk.open(aside, Open::Create)?;
-    let bytes = disk.open(path, Open::Read)?.len()?;
+    let bytes = disk::open_to_read(disk, path)?.len()?;
     // What the disk refuses ends what can be kept, not the repair.
     let _ = copy(disk, path, &*kept, 0..bytes);
     kept.sync_all()
 }
 
 fn copy(disk: &dyn Disk, from: &Path, to: &dyn File, range: Range<u64>) -> io::Result<()> {
-    let file = disk.open(from, Open::Read)?;
+    let file = disk::open_to_read(disk, from)?;
     let mut chunk = vec![0; CHUNK_BYTES];
     let mut position = range.start;
     while position < range.end {

@@ -310,7 +310,8 @@ impl Recovery<'_> {
         let file = if is_last {
             segment.writer().map_err(self.io("open", &segment.path))?
         } else {
-            self.env.disk.open(&segment.path, Open::Read).map_err(self.io("open", &segment.path))?
+            disk::open_to_read(&*self.env.disk, &segment.path)
+                .map_err(self.io("open", &segment.path))?
         };
         let generation = segment.head.generation;
         let start = Head::BYTES as u64;

@@ -132,7 +132,7 @@ impl Segment {
             }
         }
         // Not under the lock: two readers may both open it, and one handle is dropped.
-        let opened = self.disk.open(&self.path, Open::Read);
+        let opened = disk::open_to_read(&*self.disk, &self.path);
         self.alive()?;
         let file = opened.map_err(Error::io("open segment", &self.path))?;
         *lock(&self.file) = Some(Arc::clone(&file));
@@ -275,7 +275,7 @@ impl Segment {
     /// as it is. May block.
     pub(crate) fn scan_apart(&self, chunk: usize) -> Result<Scanner, Error> {
         let cuts = self.cuts();
-        let file = self.disk.open(&self.path, Open::Read);
+        let file = disk::open_to_read(&*self.disk, &self.path);
         let file = file.map_err(Error::io("open segment", &self.path))?;
         let (start, end) = (Head::BYTES as u64, self.end());
         Ok(Scanner::new(file, self.head.generation, start, end, chunk).since(cuts))
@@ -283,7 +283,7 @@ impl Segment {
 
     /// Whether the head on disk is the one that was written, read through a file handle of its own. May block.
     pub(crate) fn head_holds(&self) -> Result<bool, Error> {
-        let file = self.disk.open(&self.path, Open::Read);
+        let file = disk::open_to_read(&*self.disk, &self.path);
         let file = file.map_err(Error::io("open segment", &self.path))?;
         let mut head = [0; Head::BYTES];
         let read = disk::read(&*file, &mut head, 0).map_err(|err| self.unread(0, err))?;
@@ -366,7 +366,7 @@ impl Segment {
 
     fn read_newest(&self) -> Result<Option<Option<Timestamp>>, Error> {
         let path = self.beside("idx");
-        let file = match self.disk.open(&path, Open::Read) {
+        let file = match disk::open_to_read(&*self.disk, &path) {
             Ok(file) => file,
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(err) => return Err(Error::io("open index", path)(err)),

@@ -66,6 +66,17 @@ fn no_read_that_fails_once_keeps_a_log_from_being_opened_and_read() {
 }
 
 #[test]
+fn a_file_that_fails_to_open_once_is_not_damaged() {
+    for after in 0..30 {
+        let disk = SimDisk::new();
+        fill(&Node::start(&disk).create(), 1, 30);
+        let log = Node::start(&disk).cache_bytes(0).open().log;
+        disk.fail(Fault { action: Action::Open, path: String::new(), after, times: 1 });
+        assert_eq!(all(&log).len(), 30, "file {after}");
+    }
+}
+
+#[test]
 fn a_failed_read_is_an_error_and_not_the_end_of_the_log() {
     let disk = SimDisk::new();
     let node = Node::start(&disk).cache_bytes(0);
