@@ -169,11 +169,11 @@ pub(crate) async fn relieve(core: Arc<Core>, cluster: Arc<Cluster>) {
         if cluster.node.should_lead() {
             continue;
         }
-        let low = cluster.node.low_on_space();
+        let unfit = cluster.node.unfit_to_lead();
         let live = cluster.node.live();
         // Side by side: on a disk that hangs none of them sees that it is done.
         let led = cluster.hosted.all().into_iter();
-        let led = led.filter_map(|replica| Some((relief(&replica, &live, &low)?, replica)));
+        let led = led.filter_map(|replica| Some((relief(&replica, &live, &unfit)?, replica)));
         let hand_over = |(to, replica): (NodeId, Arc<Replica>)| {
             let core = &core;
             async move { hand_over(core, &replica, to).await }
@@ -184,12 +184,12 @@ pub(crate) async fn relieve(core: Arc<Core>, cluster: Arc<Cluster>) {
 
 /// Who lacks least of those that could lead a partition instead of this broker; nobody, where too few
 /// replicas have room for writes to go on.
-fn relief(replica: &Replica, live: &BTreeSet<NodeId>, low: &BTreeSet<NodeId>) -> Option<NodeId> {
+fn relief(replica: &Replica, live: &BTreeSet<NodeId>, unfit: &BTreeSet<NodeId>) -> Option<NodeId> {
     replica.partition()?;
     replica.leadership().filter(|now| now.role == Role::Leader && now.ready)?;
     let status = replica.raft_status()?;
     let matched = |node: &NodeId| status.matched.get(node).copied().flatten();
-    let could = |node: &&NodeId| live.contains(node) && !low.contains(node);
+    let could = |node: &&NodeId| live.contains(node) && !unfit.contains(node);
     if status.voters.iter().filter(could).count() <= status.voters.len() / 2 {
         return None;
     }
@@ -220,7 +220,7 @@ fn better_leader(
     if preferred == cluster.me || !settled(&preferred) {
         return None;
     }
-    if cluster.node.low_on_space().contains(&preferred) {
+    if cluster.node.unfit_to_lead().contains(&preferred) {
         return None;
     }
     let status = replica.raft_status()?;

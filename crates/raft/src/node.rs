@@ -314,7 +314,7 @@ impl Node {
     /// can tell whose is right: the times that a leader gives to records decide when they are deleted.
     #[must_use]
     pub fn should_lead(&self) -> bool {
-        self.shared.should_lead()
+        !self.shared.is_low_on_space() && !self.shared.is_clock_in_doubt()
     }
 
     /// Nodes whose wall clock is far off those of most others, or far ahead where there is no majority.
@@ -325,8 +325,15 @@ impl Node {
 
     /// Nodes that should lead nothing, as far as they have told; this one may be among them.
     #[must_use]
-    pub fn low_on_space(&self) -> BTreeSet<NodeId> {
+    pub fn unfit_to_lead(&self) -> BTreeSet<NodeId> {
         let me = (!self.should_lead()).then_some(self.id());
+        self.shared.peers.unfit_to_lead().into_iter().chain(me).collect()
+    }
+
+    /// Those of them that are so for their disk: they should be given no replica either.
+    #[must_use]
+    pub fn low_on_space(&self) -> BTreeSet<NodeId> {
+        let me = self.shared.is_low_on_space().then_some(self.id());
         self.shared.peers.low_on_space().into_iter().chain(me).collect()
     }
 
@@ -499,11 +506,13 @@ impl Groups for Shared {
         self.peers.met(node, address);
     }
 
-    fn should_lead(&self) -> bool {
+    fn is_low_on_space(&self) -> bool {
         let metadata = self.member(GroupId::METADATA);
-        *self.space.borrow() == DiskSpace::Enough
-            && metadata.is_none_or(|it| !it.has_failed())
-            && !self.clocks.is_doubtful()
+        *self.space.borrow() != DiskSpace::Enough || metadata.is_some_and(|it| it.has_failed())
+    }
+
+    fn is_clock_in_doubt(&self) -> bool {
+        self.clocks.is_doubtful()
     }
 
     fn clock(&self) -> Timestamp {

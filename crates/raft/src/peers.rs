@@ -202,10 +202,19 @@ impl Peers {
 
     /// Peers that answer and whose disk is nearly full.
     pub(crate) fn low_on_space(&self) -> BTreeSet<NodeId> {
+        self.live_and(Peer::is_low_on_space)
+    }
+
+    /// Peers that answer and should lead nothing.
+    pub(crate) fn unfit_to_lead(&self) -> BTreeSet<NodeId> {
+        self.live_and(Peer::is_unfit_to_lead)
+    }
+
+    fn live_and(&self, is_wanted: fn(&Peer) -> bool) -> BTreeSet<NodeId> {
         let live = self.live();
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let low = known.peers.iter().filter(|(_, peer)| peer.is_low_on_space());
-        low.map(|(node, _)| *node).filter(|node| live.contains(node)).collect()
+        let wanted = known.peers.iter().filter(|(_, peer)| is_wanted(peer));
+        wanted.map(|(node, _)| *node).filter(|node| live.contains(node)).collect()
     }
 
     /// What the wall clocks of the other brokers show now, by what they told last, dead or alive. Without those that

@@ -82,12 +82,8 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
             }
         }
     }
-    let off = cluster.node.clocks_off();
-    let mut low = cluster.node.low_on_space();
-    // They lead nothing for another reason.
-    low.retain(|node| !off.contains(node));
     let ids = |nodes: BTreeSet<NodeId>| nodes.iter().map(|node| node.broker.0).collect::<Vec<_>>();
-    let (low, off) = (ids(low), ids(off));
+    let (low, off) = (ids(cluster.node.low_on_space()), ids(cluster.node.clocks_off()));
     let controller = cluster.controller().filter(|node| live.contains(&node.broker));
     let status = if controller.is_none() || leaderless.count > 0 {
         HealthStatus::Unavailable

@@ -244,7 +244,7 @@ pub struct ProbeReply {
     /// Drawn anew each time the process starts: a restart within two probes shows as another run.
     #[prost(uint64, tag = "1")]
     pub run: u64,
-    /// Whether it should lead no partition: its disk is nearly full or hangs, for example.
+    /// Whether it should lead no partition and be given no replica: its disk is nearly full, hangs or fails.
     #[prost(bool, tag = "2")]
     pub low_on_space: bool,
     /// The wall clock, in milliseconds since the Unix epoch; 0 when it is not told.
@@ -253,6 +253,9 @@ pub struct ProbeReply {
     /// Whether a Beat is understood; a broker that does not say so is sent none.
     #[prost(bool, tag = "3")]
     pub beats: bool,
+    /// Whether it should lead no partition since its clock is far ahead, and nobody can tell whose is right.
+    #[prost(bool, tag = "5")]
+    pub clock_in_doubt: bool,
 }
 /// Beat is one heartbeat for all groups that the caller leads, the called node follows in, and in which
 /// nothing happens.

@@ -99,6 +99,8 @@ pub(crate) struct Peer {
     said: Mutex<Option<String>>,
     /// Whether it said that its disk is nearly full.
     low_on_space: AtomicBool,
+    /// Whether it said that its clock is in doubt.
+    clock_in_doubt: AtomicBool,
     /// When it was taken for dead last, or was found to have restarted.
     lost: Mutex<Option<Instant>>,
     /// What its wall clock showed, and when.
@@ -130,6 +132,7 @@ impl Peer {
             address: watch::Sender::new(None),
             said: Mutex::new(None),
             low_on_space: AtomicBool::new(false),
+            clock_in_doubt: AtomicBool::new(false),
             lost: Mutex::default(),
             clock: Mutex::default(),
             clock_news,
@@ -309,6 +312,11 @@ impl Peer {
         self.low_on_space.load(Ordering::Relaxed)
     }
 
+    /// Whether it said that, or that its clock is in doubt.
+    pub(crate) fn is_unfit_to_lead(&self) -> bool {
+        self.is_low_on_space() || self.clock_in_doubt.load(Ordering::Relaxed)
+    }
+
     /// What its wall clock shows now, if it has told.
     pub(crate) fn clock(&self) -> Option<Timestamp> {
         let (told, at) = (*self.clock.lock().unwrap_or_else(PoisonError::into_inner))?;
@@ -325,6 +333,7 @@ impl Peer {
     fn note(&self, answer: &RaftResponse, run: &mut Option<u64>) {
         let Some(Answer::Probe(reply)) = &answer.body else { return };
         self.low_on_space.store(reply.low_on_space, Ordering::Relaxed);
+        self.clock_in_doubt.store(reply.clock_in_doubt, Ordering::Relaxed);
         let before = self.clock();
         let clock = (reply.clock_ms > 0).then(|| (Timestamp(reply.clock_ms), Instant::now()));
         *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = clock;

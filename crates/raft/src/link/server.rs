@@ -116,8 +116,11 @@ pub(crate) trait Groups: Send + Sync + fmt::Debug + 'static {
     /// The wall clock.
     fn clock(&self) -> Timestamp;
 
-    /// Whether this node should lead groups: not when its disk is nearly full, for example.
-    fn should_lead(&self) -> bool;
+    /// Whether it is far ahead of others, and nobody can tell whose is right.
+    fn is_clock_in_doubt(&self) -> bool;
+
+    /// Whether the disk is nearly full, hangs or fails.
+    fn is_low_on_space(&self) -> bool;
 
     /// Whether there is room for more records, of whichever group.
     fn takes_records(&self) -> bool;
@@ -369,9 +372,13 @@ impl Demux {
         };
         match ask {
             Ask::Probe(_) => {
-                let (run, low_on_space) = (self.run, !self.groups.should_lead());
-                let clock_ms = self.groups.clock().0;
-                let reply = v1::ProbeReply { run, low_on_space, clock_ms, beats: true };
+                let reply = v1::ProbeReply {
+                    run: self.run,
+                    low_on_space: self.groups.is_low_on_space(),
+                    clock_ms: self.groups.clock().0,
+                    clock_in_doubt: self.groups.is_clock_in_doubt(),
+                    beats: true,
+                };
                 self.answer(stream, Answer::Probe(reply));
                 return Ok(());
             }

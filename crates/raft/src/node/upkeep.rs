@@ -136,8 +136,8 @@ pub(super) async fn clean_once(shared: &Shared) {
 pub(super) async fn hand_over_when_full(shared: Arc<Shared>) {
     let mut space = shared.space.subscribe();
     while space.wait_for(|space| *space >= DiskSpace::Full).await.is_ok() {
-        let low = shared.peers.low_on_space();
-        let roomy: BTreeSet<_> = shared.peers.live().difference(&low).copied().collect();
+        let unfit = shared.peers.unfit_to_lead();
+        let roomy: BTreeSet<_> = shared.peers.live().difference(&unfit).copied().collect();
         let commands: Vec<_> = {
             let groups = shared.groups();
             let of_commands = groups.values().filter(|it| !matches!(it.kind, Kind::Partition(_)));

@@ -189,6 +189,20 @@ async fn a_leader_whose_clock_is_days_off_stamps_records_with_the_time_of_the_ot
     }
 }
 
+/// Whoever is low on space is given no replica, and a drain may have nobody else.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_clock_is_in_doubt_should_not_lead_but_is_not_low_on_space() {
+    let mut cluster = Cluster::start(2, PartitionConfig::default()).await;
+    let ahead = *cluster.ids().first().unwrap();
+    cluster.kill(ahead).await;
+    cluster.clocks.insert(ahead, 24 * 60 * 60 * 1000);
+    cluster.restart(ahead).await;
+    for running in cluster.running.values() {
+        until("it knows", || running.node.unfit_to_lead() == [ahead].into()).await;
+        assert!(running.node.low_on_space().is_empty());
+    }
+}
+
 /// Whoever runs the node has to end with it: without the task the node looks well and is not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_tells_that_one_of_its_tasks_panicked() {
