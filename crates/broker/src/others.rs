@@ -7,12 +7,16 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tidelog_raft::Connector;
+use tokio::time::{Instant, timeout};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::limits;
 
 /// How long a dial may take.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A dial that ends later than this was left lying, for it would have timed out.
+const DIAL_STALE: Duration = Duration::from_secs(3);
 
 /// How often a connection is tried, used or not. On one that silently broke every call would time out,
 /// for as long as the system takes to notice: a quarter of an hour.
@@ -96,7 +100,6 @@ impl Others {
     fn open(&self, address: &str) -> io::Result<Channel> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|err| io::Error::new(io::ErrorKind::InvalidInput, err))?
-            .connect_timeout(DIAL_TIMEOUT)
             .http2_keep_alive_interval(PING_EVERY)
             .keep_alive_timeout(PING_TIMEOUT)
             // A call gives up before a ping does: only pings between calls find a dead connection.
@@ -105,9 +108,50 @@ impl Others {
             .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES);
         let (connector, address) = (Arc::clone(&self.connector), address.to_owned());
         let dial = tower::service_fn(move |_| {
-            let dial = connector.connect(address.clone());
-            async move { dial.await.map(TokioIo::new) }
+            let (connector, address) = (Arc::clone(&connector), address.clone());
+            async move { fresh(move || connector.connect(address.clone())).await.map(TokioIo::new) }
         });
         Ok(endpoint.connect_with_connector_lazy(dial))
+    }
+}
+
+/// Dials within [`DIAL_TIMEOUT`]. A channel leaves a dial lying when its call gives up, and the next call gets what came of
+/// it, however much later: that says nothing of the other broker any more, and it is dialed again.
+async fn fresh<T, F: Future<Output = io::Result<T>>>(mut dial: impl FnMut() -> F) -> io::Result<T> {
+    loop {
+        let began = Instant::now();
+        let dialed = timeout(DIAL_TIMEOUT, dial()).await;
+        if began.elapsed() < DIAL_STALE {
+            return dialed?;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_that_nobody_waited_for_fails_no_later_call() {
+        let mut answers = [Err(io::ErrorKind::ConnectionRefused.into()), Ok(())].into_iter();
+        let mut dial = pin!(fresh(|| {
+            let answer = answers.next().unwrap();
+            sleep(DIAL_TIMEOUT / 2).map(|()| answer)
+        }));
+        assert!(dial.as_mut().now_or_never().is_none());
+        sleep(DIAL_STALE).await;
+        dial.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dial_that_is_waited_for_times_out() {
+        let dialed = fresh(pending::<io::Result<()>>).await;
+        assert_eq!(dialed.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 }
