@@ -11,13 +11,14 @@ use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{Stream, StreamExt};
 use tidelog_proto::v1::produce_response::Result as Answer;
 use tidelog_proto::v1::{Appended, Error, ProduceRequest, ProduceResponse};
-use tidelog_raft::{PendingAppend, ProposeError};
+use tidelog_raft::{Leadership, PendingAppend, ProposeError};
 use tidelog_types::batch::{self, Info};
-use tidelog_types::{ErrorCode, GroupId, TOPIC_NAME_BYTES_MAX, failpoint};
+use tidelog_types::{ErrorCode, GroupId, TOPIC_NAME_BYTES_MAX, Term, failpoint};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Status, Streaming};
 
+use super::fetch::fresh_view;
 use super::produce_lanes::Lanes;
 use super::{Api, time, unfinished};
 use crate::access::{Operation, Resource};
@@ -146,6 +147,8 @@ impl Stream for ProduceStream {
 pub(super) struct Taken {
     cluster: Arc<Cluster>,
     replica: Arc<Replica>,
+    /// In which this broker led when it took the batch.
+    term: Term,
     pending: PendingAppend,
     info: Info,
     taken: Instant,
@@ -258,7 +261,7 @@ pub(super) fn enqueue(
     deadline: Instant,
     has_keys: bool,
 ) -> Result<Taken, Error> {
-    let (replica, _) = cluster.serving(group, api.listener)?;
+    let (replica, Leadership { term, .. }) = cluster.serving(group, api.listener)?;
     let Some(partition) = replica.partition() else {
         return Err(cluster.not_leader(group, api.listener));
     };
@@ -281,13 +284,13 @@ pub(super) fn enqueue(
     let pending = partition.enqueue(batch, info, permit);
     let pending = pending.map_err(|err| propose_error(api, cluster, group, &err))?;
     let cluster = Arc::clone(cluster);
-    Ok(Taken { cluster, replica, pending, info, taken: Instant::now(), deadline })
+    Ok(Taken { cluster, replica, term, pending, info, taken: Instant::now(), deadline })
 }
 
 impl Taken {
     /// What becomes of the batch, by its deadline.
     pub(super) async fn outcome(self, api: &Api) -> Result<Appended, Error> {
-        let Self { cluster, replica, pending, info, taken, deadline } = self;
+        let Self { cluster, replica, term, pending, info, taken, deadline } = self;
         let outcome = timeout_at(deadline, pending).await;
         api.core.counters.produce_times.record(taken.elapsed());
         let Ok(outcome) = outcome else {
@@ -295,6 +298,13 @@ impl Taken {
                 format!("no quorum of partition {} has written it in time", replica.group);
             return Err(Error::new(ErrorCode::RequestTimedOut, message));
         };
+        if let Err(ProposeError::Rejected(
+            ErrorCode::OutOfOrderSequence | ErrorCode::UnknownProducerId,
+        )) = outcome
+        {
+            // A leader that was deposed and has not noticed lacks batches that were acked.
+            confirm(api, &cluster, &replica, term).await?;
+        }
         let appended = outcome.map_err(|err| propose_error(api, &cluster, replica.group, &err))?;
         let counters = &api.core.counters;
         counters.produce_batches.add(1);
@@ -313,6 +323,14 @@ impl Taken {
             leader_epoch: term.unwrap_or_default().to_leader_epoch(),
         })
     }
+}
+
+/// Has a quorum confirm that this broker still leads in `term`.
+async fn confirm(api: &Api, cluster: &Cluster, replica: &Replica, term: Term) -> Result<(), Error> {
+    let deposed = || cluster.not_leader(replica.group, api.listener);
+    let partition = replica.partition().ok_or_else(deposed)?;
+    fresh_view(api, cluster, partition).await?;
+    if replica.leadership().is_some_and(|now| now.term == term) { Ok(()) } else { Err(deposed()) }
 }
 
 fn exhausted(message: &str) -> Error {
