@@ -6,8 +6,8 @@ use std::process::Command;
 /// Lines that a trace has at least: fewer, and it does not show what happened.
 const LINES_MIN: usize = 10_000;
 
-/// Seeds that are run twice; with the last two brokers join, are drained and removed.
-const SEEDS: [u64; 5] = [1, 2, 3, 8, 45];
+/// Seeds that are run twice; with 4 messages are dropped, with the last two brokers join, are drained and removed.
+const SEEDS: [u64; 6] = [1, 2, 3, 4, 8, 45];
 
 /// The exit code of a seed that held, but proves too little.
 const VOID: i32 = 3;
