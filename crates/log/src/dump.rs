@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use tidelog_types::batch::Info;
 use tidelog_types::{GroupId, LogIndex};
 
-use crate::disk::{self, Disk, File, Open};
+use crate::disk::{self, Disk, File};
 use crate::entry::{Header, Kind};
 use crate::error::OpenError;
 use crate::frontier::Frontier;
@@ -120,7 +120,7 @@ pub struct Segment {
 
 /// Opens a segment file to walk over its entries.
 pub fn segment(disk: &dyn Disk, path: &Path) -> Result<Segment, OpenError> {
-    let file = disk.open(path, Open::Read).map_err(OpenError::io("open", path))?;
+    let file = disk::open_to_read(disk, path).map_err(OpenError::io("open", path))?;
     let bytes = file.len().map_err(OpenError::io("open", path))?;
     let mut head = [0; Head::BYTES];
     let read = disk::read(&*file, &mut head, 0).map_err(OpenError::io("read", path))?;
