@@ -293,17 +293,20 @@ impl Taken {
         let Self { cluster, replica, term, pending, info, taken, deadline } = self;
         let outcome = timeout_at(deadline, pending).await;
         api.core.counters.produce_times.record(taken.elapsed());
-        let Ok(outcome) = outcome else {
+        let late = |_| {
             let message =
                 format!("no quorum of partition {} has written it in time", replica.group);
-            return Err(Error::new(ErrorCode::RequestTimedOut, message));
+            Error::new(ErrorCode::RequestTimedOut, message)
         };
+        let outcome = outcome.map_err(late)?;
         if let Err(ProposeError::Rejected(
             ErrorCode::OutOfOrderSequence | ErrorCode::UnknownProducerId,
         )) = outcome
         {
             // A leader that was deposed and has not noticed lacks batches that were acked.
-            confirm(api, &cluster, &replica, term).await?;
+            // Boxed, or every batch would carry the room for it.
+            let confirmed = Box::pin(confirm(api, &cluster, &replica, term));
+            timeout_at(deadline, confirmed).await.map_err(late)??;
         }
         let appended = outcome.map_err(|err| propose_error(api, &cluster, replica.group, &err))?;
         let counters = &api.core.counters;

@@ -130,7 +130,7 @@ async fn a_resent_batch_gets_its_first_offset_after_a_change_of_leader() {
     assert_eq!(code(&gap), ErrorCode::OutOfOrderSequence);
     // Without a quorum it cannot know that no other leader has filled the gap.
     for id in (1..=3).filter(|id| *id != to) {
-        cluster.stop(id).await;
+        cluster.seat(id).broker.take().expect("it runs").abandon().await;
     }
     let unsure = produce.put("orders", 0, batch(&["e"], producer(9))).await.unwrap_err();
     assert!(unsure.retriable, "{unsure}");
