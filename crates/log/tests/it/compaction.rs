@@ -17,7 +17,7 @@ use crate::repair::sent;
 use crate::support::*;
 
 /// A record by its offset: its key and, unless it is a tombstone, its value.
-type Model = BTreeMap<u64, (Option<String>, Option<String>)>;
+pub(crate) type Model = BTreeMap<u64, (Option<String>, Option<String>)>;
 
 /// A batch of these records, which may be compressed.
 fn keyed(records: &[(Option<String>, Option<String>)], codec: Codec) -> Bytes {
@@ -32,7 +32,7 @@ fn keyed(records: &[(Option<String>, Option<String>)], codec: Codec) -> Bytes {
 }
 
 /// Appends one entry of random batches, or something that holds no records.
-fn append(log: &Log, dice: &mut Dice, model: &mut Model) {
+pub(crate) fn append(log: &Log, dice: &mut Dice, model: &mut Model) {
     let frontier = log.frontier();
     let index = frontier.next_index().0;
     let term = frontier.last.map_or(1, |last| last.term.0) + u64::from(dice.roll(20) == 0);

@@ -9,6 +9,7 @@ mod compaction;
 mod concurrent;
 mod crash_states;
 mod cut;
+mod every_byte;
 mod faults;
 mod full;
 mod golden;

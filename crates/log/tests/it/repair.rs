@@ -14,7 +14,7 @@ use tidelog_types::LogIndex;
 use crate::support::*;
 
 /// A log of several closed segments, all with start points, whose marks are on disk.
-fn written() -> SimDisk {
+pub(crate) fn written() -> SimDisk {
     let disk = SimDisk::new();
     let node = Node::start(&disk);
     let log = node.create();
@@ -35,7 +35,7 @@ fn scrub(log: &Arc<Log>) -> Vec<Damage> {
 }
 
 /// The same, and in how many steps it blanked padding.
-fn scrub_all(log: &Arc<Log>) -> (Vec<Damage>, usize) {
+pub(crate) fn scrub_all(log: &Arc<Log>) -> (Vec<Damage>, usize) {
     let mut pass = Scrub::new(Arc::clone(log));
     let (mut found, mut blanked) = (Vec::new(), 0);
     loop {
@@ -69,7 +69,7 @@ pub(crate) fn sent(from: &Log, range: std::ops::Range<LogIndex>) -> Vec<NewEntry
     out
 }
 
-fn mend(log: &Arc<Log>, segment: LogIndex, twin: &Log) -> Result<PathBuf, Error> {
+pub(crate) fn mend(log: &Arc<Log>, segment: LogIndex, twin: &Log) -> Result<PathBuf, Error> {
     let mut mending = log.mend(segment)?;
     while !mending.wanted().is_empty() {
         mending.push(&sent(twin, mending.wanted()))?;
@@ -77,7 +77,7 @@ fn mend(log: &Arc<Log>, segment: LogIndex, twin: &Log) -> Result<PathBuf, Error>
     mending.finish()
 }
 
-fn bytes_of(disk: &SimDisk, path: &Path) -> Vec<u8> {
+pub(crate) fn bytes_of(disk: &SimDisk, path: &Path) -> Vec<u8> {
     let file = disk.open(path, tidelog_log::disk::Open::Read).unwrap();
     let mut bytes = vec![0; file.len().unwrap() as usize];
     file.read_at(&mut bytes, 0).unwrap();
@@ -445,7 +445,7 @@ fn power_may_go_at_any_moment_of_a_mending() {
 
 /// Takes a damaged log out, and fetches from `twin` what is missing, in steps of `step` entries; with
 /// a crash in between.
-fn refill(disk: &SimDisk, twin: &Log, crash: bool) {
+pub(crate) fn refill(disk: &SimDisk, twin: &Log, crash: bool) {
     let mut crashed = false;
     loop {
         let node = Node::start(disk);
@@ -507,62 +507,6 @@ fn what_recovery_refuses_is_salvaged_and_filled_up_again() {
     }
     println!("{refused} damaged logs filled up again");
     assert!(refused > 20);
-}
-
-/// Does what a node does about damage, whether its log is `open` or not; the whole log, and whether anything was found.
-fn heal(disk: &SimDisk, open: Option<Arc<Log>>, twin: &Log) -> (Arc<Log>, bool) {
-    let refilled = || {
-        refill(disk, twin, false);
-        (Node::start(disk).open().log, true)
-    };
-    let reopen = || match Node::start(disk).try_open() {
-        Ok(opened) => (opened.log, !opened.damaged_starts.is_empty()),
-        Err(OpenError::Corrupt { .. }) => refilled(),
-        Err(err) => panic!("{err}"),
-    };
-    let (log, was_met) = open.map_or_else(reopen, |log| (log, false));
-    let (found, blanked) = scrub_all(&log);
-    for Damage { segment, place, is_last, .. } in &found {
-        match place {
-            DamagedFile::Start => log.forget_start(*segment).unwrap(),
-            DamagedFile::Entries if !is_last => drop(mend(&log, *segment, twin).unwrap()),
-            DamagedFile::Entries | DamagedFile::FirstStart => {
-                log.retire();
-                return refilled();
-            }
-        }
-    }
-    (log, was_met || found.len() + blanked > 0)
-}
-
-/// No sample: the few bytes of one field may have a fate of their own.
-#[test]
-fn a_flip_in_every_byte_of_every_file_is_mended_whether_the_log_is_open_or_not() {
-    let whole = written();
-    let twin = Node::start(&whole).open().log;
-    // So that the first segment needs a start point.
-    twin.purge(LogIndex(twin.segments()[1].first_index.0 - 1)).unwrap();
-    let (template, entries) = (whole.image(), contents(&twin));
-    let mut flips = 0;
-    for name in whole.list(&dir()).unwrap() {
-        let file = dir().join(&name);
-        let bytes = 0..whole.file_len(&file).unwrap();
-        for (byte, is_open) in bytes.flat_map(|byte| [(byte, false), (byte, true)]) {
-            let case = format!("{name} at {byte}, open: {is_open}");
-            let disk = SimDisk::of(template.clone());
-            let open = is_open.then(|| Node::start(&disk).open().log);
-            disk.flip(&file, byte * 8 + byte % 8).unwrap();
-            let damaged = bytes_of(&disk, &file);
-            let (log, is_found) = heal(&disk, open, &twin);
-            // An index is derived again without a word.
-            assert!(is_found || name.ends_with(".idx"), "{case}");
-            assert!(!disk.exists(&file).unwrap() || bytes_of(&disk, &file) != damaged, "{case}");
-            assert_eq!(scrub_all(&log), (vec![], 0), "{case}");
-            assert_eq!(contents(&log), entries, "{case}");
-            flips += 1;
-        }
-    }
-    println!("figure flips: {flips}");
 }
 
 #[test]

@@ -1,0 +1,98 @@
+//! A bit flips in every byte of every file of a log. No sample: the few bytes of one field may have a fate of their own.
+
+use std::sync::Arc;
+
+use tidelog_log::disk::Disk;
+use tidelog_log::sim::SimDisk;
+use tidelog_log::{Compacted, Damage, DamagedFile, Log, OpenError};
+use tidelog_types::{LogIndex, Offset};
+
+use crate::compaction;
+use crate::repair::{bytes_of, mend, refill, scrub_all, written};
+use crate::support::*;
+
+#[test]
+fn a_flip_in_every_byte_of_every_file_is_mended_whether_the_log_is_open_or_not() {
+    let whole = written();
+    let twin = Node::start(&whole).open().log;
+    // So that the first segment needs a start point.
+    twin.purge(LogIndex(twin.segments()[1].first_index.0 - 1)).unwrap();
+    flip_every_byte(&whole, &twin);
+}
+
+#[test]
+fn a_flip_in_every_byte_of_a_compacted_log_is_mended_too() {
+    let whole = SimDisk::new();
+    let node = Node::start(&whole);
+    let log = node.create();
+    let (mut dice, mut model) = (Dice(4), compaction::Model::new());
+    while log.segments().len() < 4 {
+        compaction::append(&log, &mut dice, &mut model);
+        put_starts(&log);
+    }
+    let to = log.segments().last().unwrap().base_offset;
+    let report = compact(&log, Compacted { to, tombstones_to: Offset(to.0 / 2) });
+    assert!(report.removed > 0, "{report:?}");
+    node.env.votes.tick();
+    drop((log, node));
+    // That cuts off the blank room behind the last entry, in which nothing can be damaged.
+    let twin = Node::start(&whole).open().log;
+    flip_every_byte(&whole, &twin);
+}
+
+/// Each flip hits a copy of `whole`, which must come to be like `twin`, the log on it.
+fn flip_every_byte(whole: &SimDisk, twin: &Log) {
+    let (template, entries) = (whole.image(), contents(twin));
+    let mut flips = 0;
+    for name in whole.list(&dir()).unwrap() {
+        let file = dir().join(&name);
+        // It is a hint that only a start reads, and what it does not understand counts as nothing.
+        let is_hint = name == "compacted";
+        let states: &[bool] = if is_hint { &[false] } else { &[false, true] };
+        let bytes = 0..whole.file_len(&file).unwrap();
+        for (byte, is_open) in bytes.flat_map(|byte| states.iter().map(move |it| (byte, *it))) {
+            let case = format!("{name} at {byte}, open: {is_open}");
+            let disk = SimDisk::of(template.clone());
+            let open = is_open.then(|| Node::start(&disk).open().log);
+            disk.flip(&file, byte * 8 + byte % 8).unwrap();
+            let damaged = bytes_of(&disk, &file);
+            let (log, is_found) = heal(&disk, open, twin);
+            if log.compacted() != twin.compacted() {
+                compact(&log, twin.compacted());
+            }
+            // An index is derived again without a word.
+            assert!(is_found || is_hint || name.ends_with(".idx"), "{case}");
+            assert!(!disk.exists(&file).unwrap() || bytes_of(&disk, &file) != damaged, "{case}");
+            assert_eq!(scrub_all(&log), (vec![], 0), "{case}");
+            assert_eq!(contents(&log), entries, "{case}");
+            flips += 1;
+        }
+    }
+    println!("figure flips: {flips}");
+}
+
+/// Does what a node does about damage, whether its log is `open` or not; the whole log, and whether anything was found.
+fn heal(disk: &SimDisk, open: Option<Arc<Log>>, twin: &Log) -> (Arc<Log>, bool) {
+    let refilled = || {
+        refill(disk, twin, false);
+        (Node::start(disk).open().log, true)
+    };
+    let reopen = || match Node::start(disk).try_open() {
+        Ok(opened) => (opened.log, !opened.damaged_starts.is_empty()),
+        Err(OpenError::Corrupt { .. }) => refilled(),
+        Err(err) => panic!("{err}"),
+    };
+    let (log, was_met) = open.map_or_else(reopen, |log| (log, false));
+    let (found, blanked) = scrub_all(&log);
+    for Damage { segment, place, is_last, .. } in &found {
+        match place {
+            DamagedFile::Start => log.forget_start(*segment).unwrap(),
+            DamagedFile::Entries if !is_last => drop(mend(&log, *segment, twin).unwrap()),
+            DamagedFile::Entries | DamagedFile::FirstStart => {
+                log.retire();
+                return refilled();
+            }
+        }
+    }
+    (log, was_met || found.len() + blanked > 0)
+}
