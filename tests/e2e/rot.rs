@@ -1,6 +1,8 @@
 //! Bits that flip on one broker's disk, anywhere in its logs, indexes, start points and votes, under load: each is
 //! found without anybody asking, nothing of it is served, and all of it comes back.
 
+mod view;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::{self, File};
@@ -209,7 +211,8 @@ impl Flip {
         file.write_all_at(&[damaged], at)?;
         let is_segment =
             path.extension().is_some_and(|it| it == "log") && !path.ends_with("votes.log");
-        let is_counted = is_segment && (!is_stopped || is_closed(&path, files));
+        let is_closed = files.iter().any(|(other, _)| is_before(&path, other));
+        let is_counted = is_segment && (!is_stopped || is_closed);
         Ok(Some(Self { path, at, bytes: (rest[0], damaged), file, is_counted }))
     }
 
@@ -254,22 +257,17 @@ pub(crate) fn flip(rng: &mut StdRng, files: &[(PathBuf, u64)]) {
 /// counts as damage, and never as a copy that was not written.
 #[cfg(tidelog_faults)]
 pub(crate) fn settled_files(data: &Path) -> Vec<(PathBuf, u64)> {
-    let settled = |mut files: Vec<(PathBuf, u64)>| {
-        let last =
-            files.iter().filter_map(|(path, _)| path.file_stem()).max().map(ToOwned::to_owned);
-        files.retain(|(path, _)| {
-            path.extension().is_some_and(|it| it != "idx") && path.file_stem() < last.as_deref()
-        });
-        files
+    let settled = |files: Vec<(PathBuf, u64)>| {
+        let newest = files.iter().map(|(path, _)| path.clone()).max().unwrap_or_default();
+        let is_index = |path: &Path| path.extension().is_some_and(|it| it == "idx");
+        files.into_iter().filter(move |(path, _)| !is_index(path) && is_before(path, &newest))
     };
     replicas(data, Whose::Users).into_iter().flat_map(settled).collect()
 }
 
-/// Whether a later segment of the same replica is among `files`.
-fn is_closed(path: &Path, files: &[(PathBuf, u64)]) -> bool {
-    files
-        .iter()
-        .any(|(other, _)| other.parent() == path.parent() && other.file_stem() > path.file_stem())
+/// Whether `other` is of a later segment of the same replica.
+fn is_before(path: &Path, other: &Path) -> bool {
+    other.parent() == path.parent() && other.file_stem() > path.file_stem()
 }
 
 /// Whose logs.
