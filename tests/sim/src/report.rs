@@ -1,4 +1,4 @@
-//! Every proof there is, one after the other, and what each counted: `docs/reliability.md`.
+//! Every proof there is, and what each counted: `docs/reliability.md`.
 
 use std::env;
 use std::fs;
@@ -23,12 +23,8 @@ struct Tests {
     variables: &'static [(&'static str, &'static str)],
 }
 
-const TESTS: [Tests; 4] = [
-    Tests {
-        what: "crash states and flipped bits of a log",
-        arguments: &["test", "-p", "tidelog-log", "--test", "it", "--", "--nocapture"],
-        variables: &[("TIDELOG_SEEDS", "40")],
-    },
+/// Those of real processes, which wait for disks and elections half of the time.
+const WAITING: [Tests; 2] = [
     Tests {
         what: "brokers that end at failpoints",
         arguments: &["test", "-p", "tidelog", "--test", "e2e", "failpoints::", "--", "--nocapture"],
@@ -38,6 +34,15 @@ const TESTS: [Tests; 4] = [
         what: "bits that flip under load",
         arguments: &["test", "-p", "tidelog", "--test", "e2e", "rot::", "--", "--nocapture"],
         variables: &[("TIDELOG_E2E_ROUNDS", "90")],
+    },
+];
+
+/// Those that wait for nothing.
+const BUSY: [Tests; 2] = [
+    Tests {
+        what: "crash states and flipped bits of a log",
+        arguments: &["test", "-p", "tidelog-log", "--test", "it", "--", "--nocapture"],
+        variables: &[("TIDELOG_SEEDS", "40")],
     },
     Tests {
         what: "inputs that nobody meant",
@@ -117,7 +122,7 @@ impl Proven {
     }
 }
 
-/// Runs all proofs, side by side: real processes wait for disks and elections half of the time, which seeds make use of.
+/// Runs all proofs, side by side: the time in which real processes wait is used by the others.
 fn prove(
     simulated: &Parts,
     real: &Parts,
@@ -132,7 +137,8 @@ fn prove(
         let proofs = [
             scope.spawn(|| plant(simulated, real, seconds, jobs)),
             scope.spawn(|| simulate(simulated, seconds, seeds, jobs)),
-            scope.spawn(|| test_all(real)),
+            scope.spawn(|| test_all(&WAITING, real)),
+            scope.spawn(|| test_all(&BUSY, real)),
         ];
         proofs.map(|proof| proof.join().expect("it panics nowhere"))
     });
@@ -170,9 +176,9 @@ fn plant(simulated: &Parts, real: &Parts, seconds: u64, jobs: usize) -> Proven {
     proven
 }
 
-fn test_all(real: &Parts) -> Proven {
+fn test_all(all: &[Tests], real: &Parts) -> Proven {
     let mut proven = Proven::default();
-    for tests in &TESTS {
+    for tests in all {
         let counted = real.take(tests.what, || test(tests, real));
         proven.note(tests.what.to_owned(), counted);
     }
