@@ -10,7 +10,7 @@ use tidelog_proto::v1;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tonic::transport::Channel;
 
-use super::{Flip, with_length};
+use super::Flip;
 use crate::stage::{PATIENCE, Stage, rounds, until};
 
 const TOPICS: usize = 8;
@@ -32,23 +32,25 @@ async fn a_view_in_which_a_bit_has_flipped_tells_what_it_told_before() {
     let before = described(&stage).await;
 
     let view = stage.cluster.broker(ROTTING).data_dir().join("view");
-    let flips = rounds(9);
-    for _ in 0..flips {
+    let mut flips = 0;
+    for _ in 0..rounds(9) {
         // What sled has not written yet is lost by the one and not by the other.
         let broker = stage.cluster.broker_mut(ROTTING);
         match stage.rng.random_ratio(1, 4) {
             true => broker.kill().unwrap(),
             false => broker.stop(PATIENCE).await.unwrap(),
         }
-        let files = files(&view);
-        let flip = loop {
-            if let Some(flip) = Flip::within(&mut stage.rng, &files, true).unwrap() {
-                break flip;
-            }
+        // There are none if it ended while it made its view anew.
+        let files = written(&view);
+        let flip = match files.is_empty() {
+            true => None,
+            false => Flip::within(&mut stage.rng, &files, true).unwrap(),
         };
+        flips += u32::from(flip.is_some());
         stage.start_all().await;
         assert_eq!(described(&stage).await, before, "{flip:?}");
     }
+    assert!(flips > 0, "nothing was ever written to {}", view.display());
     println!("figure flips in views: {flips}");
 }
 
@@ -76,11 +78,13 @@ async fn described(stage: &Stage) -> Vec<v1::TopicDescription> {
     topics.map(lasting).collect()
 }
 
-/// The files in a directory and below it, with their lengths.
-fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
-    let within = |path: PathBuf| match path.is_dir() {
-        true => files(&path),
-        false => Vec::from_iter(with_length(path)),
-    };
-    fs::read_dir(dir).unwrap().flat_map(|file| within(file.unwrap().path())).collect()
+/// The files at or below a path that hold anything, with their lengths but for the blank room at their ends.
+fn written(path: &Path) -> Vec<(PathBuf, u64)> {
+    if path.is_dir() {
+        let within = fs::read_dir(path).unwrap();
+        return within.flat_map(|file| written(&file.unwrap().path())).collect();
+    }
+    let bytes = if path.exists() { fs::read(path).unwrap() } else { Vec::new() };
+    let last = bytes.iter().rposition(|byte| *byte != 0);
+    Vec::from_iter(last.map(|last| (path.to_owned(), last as u64 + 1)))
 }
