@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{Stream, unfold};
+use tidelog_proto::framing::{EXCHANGE, FETCH, PRODUCE};
 use tidelog_proto::v1::admin_service_server::AdminServiceServer;
 use tidelog_proto::v1::group_service_server::GroupServiceServer;
 use tidelog_proto::v1::log_service_server::LogServiceServer;
@@ -30,7 +31,7 @@ use crate::environment::{Listener, ListenerName};
 use crate::guard::Guarded;
 use crate::intake::IntakeLayer;
 use crate::limits;
-use crate::services::{Api, SwitchingRaft};
+use crate::services::{Api, ProduceStream, SwitchingRaft, open_fetch};
 
 /// Pause after a connection could not be accepted: most likely there are no file descriptors left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -75,6 +76,7 @@ pub(crate) fn client_router(
     let health = HealthServer::new(HealthService::from_health_reporter(health.clone()));
     builder()
         .layer(IntakeLayer(Arc::clone(core)))
+        .add_routes(batch_streams(&api))
         .add_service(limited!(LogServiceServer::from_arc(Arc::clone(&api))))
         .add_service(limited!(MetadataServiceServer::from_arc(Arc::clone(&api))))
         .add_service(limited!(GroupServiceServer::from_arc(Arc::clone(&api))))
@@ -83,9 +85,32 @@ pub(crate) fn client_router(
         .add_service(reflection)
 }
 
+/// The streams of `LogService` that carry batches, which go before its generated service: that would copy them.
+fn batch_streams(api: &Api) -> Routes {
+    let (producing, fetching) = (api.clone(), api.clone());
+    let produce = PRODUCE.served_by(limits::MESSAGE_BYTES_MAX, move |requests| {
+        std::future::ready(Ok(ProduceStream::new(producing.clone(), requests)))
+    });
+    let fetch = FETCH.served_by(limits::MESSAGE_BYTES_MAX, move |requests| {
+        open_fetch(fetching.clone(), Box::pin(requests))
+    });
+    let routes = Routes::default().into_axum_router();
+    routes.route_service(PRODUCE.path(), produce).route_service(FETCH.path(), fetch).into()
+}
+
+/// The same of `RaftService`.
+fn entry_streams(raft: SwitchingRaft) -> Routes {
+    let exchange = EXCHANGE.served_by(limits::RAFT_MESSAGE_BYTES_MAX, move |requests| {
+        let server = raft.server();
+        async move { server.converse(requests).await }
+    });
+    Routes::default().into_axum_router().route_service(EXCHANGE.path(), exchange).into()
+}
+
 /// What the other brokers see.
 pub(crate) fn internal_router(core: &Arc<Core>, raft: SwitchingRaft) -> Router {
     let api = Arc::new(Api::new(Arc::clone(core), ListenerName::Internal));
+    let entries = entry_streams(raft.clone());
     let raft = RaftServiceServer::new(raft)
         .max_decoding_message_size(limits::RAFT_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::RAFT_MESSAGE_BYTES_MAX);
@@ -93,6 +118,7 @@ pub(crate) fn internal_router(core: &Arc<Core>, raft: SwitchingRaft) -> Router {
         .max_concurrent_streams(limits::INTERNAL_STREAMS_PER_CONNECTION_MAX)
         .initial_stream_window_size(limits::INTERNAL_STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::INTERNAL_CONNECTION_WINDOW_BYTES)
+        .add_routes(entries)
         .add_service(raft)
         .add_service(limited!(LogServiceServer::from_arc(Arc::clone(&api))))
         .add_service(limited!(GroupServiceServer::from_arc(Arc::clone(&api))))

@@ -12,6 +12,7 @@
 //! is behind `raft`, so that a client links none of it.
 
 mod error;
+pub mod framing;
 mod position;
 mod status;
 

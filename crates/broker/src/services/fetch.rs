@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{Stream, StreamExt, unfold};
+use futures_util::stream::{BoxStream, Stream, StreamExt, unfold};
 use tidelog_proto::v1::fetch_request::Request as Asked;
 use tidelog_proto::v1::fetch_until::Until;
 use tidelog_proto::v1::offset_spec::Spec;
@@ -16,7 +16,7 @@ use tidelog_types::batch::Info;
 use tidelog_types::{ErrorCode, GroupId, Offset, Term, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::produce::propose_error;
 use super::{Api, invalid, size, time};
@@ -29,6 +29,9 @@ use crate::limits;
 /// What a response may hold even when the node's budget is used up.
 const RESPONSE_BYTES_LEAST: usize = 64 << 10;
 
+/// What the client of a fetch stream says.
+type Requests = BoxStream<'static, Result<FetchRequest, Status>>;
+
 /// One fetch stream.
 struct Fetch {
     api: Api,
@@ -36,7 +39,7 @@ struct Fetch {
     group: GroupId,
     partition: Partition,
     traffic: Arc<Traffic>,
-    requests: Option<Streaming<FetchRequest>>,
+    requests: Option<Requests>,
     leadership: watch::Receiver<Leadership>,
     view: watch::Receiver<View>,
     stopping: watch::Receiver<bool>,
@@ -57,9 +60,9 @@ struct Fetch {
 }
 
 /// Opens a stream: its first request must say what to read.
-pub(super) async fn open(
+pub(crate) async fn open(
     api: Api,
-    mut requests: Streaming<FetchRequest>,
+    mut requests: Requests,
 ) -> Result<impl Stream<Item = Result<FetchResponse, Status>> + Send + 'static, Status> {
     let first = requests.next().await.transpose()?;
     let Some(Asked::Open(open)) = first.and_then(|first| first.request) else {
@@ -77,11 +80,7 @@ pub(super) async fn open(
     }))
 }
 
-async fn prepare(
-    api: Api,
-    requests: Streaming<FetchRequest>,
-    open: FetchOpen,
-) -> Result<Fetch, Error> {
+async fn prepare(api: Api, requests: Requests, open: FetchOpen) -> Result<Fetch, Error> {
     api.allow(Operation::Read, Resource::Topic(&open.topic))?;
     let cluster = api.core.cluster()?;
     let streams = &api.core.counters.fetch_streams;

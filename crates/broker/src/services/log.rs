@@ -36,7 +36,7 @@ impl LogService for Api {
         &self,
         request: Request<Streaming<FetchRequest>>,
     ) -> Result<Response<Self::FetchStream>, Status> {
-        let stream = fetch::open(self.clone(), request.into_inner()).await?;
+        let stream = fetch::open(self.clone(), Box::pin(request.into_inner())).await?;
         Ok(Response::new(Box::pin(stream)))
     }
 

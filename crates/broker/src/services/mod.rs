@@ -34,9 +34,11 @@ use tidelog_state::metadata::Machine;
 use tidelog_types::{BrokerId, ErrorCode, GroupId};
 use tonic::{Code, Status};
 
+pub(crate) use fetch::open as open_fetch;
 pub(crate) use health::is_under_replicated;
 pub(crate) use offsets::list as list_offsets;
 pub(crate) use partitioner::by_key;
+pub(crate) use produce::ProduceStream;
 pub(crate) use raft::SwitchingRaft;
 
 use crate::access::{Operation, Principal, Resource};

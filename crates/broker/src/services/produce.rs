@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::{BoxFuture, FutureExt};
-use futures_util::stream::{Stream, StreamExt};
+use futures_util::stream::{BoxStream, Stream, StreamExt};
 use tidelog_proto::v1::produce_response::Result as Answer;
 use tidelog_proto::v1::{Appended, Error, ProduceRequest, ProduceResponse};
 use tidelog_raft::{Leadership, PendingAppend, ProposeError};
@@ -16,7 +16,7 @@ use tidelog_types::batch::{self, Info};
 use tidelog_types::{ErrorCode, GroupId, TOPIC_NAME_BYTES_MAX, Term, failpoint};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::fetch::fresh_view;
 use super::produce_lanes::Lanes;
@@ -34,10 +34,10 @@ const REQUESTS_PER_TURN: usize = 64;
 const LEADER_BUSY: std::time::Duration = std::time::Duration::from_millis(10);
 
 /// One produce stream.
-pub(super) struct ProduceStream {
+pub(crate) struct ProduceStream {
     api: Api,
     /// `None` once the client has ended it, or the broker stops.
-    requests: Option<Streaming<ProduceRequest>>,
+    requests: Option<BoxStream<'static, Result<ProduceRequest, Status>>>,
     /// A batch whose keys are looked for. Until that is done no other is taken in: batches keep their order.
     /// A task of its own: a client that takes no answers keeps this stream from going on, and would keep its place.
     searching: JoinSet<(ProduceRequest, Result<(), Error>)>,
@@ -47,7 +47,10 @@ pub(super) struct ProduceStream {
 }
 
 impl ProduceStream {
-    pub(super) fn new(api: Api, requests: Streaming<ProduceRequest>) -> Self {
+    pub(crate) fn new(
+        api: Api,
+        requests: impl Stream<Item = Result<ProduceRequest, Status>> + Send + 'static,
+    ) -> Self {
         let mut stopping = api.core.stopping.subscribe();
         let stopping = async move {
             // An error says that the broker is gone: that is a stop too.
@@ -55,7 +58,7 @@ impl ProduceStream {
         };
         Self {
             api,
-            requests: Some(requests),
+            requests: Some(requests.boxed()),
             searching: JoinSet::new(),
             lanes: Lanes::default(),
             stopping: Some(stopping.boxed()),
@@ -249,9 +252,6 @@ pub(super) fn deadline(timeout_ms: u32) -> Result<std::time::Duration, Error> {
     time(timeout_ms, limits::PRODUCE_TIMEOUT_DEFAULT, limits::TIMEOUT_MAX, "timeout_ms")
 }
 
-/// Batches below this size are copied out of their message. Smaller: so much more memory than is counted. Larger: copies.
-const COPY_BELOW_BYTES: usize = 1 << 20;
-
 /// Checks one batch and queues it at the partition that this broker leads. `has_keys`: each record is known to have one.
 pub(super) fn enqueue(
     api: &Api,
@@ -275,12 +275,6 @@ pub(super) fn enqueue(
         core.counters.produce_throttled.add(1);
         exhausted("bytes in flight are used up (limits.in_flight_bytes, or the partition's share)")
     })?;
-    // It is part of what the client has sent, which stays as long as the batch does and may be far larger: 17 MiB around a
-    // few bytes, that count as a few.
-    let batch = match batch.len() < COPY_BELOW_BYTES {
-        true => bytes::Bytes::copy_from_slice(&batch),
-        false => batch,
-    };
     let pending = partition.enqueue(batch, info, permit);
     let pending = pending.map_err(|err| propose_error(api, cluster, group, &err))?;
     let cluster = Arc::clone(cluster);

@@ -25,7 +25,8 @@ impl SwitchingRaft {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = server;
     }
 
-    fn server(&self) -> RaftServer {
+    /// Who answers now.
+    pub(crate) fn server(&self) -> RaftServer {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

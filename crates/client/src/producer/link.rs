@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tidelog_proto::v1::log_service_client::LogServiceClient;
+use tidelog_proto::framing::PRODUCE;
 use tidelog_proto::v1::produce_response::Result as Outcome;
 use tidelog_proto::v1::{self, ProduceRequest, ProduceResponse};
 use tidelog_types::{Offset, Timestamp};
@@ -165,13 +165,11 @@ async fn converse(
     channel: Channel,
     outgoing: mpsc::UnboundedReceiver<ProduceRequest>,
 ) -> Result<(), Error> {
-    let mut client = LogServiceClient::new(channel)
-        .max_encoding_message_size(BATCH_MESSAGE_BYTES_MAX)
-        .max_decoding_message_size(BATCH_MESSAGE_BYTES_MAX);
-    let opened = timeout(OPEN_TIMEOUT, client.produce(UnboundedReceiverStream::new(outgoing)));
+    let requests = UnboundedReceiverStream::new(outgoing);
+    let opened = timeout(OPEN_TIMEOUT, PRODUCE.call(channel, requests, BATCH_MESSAGE_BYTES_MAX));
     let ended = |status| Error::from_status(address, &status);
     let mut answers = match opened.await {
-        Ok(opened) => opened.map_err(ended)?.into_inner(),
+        Ok(opened) => opened.map_err(ended)?,
         Err(_) => {
             return Err(Error::TimedOut { address: address.to_owned(), after: OPEN_TIMEOUT });
         }

@@ -169,6 +169,48 @@ impl RaftServer {
         Self { me: Some((me, cluster_id)), groups: Some(groups), introduce, run, stopped, reading }
     }
 
+    /// Serves one call of `Exchange`, however its messages were framed.
+    ///
+    /// # Errors
+    /// The caller means another cluster or another node, or this one serves no groups.
+    pub async fn converse(
+        &self,
+        mut incoming: impl Stream<Item = Result<v1::ExchangeRequest, Status>> + Send + Unpin + 'static,
+    ) -> Result<<Self as RaftService>::ExchangeStream, Status> {
+        let first = incoming.next().await.transpose()?;
+        let hello = first.as_ref().and_then(|first| first.hello.as_ref());
+        let groups = self.admit(hello)?;
+        let from = NodeId::from_u64(hello.map_or(0, |hello| hello.from));
+
+        let run = self.run;
+        let mut stopped = self.stopped.clone();
+        let (answers, answered) = mpsc::unbounded_channel();
+        let (messages, outgoing) = mpsc::channel(MESSAGES_AHEAD);
+        tokio::spawn(gather(answered, messages));
+        tokio::spawn(async move {
+            let mut demux = Demux::new(run, from, groups, answers);
+            loop {
+                let message = tokio::select! {
+                    biased;
+                    // The sender is gone only when the node is.
+                    _ = stopped.wait_for(|stopped| *stopped) => return,
+                    message = incoming.next() => message,
+                };
+                let Some(Ok(message)) = message else { return };
+                if demux.groups.is_shut_out(from) {
+                    return;
+                }
+                for request in message.requests {
+                    if let Err(reason) = demux.take(request) {
+                        debug!(%reason, "stream refused");
+                        return;
+                    }
+                }
+            }
+        });
+        Ok(Box::pin(ReceiverStream::new(outgoing)))
+    }
+
     /// Refuses a caller that means another cluster or another node.
     fn admit(&self, hello: Option<&v1::StreamHello>) -> Result<Arc<dyn Groups>, Status> {
         let hello =
@@ -223,39 +265,7 @@ impl RaftService for RaftServer {
         &self,
         request: Request<Streaming<v1::ExchangeRequest>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let mut incoming = request.into_inner();
-        let first = incoming.next().await.transpose()?;
-        let hello = first.as_ref().and_then(|first| first.hello.as_ref());
-        let groups = self.admit(hello)?;
-        let from = NodeId::from_u64(hello.map_or(0, |hello| hello.from));
-
-        let run = self.run;
-        let mut stopped = self.stopped.clone();
-        let (answers, answered) = mpsc::unbounded_channel();
-        let (messages, outgoing) = mpsc::channel(MESSAGES_AHEAD);
-        tokio::spawn(gather(answered, messages));
-        tokio::spawn(async move {
-            let mut demux = Demux::new(run, from, groups, answers);
-            loop {
-                let message = tokio::select! {
-                    biased;
-                    // The sender is gone only when the node is.
-                    _ = stopped.wait_for(|stopped| *stopped) => return,
-                    message = incoming.next() => message,
-                };
-                let Some(Ok(message)) = message else { return };
-                if demux.groups.is_shut_out(from) {
-                    return;
-                }
-                for request in message.requests {
-                    if let Err(reason) = demux.take(request) {
-                        debug!(%reason, "stream refused");
-                        return;
-                    }
-                }
-            }
-        });
-        Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
+        self.converse(request.into_inner()).await.map(Response::new)
     }
 
     async fn read_log(

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use tidelog_proto::framing::EXCHANGE;
 use tidelog_proto::v1::raft_request::Body as Ask;
-use tidelog_proto::v1::raft_service_client::RaftServiceClient;
 use tidelog_proto::v1::{
     ExchangeRequest, ExchangeResponse, RaftRequest, RaftResponse, StreamHello,
 };
@@ -78,14 +78,10 @@ impl Session {
         // The channel was made one line above and has room.
         let _ = messages.try_send(first);
 
-        let mut client = RaftServiceClient::new(channel)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let exchange = client.exchange(ReceiverStream::new(outgoing));
+        let exchange = EXCHANGE.call(channel, ReceiverStream::new(outgoing), MESSAGE_BYTES_MAX);
         let answers = timeout(OPEN_TIMEOUT, exchange)
             .await
-            .map_err(|_| tonic::Status::deadline_exceeded("stream was not accepted in time"))??
-            .into_inner();
+            .map_err(|_| tonic::Status::deadline_exceeded("stream was not accepted in time"))??;
 
         let session = Arc::new(Self {
             queue,

@@ -14,9 +14,6 @@ use crate::membership;
 /// The kind of an entry of records that was compacted.
 pub(super) const COMPACTED: u32 = 4;
 
-/// Parts below this are copied out of the receive buffer, which a slice would keep alive whole.
-const COPY_BELOW_BYTES: usize = 4096;
-
 /// A message that breaks the contract of the stream.
 #[derive(Debug, thiserror::Error)]
 #[error("malformed message: {0}")]
@@ -133,8 +130,7 @@ fn entry_in(entry: v1::RaftEntry) -> Result<Entry, Malformed> {
     let original = original_in(&entry);
     let at = LogPosition { term: Term(entry.term), index: LogIndex(entry.index) };
     let append_time = Timestamp(entry.append_time);
-    let mut parts: SmallVec<[bytes::Bytes; 1]> =
-        entry.parts.into_iter().map(own_if_small).collect();
+    let mut parts: SmallVec<[bytes::Bytes; 1]> = entry.parts.into();
     let payload: Payload = match entry.kind {
         0 => EntryPayload::Blank,
         1 => {
@@ -164,10 +160,6 @@ fn entry_in(entry: v1::RaftEntry) -> Result<Entry, Malformed> {
 fn checked(part: &bytes::Bytes) -> Result<Info, Malformed> {
     batch::verify_crc(part).map_err(|_| Malformed("record batch fails its checksum"))?;
     Info::read(part).map_err(|_| Malformed("record batch"))
-}
-
-fn own_if_small(part: bytes::Bytes) -> bytes::Bytes {
-    if part.len() < COPY_BELOW_BYTES { bytes::Bytes::copy_from_slice(&part) } else { part }
 }
 
 pub(crate) fn vote_request_out(

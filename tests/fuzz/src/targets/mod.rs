@@ -31,6 +31,7 @@ pub static ALL: &[Target] = &[
     state::GROUP_COMMAND,
     state::GROUP_SNAPSHOT,
     proto::MESSAGES,
+    proto::FRAMING,
     proto::STATUS,
     raft::REQUEST,
     raft::MEMBERSHIP,

@@ -1,10 +1,16 @@
-//! Messages of the network, and the errors in its statuses.
+//! Messages of the network, their framing, and the errors in its statuses.
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, stream};
+use http_body::Frame;
+use http_body_util::StreamBody;
 use prost::Message;
+use tidelog_proto::framing::Incoming;
 use tidelog_proto::v1;
 use tidelog_types::ErrorCode;
+use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::verdict;
@@ -84,6 +90,33 @@ pub(super) const MESSAGES: Target = Target {
     mend: None,
     allocates: (16 * 1024, 1024),
 };
+
+/// The first byte of an input says in frames of what size the rest comes, which is the body of a produce stream.
+pub(super) const FRAMING: Target = Target {
+    name: "framing",
+    samples: || {
+        let request = v1::ProduceRequest { batch: "a batch".into(), ..<_>::default() };
+        let head = [0, 0, 0, 0, request.encoded_len() as u8];
+        let message = [&head[..], &request.encode_to_vec()].concat();
+        vec![[&[2], &message[..], &message[..]].concat()]
+    },
+    run: |input| {
+        let Some((size, body)) = input.split_first() else { return "empty".into() };
+        let requests = requests_in(body, usize::from(*size) + 1);
+        assert_eq!(requests, requests_in(body, body.len() + 1), "it depends on the frames");
+        format!("{} {:?}", requests.len().min(4), requests.last().and_then(|it| it.as_ref().err()))
+    },
+    mend: None,
+    allocates: (16 * 1024, 1024),
+};
+
+fn requests_in(body: &[u8], frame_bytes: usize) -> Vec<Result<v1::ProduceRequest, Code>> {
+    let frame = |bytes| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(bytes)));
+    let frames: Vec<_> = body.chunks(frame_bytes).map(frame).collect();
+    let requests = Incoming::new(Body::new(StreamBody::new(stream::iter(frames))), 16 << 20);
+    let requests = requests.map(|next| next.map_err(|status| status.code()));
+    requests.collect().now_or_never().expect("all frames are there")
+}
 
 pub(super) const STATUS: Target = Target {
     name: "status",

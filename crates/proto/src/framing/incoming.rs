@@ -1,0 +1,90 @@
+//! The body of a request as messages.
+
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Buf;
+use http_body::Body as _;
+use prost::Message;
+use tonic::body::Body;
+use tonic::codegen::tokio_stream::Stream;
+use tonic::{Code, Status};
+
+use super::frames::Frames;
+use super::{HEAD_BYTES, too_large};
+
+/// The requests of a call. They end after the first error, and without one when the caller cancels.
+///
+/// More of the body is asked for only when no whole message is left, and no room is made for what has not arrived.
+#[derive(Debug)]
+pub struct Incoming<M> {
+    /// `None` once it has ended.
+    body: Option<Body>,
+    frames: Frames,
+    /// The length of the message whose head was read.
+    expected: Option<usize>,
+    bytes_max: usize,
+    messages: PhantomData<fn() -> M>,
+}
+
+impl<M: Message + Default> Incoming<M> {
+    /// The messages of `body`, of at most `bytes_max` bytes each.
+    #[must_use]
+    pub fn new(body: Body, bytes_max: usize) -> Self {
+        let (body, frames) = (Some(body), Frames::default());
+        Self { body, frames, expected: None, bytes_max, messages: PhantomData }
+    }
+
+    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<M>, Status>> {
+        loop {
+            if let Some(message) = self.decode()? {
+                return Poll::Ready(Ok(Some(message)));
+            }
+            let Some(body) = &mut self.body else { return Poll::Ready(Ok(None)) };
+            match ready!(Pin::new(body).poll_frame(cx)) {
+                // A request has no trailers that mean anything.
+                Some(Ok(frame)) => self.frames.push(frame.into_data().unwrap_or_default()),
+                Some(Err(status)) if status.code() == Code::Cancelled => {
+                    return Poll::Ready(Ok(None));
+                }
+                Some(Err(status)) => return Poll::Ready(Err(status)),
+                None if self.expected.is_some() || self.frames.has_remaining() => {
+                    return Poll::Ready(Err(Status::internal("the stream ends within a message")));
+                }
+                None => return Poll::Ready(Ok(None)),
+            }
+        }
+    }
+
+    /// The next message, if all of it is there.
+    fn decode(&mut self) -> Result<Option<M>, Status> {
+        if self.expected.is_none() && self.frames.remaining() >= HEAD_BYTES {
+            let (compressed, bytes) = (self.frames.get_u8(), self.frames.get_u32() as usize);
+            if compressed != 0 {
+                return Err(Status::internal("a message is compressed, and its call says not how"));
+            }
+            if bytes > self.bytes_max {
+                return Err(too_large(bytes, self.bytes_max));
+            }
+            self.expected = Some(bytes);
+        }
+        let Some(bytes) = self.expected.take_if(|bytes| *bytes <= self.frames.remaining()) else {
+            return Ok(None);
+        };
+        let message = M::decode((&mut self.frames).take(bytes));
+        message.map(Some).map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+impl<M: Message + Default> Stream for Incoming<M> {
+    type Item = Result<M, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let next = ready!(self.poll_message(cx)).transpose();
+        if !matches!(next, Some(Ok(_))) {
+            (self.body, self.frames, self.expected) = (None, Frames::default(), None);
+        }
+        Poll::Ready(next)
+    }
+}

@@ -1,0 +1,91 @@
+//! Messages as the body of a request or a response.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http_body::Frame;
+use tonic::Status;
+use tonic::codegen::http::HeaderMap;
+use tonic::codegen::tokio_stream::Stream;
+
+use super::carrier::{Carrier, Pieces};
+use super::too_large;
+
+/// Who sends: a server ends with a status, a client just ends.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Side {
+    Client,
+    Server,
+}
+
+/// A body of messages. No message is asked for before HTTP/2 has taken the large pieces of the one before.
+pub(super) struct Outgoing<S> {
+    state: State<S>,
+    pieces: Pieces,
+    side: Side,
+    bytes_max: usize,
+}
+
+enum State<S> {
+    Open(Pin<Box<S>>),
+    /// No more messages come; this is told once their pieces are gone.
+    Ending(Result<(), Status>),
+    Ended,
+}
+
+impl<M: Carrier, S: Stream<Item = Result<M, Status>>> Outgoing<S> {
+    pub(super) fn new(messages: S, side: Side, bytes_max: usize) -> Self {
+        Self { state: State::Open(Box::pin(messages)), pieces: Pieces::default(), side, bytes_max }
+    }
+
+    /// Encodes the messages that are there, until a piece is due.
+    fn encode(&mut self, cx: &mut Context<'_>) {
+        while !self.pieces.is_due()
+            && let State::Open(messages) = &mut self.state
+            && let Poll::Ready(next) = messages.as_mut().poll_next(cx)
+        {
+            match next.map(|message| self.push(message?)) {
+                Some(Ok(())) => {}
+                Some(Err(status)) => self.state = State::Ending(Err(status)),
+                None => self.state = State::Ending(Ok(())),
+            }
+        }
+    }
+
+    fn push(&mut self, message: M) -> Result<(), Status> {
+        let bytes = message.encoded_len();
+        let allowed = u32::try_from(bytes).ok().filter(|_| bytes <= self.bytes_max);
+        self.pieces.push(message, allowed.ok_or_else(|| too_large(bytes, self.bytes_max))?);
+        Ok(())
+    }
+}
+
+impl<M: Carrier, S: Stream<Item = Result<M, Status>>> http_body::Body for Outgoing<S> {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        self.encode(cx);
+        if let Some(piece) = self.pieces.pop() {
+            return Poll::Ready(Some(Ok(Frame::data(piece))));
+        }
+        if matches!(self.state, State::Open(_)) {
+            return Poll::Pending;
+        }
+        Poll::Ready(match (std::mem::replace(&mut self.state, State::Ended), self.side) {
+            (State::Ending(outcome), Side::Server) => Some(trailers(outcome)),
+            (State::Ending(outcome), Side::Client) => outcome.err().map(Err),
+            (State::Open(_) | State::Ended, _) => None,
+        })
+    }
+}
+
+fn trailers(outcome: Result<(), Status>) -> Result<Frame<Bytes>, Status> {
+    let mut trailers = HeaderMap::new();
+    outcome.err().unwrap_or_else(|| Status::ok("")).add_header(&mut trailers)?;
+    Ok(Frame::trailers(trailers))
+}

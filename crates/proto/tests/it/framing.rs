@@ -1,0 +1,205 @@
+//! The streams that carry batches: gRPC's bytes, however they are cut, and no large batch copied.
+
+use std::collections::VecDeque;
+use std::future::ready;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use http_body::{Body as _, Frame};
+use prost::Message;
+use tidelog_proto::framing::{Carrier, FETCH, Incoming, Method, PRODUCE};
+use tidelog_proto::v1::{FetchRequest, FetchResponse, ProduceRequest, ProduceResponse};
+use tonic::body::Body;
+use tonic::codegen::Service;
+use tonic::codegen::http::Request;
+use tonic::codegen::tokio_stream::{self, StreamExt};
+use tonic::{Code, Status};
+
+const BYTES_MAX: usize = 4 << 20;
+const LARGE: usize = 128 << 10;
+
+/// Sizes of batches: none, small, and on either side of what is not copied.
+const SIZES: [usize; 7] = [0, 1, 70_000, LARGE - 1, LARGE, 300_000, 5];
+
+/// Nothing here waits for anything but its turn.
+fn now<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    loop {
+        if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return done;
+        }
+    }
+}
+
+fn batch(bytes: usize) -> Bytes {
+    (0..bytes).map(|at| (at % 251) as u8).collect()
+}
+
+fn request(bytes: usize) -> ProduceRequest {
+    let (topic, topic_id) = ("orders".to_owned(), "an id".to_owned());
+    let batch = batch(bytes);
+    ProduceRequest { correlation_id: 7, topic, partition: 3, batch, timeout_ms: 9, topic_id }
+}
+
+/// A message as prost and gRPC have it.
+fn framed(message: &impl Message) -> Vec<u8> {
+    let length = message.encoded_len() as u32;
+    [&[0][..], &length.to_be_bytes(), &message.encode_to_vec()].concat()
+}
+
+struct Frames(VecDeque<Result<Bytes, Status>>);
+
+impl http_body::Body for Frames {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        Poll::Ready(self.0.pop_front().map(|frame| frame.map(Frame::data)))
+    }
+}
+
+fn receive(
+    frames: impl IntoIterator<Item = Result<Bytes, Status>>,
+) -> Vec<Result<ProduceRequest, Code>> {
+    let body = Body::new(Frames(frames.into_iter().collect()));
+    now(Incoming::new(body, BYTES_MAX).map(|next| next.map_err(|status| status.code())).collect())
+}
+
+/// The requests as a server gets them.
+fn passed<Q: Carrier, A: Carrier>(method: &Method<Q, A>, requests: Vec<Q>) -> Vec<Q> {
+    let (got, all) = std::sync::mpsc::channel();
+    let server = method.served_by(BYTES_MAX, move |requests: Incoming<Q>| {
+        let got = got.clone();
+        async move {
+            got.send(requests.collect::<Result<Vec<_>, _>>().await?).unwrap();
+            Ok(tokio_stream::empty())
+        }
+    });
+    now(method.call(server, tokio_stream::iter(requests), BYTES_MAX)).unwrap();
+    all.recv().unwrap()
+}
+
+#[test]
+fn messages_are_the_same_however_their_bytes_are_cut() {
+    let requests = SIZES.map(request);
+    let bytes = Bytes::from(requests.iter().flat_map(framed).collect::<Vec<u8>>());
+    for size in [3, 16 << 10, LARGE - 1, LARGE, 200_001, bytes.len()] {
+        let frames = bytes.chunks(size).map(|frame| Ok(bytes.slice_ref(frame)));
+        let frames = frames.flat_map(|frame| [frame, Ok(Bytes::new())]);
+        assert!(receive(frames) == requests.clone().map(Ok), "in frames of {size}");
+    }
+}
+
+#[test]
+fn large_batches_are_passed_on_where_they_lie_and_others_are_copied() {
+    let sent = SIZES.map(request).to_vec();
+    let got = passed(&PRODUCE, sent.clone());
+    assert!(got == sent);
+    for (sent, got) in sent.iter().zip(got).filter(|(sent, _)| !sent.batch.is_empty()) {
+        let bytes = sent.batch.len();
+        assert_eq!(got.batch.as_ptr() == sent.batch.as_ptr(), bytes >= LARGE, "{bytes} bytes");
+    }
+}
+
+/// Or a few bytes in the cache of a broker would keep a whole frame alive, and count as a few.
+#[test]
+fn a_small_batch_keeps_nothing_of_a_large_frame() {
+    let padded = ProduceRequest { topic_id: "x".repeat(1 << 20), ..request(100) };
+    let frame = Bytes::from(framed(&padded));
+    let got = receive([Ok(frame.clone())]);
+    assert!(got == [Ok(padded)] && frame.is_unique());
+}
+
+#[cfg(feature = "raft")]
+#[test]
+fn entries_keep_their_parts_and_their_order() {
+    use tidelog_proto::framing::EXCHANGE;
+    use tidelog_proto::v1::raft_request::Body as Ask;
+    use tidelog_proto::v1::{self, AppendRequest, ExchangeRequest, RaftEntry, RaftRequest};
+
+    let entry = |index| RaftEntry {
+        index,
+        chain: Some(0),
+        parts: SIZES.map(batch).to_vec(),
+        original: vec![v1::RaftPart { bytes: 1, crc: 2 }],
+        ..RaftEntry::default()
+    };
+    let append = AppendRequest {
+        entries: vec![entry(1), RaftEntry::default(), entry(3)],
+        acked: Some(v1::RaftLogId { term: 1, index: 2 }),
+        ..AppendRequest::default()
+    };
+    let asks = [Ask::Append(append), Ask::Probe(v1::Probe {}), Ask::Append(<_>::default())];
+    let request = |body| RaftRequest { group: batch(20), stream: 5, body };
+    let requests = asks.map(Some).into_iter().chain([None]).map(request).collect();
+    let sent = vec![ExchangeRequest { hello: Some(<_>::default()), requests }, <_>::default()];
+    assert!(passed(&EXCHANGE, sent.clone()) == sent);
+}
+
+#[test]
+fn answers_are_read_by_tonic_and_an_error_comes_after_them() {
+    let batches = SIZES.map(batch).to_vec();
+    let answer = FetchResponse { batches, next_offset: 4, ..FetchResponse::default() };
+    let answers = [Ok(answer.clone()), Ok(<_>::default()), Err(Status::aborted("no more"))];
+    let server =
+        FETCH.served_by(BYTES_MAX, move |_| ready(Ok(tokio_stream::iter(answers.clone()))));
+    let mut got = now(FETCH.call(server, tokio_stream::empty(), BYTES_MAX)).unwrap();
+    assert!(now(got.message()).unwrap() == Some(answer));
+    assert_eq!(now(got.message()).unwrap(), Some(FetchResponse::default()));
+    let ended = now(got.message()).unwrap_err();
+    assert_eq!((ended.code(), ended.message()), (Code::Aborted, "no more"));
+}
+
+#[test]
+fn a_call_that_is_refused_or_would_be_answered_at_too_great_a_length_fails() {
+    let refuses = |_| ready(Err::<tokio_stream::Empty<_>, _>(Status::not_found("no such topic")));
+    let call = FETCH.call(FETCH.served_by(10, refuses), tokio_stream::empty(), 10);
+    assert_eq!(now(call).unwrap_err().code(), Code::NotFound);
+
+    let long = FetchResponse { batches: vec![batch(9)], ..FetchResponse::default() };
+    let server = FETCH.served_by(10, move |_| ready(Ok(tokio_stream::once(Ok(long.clone())))));
+    let requests = tokio_stream::empty::<FetchRequest>();
+    let mut answers = now(FETCH.call(server, requests, BYTES_MAX)).unwrap();
+    assert_eq!(now(answers.message()).unwrap_err().code(), Code::OutOfRange);
+}
+
+#[test]
+fn what_breaks_the_framing_ends_the_requests() {
+    let good = framed(&request(5));
+    let too_long = [&[0][..], &(BYTES_MAX as u32 + 1).to_be_bytes()].concat();
+    let cases: [(&str, &[u8], Code); 5] = [
+        ("compressed", &[1, 0, 0, 0, 0, 0, 0, 0, 0, 0], Code::Internal),
+        ("too long", &too_long, Code::OutOfRange),
+        ("no message", &[0, 0, 0, 0, 1, 0xff, 0, 0, 0, 0, 0], Code::Internal),
+        ("ends in a head", &good[..4], Code::Internal),
+        ("ends after a head", &good[..5], Code::Internal),
+    ];
+    for (name, bad, code) in cases {
+        let got = receive([Ok([&good, bad].concat().into())]);
+        assert_eq!(got, [Ok(request(5)), Err(code)], "{name}");
+    }
+    let half = || Ok(Bytes::copy_from_slice(&good[..9]));
+    assert_eq!(receive([half(), Err(Status::cancelled(""))]), []);
+    assert_eq!(receive([half(), Err(Status::unavailable("")), half()]), [Err(Code::Unavailable)]);
+}
+
+#[test]
+fn who_would_compress_messages_is_told_not_to() {
+    let silent = |_| ready(Ok(tokio_stream::empty::<Result<ProduceResponse, Status>>()));
+    let mut server = PRODUCE.served_by(BYTES_MAX, silent);
+    let mut call = |encoding| {
+        let request = Request::builder().header("grpc-encoding", encoding);
+        now(server.call(request.body(Body::empty()).unwrap())).unwrap()
+    };
+    let refusal = call("gzip");
+    assert_eq!(Status::from_header_map(refusal.headers()).unwrap().code(), Code::Unimplemented);
+    assert_eq!(refusal.headers()["grpc-accept-encoding"], "identity");
+
+    let mut taken = call("identity").into_body();
+    let end = now(std::future::poll_fn(|cx| Pin::new(&mut taken).poll_frame(cx)));
+    assert_eq!(end.unwrap().unwrap().into_trailers().unwrap()["grpc-status"], "0");
+}
