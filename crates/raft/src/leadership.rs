@@ -68,6 +68,8 @@ pub(crate) async fn follow_leadership<M: Machine>(
     let mut server = raft.server_metrics();
     let mut sleep_changes = quiescence.changes();
     let mut since = Instant::now();
+    // A silent leader is missed at the second look at the latest, before the engine would stand for election.
+    let listen_every = Duration::from_millis(raft.config().election_timeout_min) / 2;
     loop {
         let now = look(&raft, &latest(&server, Clone::clone), &progress, &quiescence, me);
         let before = *sender.borrow();
@@ -85,6 +87,10 @@ pub(crate) async fn follow_leadership<M: Machine>(
                 info!(%group, epoch = now.term.0, "lost leadership");
             }
         }
+        if matches!(now.role, Role::Leader | Role::Candidate) {
+            // What it has heard was of a leader of before.
+            quiescence.doze(false);
+        }
         let leads = now.role == Role::Leader;
         tokio::select! {
             biased;
@@ -95,6 +101,7 @@ pub(crate) async fn follow_leadership<M: Machine>(
             // answers to beats take its place, and it is woken when they stay away.
             () = sleep(if now.ready || since.elapsed() > QUORUM_SILENCE_MAX { QUORUM_CHECK } else { READY_CHECK }),
                 if leads && quiescence.is_awake() => {}
+            () = sleep(listen_every), if quiescence.dozes() => quiescence.listen(),
             () = sleep_changes.next() => {}
         }
     }

@@ -8,6 +8,9 @@
 //! election as ever. Whatever happens in a group wakes it, on each node by itself: a proposal, a message
 //! from another member, a death. Who does not sleep says so in its answer to the beat, and the leader wakes.
 //!
+//! Short of sleep, a follower *dozes* while it hears its leader: its timers serve only to stand for election, and would
+//! have its engine look ten times a second whether it is time for that.
+//!
 //! None of this decides anything: votes, logs and commits are the engine's, awake or not.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,8 +63,10 @@ impl Led {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Timers run.
+    /// Timers run, unless it dozes.
     Awake {
+        /// Whether it has heard a leader lately.
+        dozes: bool,
         /// Whether a leader's lease has been renewed since it woke.
         settled: bool,
         /// When a quorum was known to follow as it woke.
@@ -94,6 +99,8 @@ pub(crate) struct Quiescence {
     ticks: Ticks,
     /// Whether the engine waits for the disk.
     waits: AtomicBool,
+    /// Whether a leader has said something since [`Quiescence::listen`].
+    hears: AtomicBool,
     /// Held by who renews the lease of a leader that woke.
     pub(crate) settling: Mutex<()>,
 }
@@ -109,6 +116,7 @@ impl Quiescence {
     pub(crate) fn new(pulse: Arc<Pulse>, ticks: Ticks) -> Self {
         Self {
             phase: watch::Sender::new(Phase::Awake {
+                dozes: false,
                 settled: true,
                 confirmed: None,
                 followed: None,
@@ -117,11 +125,12 @@ impl Quiescence {
             pulse,
             ticks,
             waits: AtomicBool::new(false),
+            hears: AtomicBool::new(false),
             settling: Mutex::new(()),
         }
     }
 
-    /// Whether the replica's timers run.
+    /// Whether the replica does not sleep.
     pub(crate) fn is_awake(&self) -> bool {
         matches!(*self.phase.borrow(), Phase::Awake { .. })
     }
@@ -131,7 +140,7 @@ impl Quiescence {
         matches!(*self.phase.borrow(), Phase::Awake { settled: true, .. })
     }
 
-    /// Tells when it falls asleep or wakes.
+    /// Tells when it falls asleep or wakes, and when it begins or ends to doze.
     pub(crate) fn changes(&self) -> Changes {
         Changes(self.phase.subscribe())
     }
@@ -170,11 +179,45 @@ impl Quiescence {
                     (None, Some(self.heard(*leader, *list, *heard)))
                 }
             };
-            *phase = Phase::Awake { settled: false, confirmed, followed };
-            // Under the lock, so that the timers do as the phase says.
-            (self.ticks)(!self.waits.load(Ordering::Relaxed));
+            *phase = Phase::Awake { dozes: false, settled: false, confirmed, followed };
+            self.switch_timers(phase);
             true
         })
+    }
+
+    /// Under the lock of the phase, so that the timers do as it says.
+    fn switch_timers(&self, phase: &Phase) {
+        let is_alert = matches!(phase, Phase::Awake { dozes: false, .. });
+        (self.ticks)(is_alert && !self.waits.load(Ordering::Relaxed));
+    }
+
+    /// A leader says something: wakes it, and lets it doze.
+    pub(crate) fn hear(&self) {
+        self.wake();
+        self.hears.store(true, Ordering::Relaxed);
+        self.doze(true);
+    }
+
+    /// Dozes on only if a leader has said something since the last call.
+    pub(crate) fn listen(&self) {
+        self.doze(self.hears.swap(false, Ordering::Relaxed));
+    }
+
+    /// Whether it is awake and its timers stand still, for it hears a leader.
+    pub(crate) fn dozes(&self) -> bool {
+        matches!(*self.phase.borrow(), Phase::Awake { dozes: true, .. })
+    }
+
+    /// Begins or ends to doze, if it is awake.
+    pub(crate) fn doze(&self, wanted: bool) {
+        self.phase.send_if_modified(|phase| {
+            let Phase::Awake { dozes, .. } = phase else { return false };
+            let is_news = std::mem::replace(dozes, wanted) != wanted;
+            if is_news {
+                self.switch_timers(phase);
+            }
+            is_news
+        });
     }
 
     /// The engine `waits` for the disk, or does no more. Its timers stand still meanwhile: it keeps each tick until it comes
@@ -182,7 +225,7 @@ impl Quiescence {
     pub(crate) fn wait_for_disk(&self, waits: bool) {
         self.phase.send_if_modified(|phase| {
             self.waits.store(waits, Ordering::Relaxed);
-            (self.ticks)(!waits && matches!(phase, Phase::Awake { .. }));
+            self.switch_timers(phase);
             false
         });
     }
@@ -488,6 +531,26 @@ mod tests {
         assert!(pulse.repeated(leader, 2));
         assert_eq!(replica.quiescence.told(), None);
         assert!(replica.is_awake() && !pulse.repeated(leader, 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_has_no_timers_while_it_hears_its_leader() {
+        let Replica { quiescence, ticks, .. } = Replica::new();
+        let timers_run = || ticks.load(Ordering::Relaxed);
+        for _ in 0..3 {
+            quiescence.hear();
+            quiescence.listen();
+            assert!(quiescence.is_awake() && quiescence.dozes() && !timers_run());
+        }
+        quiescence.wait_for_disk(true);
+        quiescence.wait_for_disk(false);
+        assert!(!timers_run());
+        quiescence.listen();
+        assert!(!quiescence.dozes() && timers_run(), "the leader has fallen silent");
+
+        quiescence.hear();
+        assert!(quiescence.follow(node(2), TERM, 1, || true));
+        assert!(quiescence.wake() && timers_run(), "it has dozed before it slept");
     }
 
     #[tokio::test(start_paused = true)]

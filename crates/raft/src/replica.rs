@@ -426,7 +426,7 @@ impl<M: Machine> Port for Replica<M> {
         let closed = Box::pin(async move { drop(closing.wait_for(|closing| *closing).await) });
         // A heartbeat says no less than an entry: the leader is awake.
         let input = input.take_until(closed).inspect(move |_| {
-            quiescence.wake();
+            quiescence.hear();
             succession.hear();
         });
         self.raft.stream_append(input).boxed()
