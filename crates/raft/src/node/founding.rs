@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::config::Entry;
+use crate::leadership::{Leadership, Role};
 use crate::replica::{Member, Replica};
 use crate::store::applier::Machine;
 use crate::store::entry;
@@ -72,7 +73,9 @@ pub(super) async fn write_first_membership(
 /// not there yet.
 pub(super) async fn stand_first<M: Machine>(replica: Replica<M>) {
     let pauses = (1..FIRST_ELECTION_TRIES).map(|tried| FIRST_ELECTION_PAUSE * (1 << (tried - 1)));
-    stand(replica.clone(), iter::once(Duration::ZERO).chain(pauses)).await;
+    // A candidate has found the others, and waits for their disks: where many groups are founded, for longer than this.
+    let has_found_none = |now: &Leadership| now.role != Role::Candidate;
+    stand(replica.clone(), iter::once(Duration::ZERO).chain(pauses), has_found_none).await;
     // Busy nodes open their replicas late.
     stand_without_a_leader(replica).await;
 }
@@ -83,19 +86,25 @@ pub(super) async fn stand_without_a_leader<M: Machine>(replica: Replica<M>) {
     let before = replica.voters().iter().take_while(|voter| **voter != replica.me).count();
     let first = LEADERLESS_FIRST + LEADERLESS_STEP * before as u32;
     let pauses = iter::successors(Some(first), |pause| Some((*pause * 2).min(LEADERLESS_MAX)));
-    stand(replica, pauses).await;
+    stand(replica, pauses, |_| true).await;
 }
 
-/// Stands for election, by asking first, after each of the pauses in which nobody was heard to lead.
-async fn stand<M: Machine>(replica: Replica<M>, pauses: impl Iterator<Item = Duration>) {
+/// Stands for election, by asking first, after each of the pauses in which nobody was heard to lead, if it `wants` to then.
+async fn stand<M: Machine>(
+    replica: Replica<M>,
+    pauses: impl Iterator<Item = Duration>,
+    wants: impl Fn(&Leadership) -> bool,
+) {
     let mut leadership = replica.leadership.clone();
     for pause in pauses {
         let led = leadership.wait_for(|now| now.leader.is_some());
         if timeout(pause, led).await.is_ok() {
             return;
         }
+        let now = *leadership.borrow();
         // Who was voted for a moment ago may lead already, and would be deposed by another election.
-        if replica.may_stand().is_ok()
+        if wants(&now)
+            && replica.may_stand().is_ok()
             && !replica.is_electing()
             && let Err(err) = replica.raft.trigger().elect(true).await
         {
