@@ -158,23 +158,32 @@ impl Replica {
 
 /// All replicas of this broker.
 #[derive(Debug, Default)]
-pub(crate) struct Hosted(RwLock<BTreeMap<GroupId, Arc<Replica>>>);
+pub(crate) struct Hosted {
+    replicas: RwLock<BTreeMap<GroupId, Arc<Replica>>>,
+    arrivals: watch::Sender<()>,
+}
 
 impl Hosted {
     pub(crate) fn find(&self, group: GroupId) -> Option<Arc<Replica>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
+        self.replicas.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
     }
 
     pub(crate) fn put(&self, replica: Arc<Replica>) {
-        let mut map = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.replicas.write().unwrap_or_else(PoisonError::into_inner);
         map.insert(replica.group, replica);
+        self.arrivals.send_replace(());
+    }
+
+    /// Changes when a replica was put here.
+    pub(crate) fn arrivals(&self) -> watch::Receiver<()> {
+        self.arrivals.subscribe()
     }
 
     pub(crate) fn remove(&self, group: GroupId) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).remove(&group);
+        self.replicas.write().unwrap_or_else(PoisonError::into_inner).remove(&group);
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Replica>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+        self.replicas.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 }

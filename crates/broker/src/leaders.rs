@@ -10,18 +10,23 @@ use tidelog_raft::{Leadership, RaftStatus, Role};
 use tidelog_state::metadata::{Command, LeaderReport};
 use tidelog_types::{GroupId, NodeId};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::hosted::Replica;
 
-/// Reports gathered before they are sent: many groups elect at once.
-const GATHER: Duration = Duration::from_millis(5);
+/// Reports gathered before they are sent: many groups elect at once. It doubles while they go on doing so, for each
+/// report has every broker look at all its replicas.
+const GATHER_MIN: Duration = Duration::from_millis(5);
+const GATHER_MAX: Duration = Duration::from_millis(80);
+
+/// How soon it is looked whether a report has arrived.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// How often everything is looked at, whatever was missed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// Reports in one command.
 const REPORTS_MAX: usize = 1_000;
@@ -54,16 +59,24 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
     let (changed, mut changes) = mpsc::channel(1);
     let mut watched: BTreeMap<GroupId, tokio::task::JoinHandle<()>> = BTreeMap::new();
+    let (mut arrivals, mut gather) = (cluster.hosted.arrivals(), GATHER_MIN);
     loop {
         watch_new(&core, &cluster, &mut watched, &changed);
         let reports = due(&cluster);
+        let pause = if reports.is_empty() { LOOK_EVERY } else { LOOK_AGAIN_AFTER };
         if !reports.is_empty() {
             send(&cluster, reports).await;
         }
-        // A timeout is as good as a change: it looks at everything.
-        if let Ok(Some(())) = timeout(LOOK_EVERY, changes.recv()).await {
-            sleep(GATHER).await;
+        let looked = Instant::now();
+        // Neither ends, for their senders live as long as this. Whatever is first, everything is looked at.
+        tokio::select! {
+            biased;
+            _ = changes.recv() => {}
+            _ = arrivals.changed() => {}
+            () = sleep(pause) => {}
         }
+        gather = if looked.elapsed() < gather { (gather * 2).min(GATHER_MAX) } else { GATHER_MIN };
+        sleep(gather).await;
     }
 }
 

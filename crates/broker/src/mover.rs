@@ -23,7 +23,7 @@ use crate::hosted::Replica;
 /// Partitions that take a step at a time. Larger: moves are faster. Smaller: they disturb less.
 const AT_A_TIME: usize = 8;
 
-/// How often it is looked whether anything is to move, whatever was missed.
+/// How often it is looked whether this broker has come to lead something that is to move.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Pause between two steps of what moves. It doubles up to [`LOOK_EVERY`] while all of them wait: each step asks a quorum.
@@ -43,11 +43,17 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
         changes.borrow_and_update();
         let due = due(&cluster);
         if due.is_empty() {
-            match timeout(LOOK_EVERY, changes.changed()).await {
-                // The replica of the metadata has stopped: there is nothing to go by any more.
-                Ok(Err(_)) => return,
-                Ok(Ok(())) | Err(_) => continue,
+            let changed = match timeout(LOOK_EVERY, changes.changed()).await {
+                Ok(changed) => changed,
+                // Whatever this broker comes to lead, nothing is to move.
+                Err(_) if is_all_settled(&cluster.machine()) => changes.changed().await,
+                Err(_) => Ok(()),
+            };
+            // The replica of the metadata has stopped: there is nothing to go by any more.
+            if changed.is_err() {
+                return;
             }
+            continue;
         }
         let has_moved = step_all(&cluster, due).await;
         pause = if has_moved { STEP_PAUSE } else { (pause * 2).min(LOOK_EVERY) };
@@ -72,6 +78,10 @@ fn due(cluster: &Cluster) -> Vec<Due> {
         Some(Due { replica, term: now.term })
     };
     cluster.hosted.all().into_iter().filter_map(due).collect()
+}
+
+fn is_all_settled(machine: &Machine) -> bool {
+    machine.live_partitions().all(|(_, partition)| is_settled(machine, partition))
 }
 
 /// Whether the partition is where it should be, as far as was reported.

@@ -99,7 +99,7 @@ impl NodeConfig {
             heartbeat: Duration::from_millis(500),
             election_min: Duration::from_millis(3_000),
             election_max: Duration::from_millis(4_500),
-            probe: Duration::from_millis(100),
+            probe: Duration::from_millis(200),
             probe_missed: Duration::from_millis(900),
             sleep_after: Some(Duration::from_secs(3)),
             clean_every: Duration::from_secs(10),

@@ -194,7 +194,7 @@ impl Default for Config {
                 heartbeat: Span::ms(500),
                 election_min: Span::ms(3_000),
                 election_max: Span::ms(4_500),
-                probe: Span::ms(100),
+                probe: Span::ms(200),
                 probe_missed: Span::ms(900),
                 sleep_after: Span::ms(3_000),
             },
