@@ -23,6 +23,7 @@ mod process;
 mod produce;
 mod source;
 mod topic;
+mod unacked;
 mod verify;
 mod watched;
 

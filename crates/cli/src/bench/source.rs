@@ -4,13 +4,12 @@
 //! moment at which it is due, and its latency counts from then on, so that a cluster that stalls is not
 //! asked less (no coordinated omission).
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use tidelog_client::{Client, PartitionId, ProduceError, Producer, Record, RecordMetadata};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -18,6 +17,7 @@ use tokio::time::Instant;
 use super::options::share;
 use super::pace::{Pace, TICK};
 use super::topic::Topic;
+use super::unacked::{Outcome, Unacked};
 use super::watched::Counter;
 use crate::{Failure, chain};
 
@@ -159,11 +159,9 @@ struct Sent {
     bytes: u64,
 }
 
-type Outcome = (Sent, Result<RecordMetadata, ProduceError>);
-
 impl<C: Cargo> Source<C> {
     async fn run(mut self) -> Result<C, Failure> {
-        let mut acks = FuturesUnordered::new();
+        let (producer, mut unacked) = (self.producer.clone(), Unacked::default());
         let mut number = 0;
         while number < self.records && !self.plan.stop.load(Ordering::Relaxed) {
             let due = self.schedule.due(number);
@@ -173,23 +171,24 @@ impl<C: Cargo> Source<C> {
             {
                 tokio::select! {
                     biased;
-                    Some(acked) = acks.next() => self.note(acked)?,
+                    Some(acked) = unacked.next() => self.note(acked)?,
                     () = pace.until(due) => {}
                 }
             }
             let (record, bytes) = self.record(number);
             let sent = Sent { number, from: due.unwrap_or_else(Instant::now), bytes };
+            let mut enqueued = pin!(producer.enqueue(record));
             let delivery = loop {
                 tokio::select! {
                     biased;
-                    delivery = self.producer.enqueue(record.clone()) => break delivery.map_err(failed)?,
-                    Some(acked) = acks.next() => self.note(acked)?,
+                    delivery = &mut enqueued => break delivery.map_err(failed)?,
+                    Some(acked) = unacked.next() => self.note(acked)?,
                 }
             };
-            acks.push(async move { (sent, delivery.await) });
+            unacked.push(sent, delivery);
             number += 1;
         }
-        while let Some(acked) = acks.next().await {
+        while let Some(acked) = unacked.next().await {
             self.note(acked)?;
         }
         Ok(self.cargo)
@@ -205,10 +204,12 @@ impl<C: Cargo> Source<C> {
         (record, bytes)
     }
 
-    fn note(&mut self, (sent, acked): Outcome) -> Result<(), Failure> {
-        let at = acked.map_err(failed)?;
-        self.plan.counter.add(1, sent.bytes);
-        self.cargo.acked(sent.number, sent.from, &at);
+    fn note(&mut self, acked: impl Iterator<Item = Outcome<Sent>>) -> Result<(), Failure> {
+        for (sent, outcome) in acked {
+            let at = outcome.map_err(failed)?;
+            self.plan.counter.add(1, sent.bytes);
+            self.cargo.acked(sent.number, sent.from, &at);
+        }
         Ok(())
     }
 }
