@@ -58,7 +58,12 @@ pub(super) async fn start(dir: &Path, nodes: u32) -> Result<LocalCluster, Failur
 
 /// A client of the cluster, with connections of its own.
 pub(super) async fn connect(globals: &Globals, cluster: &LocalCluster) -> Result<Client, Failure> {
-    let client = Client::builder(cluster.bootstrap()).client_id("tidelog-bench");
+    connect_to(globals, cluster.bootstrap()).await
+}
+
+/// The same, of the cluster with brokers at these addresses.
+pub(super) async fn connect_to(globals: &Globals, brokers: Vec<String>) -> Result<Client, Failure> {
+    let client = Client::builder(brokers).client_id("tidelog-bench");
     let client = client.request_timeout(globals.timeout.unwrap_or(REQUEST_TIMEOUT));
     Ok(client.connect().await?)
 }

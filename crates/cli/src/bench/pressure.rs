@@ -74,6 +74,8 @@ struct Report {
 #[derive(Debug, Serialize)]
 struct Beside {
     pressure: &'static str,
+    /// What it has read or written meanwhile: values alone, 10^6 bytes.
+    pressure_mb_per_s: f64,
     #[serde(flatten)]
     latency: Percentiles,
     /// `p99_ms` divided by that of the quiet load alone.
@@ -105,19 +107,17 @@ async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<R
         teller.say(&format!("round {round} of {}", args.rounds));
         all[0].add(&load.run().await?);
         for (pressure, latencies) in pressures.iter().zip(&mut all[1..]) {
-            let beside = tokio::select! {
-                biased;
-                done = load.run() => done?,
-                failed = pressure.press() => return Err(failed),
-            };
-            latencies.add(&beside);
+            latencies.add(&pressure.beside(load.run()).await?);
         }
     }
-    let names = std::iter::once("nothing").chain(pressures.iter().map(Pressure::name));
+    let seconds = (u64::from(args.rounds) * args.seconds) as f64;
+    let pressed = pressures.iter().map(|one| (one.name(), one.counter.bytes() as f64 / 1e6));
+    let kinds = std::iter::once(("nothing", 0.0)).chain(pressed);
     let alone = all[0].percentiles().p99_ms;
-    let beside = names.zip(&all).map(|(pressure, latencies)| {
+    let beside = kinds.zip(&all).map(|((pressure, megabytes), latencies)| {
         let latency = latencies.percentiles();
-        Beside { pressure, latency, p99_ratio: latency.p99_ms / alone }
+        let (pressure_mb_per_s, p99_ratio) = (megabytes / seconds, latency.p99_ms / alone);
+        Beside { pressure, pressure_mb_per_s, latency, p99_ratio }
     });
     Ok(Report {
         nodes: args.nodes,
@@ -164,6 +164,7 @@ impl Quiet<'_> {
 
 const COLUMNS: &[Column] = &[
     Column::text("BESIDE"),
+    Column::number("ITS MB/S"),
     Column::number("P50 MS"),
     Column::number("P99 MS"),
     Column::number("P99.9 MS"),
@@ -175,7 +176,8 @@ impl Report {
     fn page(&self) -> Page {
         let rows = self.beside.iter().map(|beside| {
             let Percentiles { p50_ms, p99_ms, p999_ms, max_ms } = beside.latency;
-            let figures = [p50_ms, p99_ms, p999_ms, max_ms, beside.p99_ratio];
+            let figures =
+                [beside.pressure_mb_per_s, p50_ms, p99_ms, p999_ms, max_ms, beside.p99_ratio];
             let figures = figures.iter().map(|figure| format!("{figure:.2}"));
             std::iter::once(beside.pressure.to_owned()).chain(figures).collect()
         });

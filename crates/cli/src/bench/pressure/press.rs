@@ -1,13 +1,19 @@
-//! The kinds of pressure, each for as long as it is polled.
+//! The kinds of pressure, and who exerts them.
 
+use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use rustix::fs::{Advice, fadvise};
-use tidelog_client::{Client, PartitionId, Position, Reader, Until};
+use rustix::process::setpriority_process;
+use tidelog_client::{Client, PartitionId, Position, Until};
 use tidelog_types::GroupId;
+use tokio::runtime::Builder;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::super::nodes;
@@ -15,7 +21,8 @@ use super::super::payload::Payloads;
 use super::super::produce::Acks;
 use super::super::source::Plan;
 use super::super::topic::Topic;
-use super::super::verify::next_batch;
+use super::super::verify::{bytes_of, next_batch};
+use super::super::watched::Counter;
 use super::{VALUE_BYTES, create};
 use crate::Failure;
 use crate::args::Globals;
@@ -27,20 +34,32 @@ const STORED_PARTITIONS: u32 = 4;
 /// Pause of a slow consumer after each batch.
 const SLOWNESS: Duration = Duration::from_millis(200);
 
+/// The nice value of who presses: the least urgent there is.
+const NICEST: i32 = 19;
+
 /// What a quiet load has to live with.
-pub(super) enum Pressure {
+#[derive(Clone)]
+pub(super) struct Pressure {
+    kind: Kind,
+    globals: Globals,
+    brokers: Vec<String>,
+    /// What it has read or written, in all its turns.
+    pub(super) counter: Arc<Counter>,
+}
+
+#[derive(Clone)]
+enum Kind {
     /// A consumer takes what it is sent far more slowly than it is there.
     SlowConsumer(Stored),
     /// A consumer reads from the start what is in no cache any more.
     ColdReads(Stored),
     /// One partition of another topic takes records as fast as acks come.
-    HotPartition { client: Client, topic: Topic },
+    HotPartition(Topic),
 }
 
 /// A topic that holds something.
 #[derive(Clone)]
-pub(super) struct Stored {
-    client: Client,
+struct Stored {
     topic: Topic,
     /// The directories of all its replicas.
     replicas: Vec<PathBuf>,
@@ -70,61 +89,105 @@ impl Pressure {
             brokers.map(move |broker| broker.data_dir().join(group.to_string()))
         };
         let replicas = groups.flat_map(on_all).collect();
-        let stored = Stored { client: nodes::connect(globals, cluster).await?, topic, replicas };
+        let stored = Stored { topic, replicas };
         let hot = create(client, "hot", 1).await?;
-        let client = nodes::connect(globals, cluster).await?;
-        Ok([
-            Self::SlowConsumer(stored.clone()),
-            Self::ColdReads(stored),
-            Self::HotPartition { client, topic: hot },
-        ])
+        let kinds =
+            [Kind::SlowConsumer(stored.clone()), Kind::ColdReads(stored), Kind::HotPartition(hot)];
+        let pressure = |kind| Self {
+            kind,
+            globals: globals.clone(),
+            brokers: cluster.bootstrap(),
+            counter: Arc::default(),
+        };
+        Ok(kinds.map(pressure))
     }
 
     pub(super) const fn name(&self) -> &'static str {
-        match self {
-            Self::SlowConsumer(_) => "a slow consumer",
-            Self::ColdReads(_) => "cold reads",
-            Self::HotPartition { .. } => "a hot partition",
+        match self.kind {
+            Kind::SlowConsumer(_) => "a slow consumer",
+            Kind::ColdReads(_) => "cold reads",
+            Kind::HotPartition(_) => "a hot partition",
         }
     }
 
-    /// Presses until it is dropped, or fails.
-    pub(super) async fn press(&self) -> Failure {
-        let ended = match self {
-            Self::SlowConsumer(stored) => stored.read_slowly().await,
-            Self::ColdReads(stored) => stored.read_cold().await,
-            Self::HotPartition { client, topic } => write(client, topic).await,
+    /// Presses for as long as `work` takes.
+    ///
+    /// Its client stands for one on another machine, so it has a thread of its own that gives way to all others: what
+    /// counts is what the brokers do for it, not what it does itself.
+    pub(super) async fn beside<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let ((stop, stopped), (end, mut ended)) = (oneshot::channel(), oneshot::channel());
+        let pressure = self.clone();
+        // Nobody listens after Ctrl-C.
+        let press = move || drop(end.send(pressure.press_until(stopped)));
+        let cannot = |err| Failure::because("start a thread", &err);
+        thread::Builder::new().name("press".to_owned()).spawn(press).map_err(cannot)?;
+        let gone = || Failure::new(format!("{} has ended", self.name()));
+        let done = tokio::select! {
+            biased;
+            done = work => done,
+            early = &mut ended => return Err(early.ok().and_then(Result::err).unwrap_or_else(gone)),
         };
-        ended.err().unwrap_or_else(|| Failure::new(format!("{} has ended", self.name())))
+        drop(stop);
+        ended.await.map_err(|_| gone())?.and(done)
     }
-}
 
-impl Stored {
-    async fn reader(&self) -> Result<Reader, Failure> {
-        let all = (0..self.topic.partitions).map(PartitionId);
-        let reader = all.fold(self.client.reader().until(Until::End), |reader, partition| {
-            reader.partition(self.topic.name.clone(), partition, Position::Earliest)
+    /// Blocks this thread until the sender of `stopped` is dropped.
+    fn press_until(&self, stopped: oneshot::Receiver<Infallible>) -> Result<(), Failure> {
+        // Linux has a nice value for each thread, see `setpriority(2)`.
+        setpriority_process(None, NICEST).map_err(|err| Failure::because("give way", &err))?;
+        let runtime = Builder::new_current_thread().enable_all().build();
+        runtime.map_err(|err| Failure::because("start a runtime", &err))?.block_on(async {
+            tokio::select! {
+                biased;
+                _ = stopped => Ok(()),
+                ended = self.press() => ended,
+            }
+        })
+    }
+
+    async fn press(&self) -> Result<(), Failure> {
+        let client = nodes::connect_to(&self.globals, self.brokers.clone()).await?;
+        match &self.kind {
+            Kind::SlowConsumer(stored) => loop {
+                self.read(&client, &stored.topic, Some(SLOWNESS)).await?;
+            },
+            Kind::ColdReads(stored) => loop {
+                for replica in &stored.replicas {
+                    forget(replica).map_err(|err| Failure::because("drop what is cached", &err))?;
+                }
+                self.read(&client, &stored.topic, None).await?;
+            },
+            Kind::HotPartition(topic) => {
+                let plan = Plan { counter: Arc::clone(&self.counter), ..Plan::new(topic) };
+                let payloads = Payloads::random(VALUE_BYTES);
+                let sources = plan.start(&[client], |_, _| Acks::new(payloads.clone())).await?;
+                sources.join().await.map(drop)
+            }
+        }
+    }
+
+    /// Reads a topic from its start to its end, with a `pause` after each batch.
+    async fn read(
+        &self,
+        client: &Client,
+        topic: &Topic,
+        pause: Option<Duration>,
+    ) -> Result<(), Failure> {
+        let all = (0..topic.partitions).map(PartitionId);
+        let reader = all.fold(client.reader().until(Until::End), |reader, partition| {
+            reader.partition(topic.name.clone(), partition, Position::Earliest)
         });
-        Ok(reader.build().await?)
-    }
-
-    async fn read_slowly(&self) -> Result<(), Failure> {
-        loop {
-            let mut reader = self.reader().await?;
-            while next_batch(&mut reader).await?.is_some() {
-                sleep(SLOWNESS).await;
+        let mut reader = reader.build().await?;
+        while let Some(batch) = next_batch(&mut reader).await? {
+            self.counter.add(batch.len() as u64, bytes_of(&batch));
+            if let Some(pause) = pause {
+                sleep(pause).await;
             }
         }
-    }
-
-    async fn read_cold(&self) -> Result<(), Failure> {
-        loop {
-            for replica in &self.replicas {
-                forget(replica).map_err(|err| Failure::because("drop what is cached", &err))?;
-            }
-            let mut reader = self.reader().await?;
-            while next_batch(&mut reader).await?.is_some() {}
-        }
+        Ok(())
     }
 }
 
@@ -139,13 +202,5 @@ fn forget(replica: &Path) -> io::Result<()> {
             done => done?,
         }
     }
-    Ok(())
-}
-
-async fn write(client: &Client, topic: &Topic) -> Result<(), Failure> {
-    let payloads = Payloads::random(VALUE_BYTES);
-    let clients = std::slice::from_ref(client);
-    let sources = Plan::new(topic).start(clients, |_, _| Acks::new(payloads.clone())).await?;
-    sources.join().await?;
     Ok(())
 }
