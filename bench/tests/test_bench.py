@@ -5,7 +5,8 @@ import unittest
 import xml.etree.ElementTree as xml
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from time import monotonic
+from time import monotonic, sleep
+from unittest import mock
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
@@ -109,6 +110,19 @@ class Verification(unittest.TestCase):
         self.check(7, 8, failed=1)
         with self.assertRaises(Failed):
             self.check(7, 8)
+
+
+class Calm(unittest.TestCase):
+    """A disk that stalls is waited out, for a time."""
+
+    def test_a_disk_that_never_calms_down_is_given_up(self):
+        place = Path(self.enterContext(TemporaryDirectory()))
+        self.enterContext(mock.patch.multiple(machine, CALM_S=0.05, CALM_WITHIN_S=0.2))
+        with mock.patch("os.fdatasync", lambda _: sleep(machine.STALL_S)):
+            self.assertFalse(machine.await_calm(place))
+        with mock.patch.multiple(machine, STALL_S=60, CALM_WITHIN_S=60):
+            self.assertTrue(machine.await_calm(place))
+        self.assertEqual(list(place.iterdir()), [])
 
 
 class Flags(unittest.TestCase):

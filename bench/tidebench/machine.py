@@ -3,12 +3,18 @@
 import os
 import platform
 import shutil
+import time
 from pathlib import Path
 
 from .processes import Failed, run_tool
 
 # In memory, where an fsync costs nothing.
 NO_DISK = {"tmpfs", "ramfs", "devtmpfs"}
+# A machine is calm when for CALM_S no small write has taken STALL_S to be synced.
+CALM_S = 3
+STALL_S = 0.04
+CALM_WITHIN_S = 60
+PROBE_PAUSE_S = 0.005
 
 
 def describe(data):
@@ -64,3 +70,22 @@ def check_disk(data, seconds):
 def flush_caches():
     """Writes back what was written so far: who comes next is not to pay for it."""
     run_tool(["sync"], 300)
+
+
+def await_calm(place):
+    """Waits until the disk answers promptly again; whether it has come to that.
+
+    After gigabytes were written or freed a machine stands still now and then, for up to a minute:
+    the disk is trimmed, and a virtual machine gives its memory back. That is nobody's latency.
+    """
+    probe = place / "calm"
+    begun = stalled = time.monotonic()
+    with open(probe, "wb", buffering=0) as file:
+        while (asked := time.monotonic()) < min(stalled + CALM_S, begun + CALM_WITHIN_S):
+            os.pwrite(file.fileno(), b"?", 0)
+            os.fdatasync(file.fileno())
+            time.sleep(PROBE_PAUSE_S)
+            if time.monotonic() - asked > STALL_S:
+                stalled = time.monotonic()
+    probe.unlink()
+    return asked >= stalled + CALM_S

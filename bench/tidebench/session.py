@@ -20,6 +20,8 @@ KEPT_UP = 0.95
 LATE_S = 0.5
 # A longer log says the same again and again.
 LOG_BYTES_MAX = 10 << 20
+# Figures that one stall of the machine would make something else.
+DELICATE = ("latency", "failover", "partitions")
 FAILURES = (Failed, Missing, OSError, subprocess.SubprocessError, KeyError, ValueError)
 
 
@@ -110,6 +112,7 @@ class Session:
 
     def note(self, repetition, contender, figure, measure):
         """Takes one figure and keeps it, or why it could not be taken."""
+        calm = machine.await_calm(self.data) if figure in DELICATE else None
         load, begun = machine.load(), time.monotonic()
         try:
             values = measure()
@@ -118,7 +121,8 @@ class Session:
             return
         self.runs.append({
             "repetition": repetition, "contender": contender.name, "figure": figure,
-            "load_before": load, "took_s": round(time.monotonic() - begun, 1), "values": values,
+            "load_before": load, "calm_before": calm,
+            "took_s": round(time.monotonic() - begun, 1), "values": values,
         })
         if "warning" in values:
             self.fail(contender, figure, repetition, values["warning"])

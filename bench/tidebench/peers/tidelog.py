@@ -3,8 +3,9 @@
 import json
 import re
 import time
+from pathlib import Path
 
-from ..processes import Failed, Process, run_tool
+from ..processes import POLL_S, Failed, Process, run_tool
 from .base import BROKERS, PARTITIONS, ROUND_MAX_S, Cluster, Contender, Missing, started
 
 START_WITHIN_S = 60
@@ -13,6 +14,10 @@ COMMAND_WITHIN_S = 600
 # Records of one load to warm up, and how long such loads are repeated.
 WARM_RECORDS = 100_000
 WARM_S = 3
+# Between the creation of a topic and the load on it, as for the peers: leaders are elected meanwhile.
+CREATED_S = 2
+# What a slow disk takes longer for each sync.
+SLOWER_MS = 50
 BROKER = re.compile(r"broker \d+\s+clients (\S+)\s.*\bpid (\d+)")
 
 
@@ -61,6 +66,22 @@ class TidelogReplicated(Tidelog):
     durability = "replicated"
 
 
+class TidelogSlowDisk(Tidelog):
+    """Tidelog as it is by default, while the disk of one broker is slow."""
+
+    name = "tidelog-slow-disk"
+    label = f"Tidelog, one disk {SLOWER_MS} ms slower"
+    figures = ("latency",)
+
+    def prepare(self):
+        run_tool(["strace", "--version"], 10)
+        return super().prepare()
+
+    def start(self, data):
+        cluster = super().start(data)
+        return started(cluster, cluster.slow_one_disk)
+
+
 class TidelogCluster(Cluster):
     """A `tidelog dev` with three brokers."""
 
@@ -72,6 +93,7 @@ class TidelogCluster(Cluster):
         self.process = Process(command, data / "dev.log", read_stdout=True)
         self.addresses = []
         self.brokers = []
+        self.tracer = None
         self.settings = {}
 
     def wait_ready(self):
@@ -87,16 +109,31 @@ class TidelogCluster(Cluster):
         text = (self.data / "cluster" / "node1.toml").read_text().replace(str(self.data), "DATA")
         self.settings = {"node1.toml": text}
 
+    def slow_one_disk(self):
+        """Holds up every sync of the last broker's flushing threads, and nothing else of it."""
+        threads = Path(f"/proc/{self.brokers[-1]}/task").iterdir()
+        flushing = [one for one in threads if (one / "comm").read_text().startswith("flush-")]
+        self.tracer = Process(
+            ["strace", "--output=/dev/null", "--trace=fdatasync",
+             f"--inject=fdatasync:delay_exit={SLOWER_MS}ms",
+             *(f"--attach={one.name}" for one in flushing)], self.data / "strace.log")
+        # Without any thread it ends at once.
+        deadline = time.monotonic() + START_WITHIN_S
+        traced = f"TracerPid:\t{self.tracer.pid}\n"
+        while not (flushing and all(traced in (one / "status").read_text() for one in flushing)):
+            if not self.tracer.running() or time.monotonic() > deadline:
+                raise Failed(f"strace has not attached: {self.tracer.tail()}")
+            time.sleep(POLL_S)
+
     def pids(self):
         return self.brokers
 
     def produce(self, topic, seconds, rate=None):
         self.create(topic, PARTITIONS)
-        flags = ["--topic", topic]
+        flags = ["--topic", topic, "--records", max(1, int((rate or self.warm_up()) * seconds))]
+        time.sleep(CREATED_S)
         if rate:
-            flags += ["--records", int(rate * seconds), "--rate", rate, "--linger", "0ms"]
-            return self.bench("produce", flags)
-        flags += ["--records", max(1, int(self.warm_up() * seconds))]
+            return self.bench("produce", [*flags, "--rate", rate, "--linger", "0ms"])
         # It fails if it does not read what was acked.
         return {**self.bench("produce", [*flags, "--verify"]), "verified": True}
 
@@ -141,6 +178,8 @@ class TidelogCluster(Cluster):
         return bench(self.program, what, [*flags, "-b", ",".join(self.addresses)])
 
     def stop(self):
+        if self.tracer:
+            self.tracer.stop(STOP_WITHIN_S)
         self.process.stop(STOP_WITHIN_S)
 
 
