@@ -1,6 +1,6 @@
 //! The produce stream: batches in, in the order of arrival; answers out, in order per partition.
 //!
-//! A batch's bytes are checked and queued where they were received, without a copy. One task polls
+//! A batch's bytes are checked and queued as the framing gives them, without a copy. One task polls
 //! the whole stream: requests, outcomes and deadlines.
 
 use std::pin::Pin;

@@ -49,7 +49,8 @@ impl Pieces {
 
     /// Takes the first piece out.
     pub(super) fn pop(&mut self) -> Option<Bytes> {
-        let open = || (!self.open.is_empty()).then(|| take(&mut self.open).freeze());
+        // Also when it is empty: a stream that rests holds no room.
+        let open = || Some(take(&mut self.open).freeze()).filter(|open| !open.is_empty());
         self.closed.pop_front().or_else(open)
     }
 

@@ -12,7 +12,7 @@ use tonic::codegen::tokio_stream::Stream;
 use tonic::{Code, Status};
 
 use super::frames::Frames;
-use super::{HEAD_BYTES, too_large};
+use super::{Caller, HEAD_BYTES, too_large};
 
 /// The requests of a call. They end after the first error, and without one when the caller cancels.
 ///
@@ -29,10 +29,10 @@ pub struct Incoming<M> {
 }
 
 impl<M: Message + Default> Incoming<M> {
-    /// The messages of `body`, of at most `bytes_max` bytes each.
+    /// The messages that `caller` sends as `body`, of at most `bytes_max` bytes each.
     #[must_use]
-    pub fn new(body: Body, bytes_max: usize) -> Self {
-        let (body, frames) = (Some(body), Frames::default());
+    pub fn new(body: Body, caller: Caller, bytes_max: usize) -> Self {
+        let (body, frames) = (Some(body), Frames::of(caller));
         Self { body, frames, expected: None, bytes_max, messages: PhantomData }
     }
 
@@ -83,7 +83,9 @@ impl<M: Message + Default> Stream for Incoming<M> {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let next = ready!(self.poll_message(cx)).transpose();
         if !matches!(next, Some(Ok(_))) {
-            (self.body, self.frames, self.expected) = (None, Frames::default(), None);
+            let left = self.frames.remaining();
+            self.frames.advance(left);
+            (self.body, self.expected) = (None, None);
         }
         Poll::Ready(next)
     }

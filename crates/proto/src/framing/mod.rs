@@ -2,8 +2,8 @@
 //!
 //! tonic encodes each message into one buffer and gathers each message in another, so a batch is copied once or twice
 //! on either side of each connection. Here a large batch goes to HTTP/2 as a frame of its own, and is handed on in the
-//! frame in which it has come. The bytes on the wire are gRPC's as ever (`PROTOCOL-HTTP2.md` of its repository), without
-//! compression: either end may as well be a generated stub.
+//! frame in which it has come, or in one copy of that; see [`Caller`]. The bytes on the wire are gRPC's as ever
+//! (`PROTOCOL-HTTP2.md` of its repository), without compression: either end may as well be a generated stub.
 
 mod carrier;
 mod frames;
@@ -36,33 +36,44 @@ use crate::v1;
 /// gRPC's head of a message: whether it is compressed, and its length in four bytes.
 const HEAD_BYTES: usize = 5;
 
-/// From this size on bytes are not copied. Smaller: more system calls, and a slice may keep a buffer of HTTP/2 alive
-/// that is more than 16 times its size. Larger: batches of the default size are copied.
+/// From this size on a batch is a frame of its own. Smaller: more system calls. Larger: batches of the default size are
+/// copied.
 const LARGE_BYTES: usize = 128 * 1024;
+
+/// Who sends the requests of a method.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller {
+    /// Its frames are copied once. A frame lies in a buffer of its connection, whose size nobody tells and which the
+    /// caller could pad to 16 times as much, beyond all budgets.
+    Anybody,
+    /// Its large frames are kept as they come.
+    Broker,
+}
 
 /// A method with a stream of requests `Q` and a stream of answers `A`.
 #[derive(Debug)]
 pub struct Method<Q, A> {
     path: &'static str,
+    caller: Caller,
     messages: PhantomData<fn(Q) -> A>,
 }
 
 /// `LogService.Produce`.
 pub const PRODUCE: Method<v1::ProduceRequest, v1::ProduceResponse> =
-    Method::at("/tidelog.v1.LogService/Produce");
+    Method::at("/tidelog.v1.LogService/Produce", Caller::Anybody);
 
 /// `LogService.Fetch`.
 pub const FETCH: Method<v1::FetchRequest, v1::FetchResponse> =
-    Method::at("/tidelog.v1.LogService/Fetch");
+    Method::at("/tidelog.v1.LogService/Fetch", Caller::Anybody);
 
 /// `RaftService.Exchange`.
 #[cfg(feature = "raft")]
 pub const EXCHANGE: Method<v1::ExchangeRequest, v1::ExchangeResponse> =
-    Method::at("/tidelog.v1.RaftService/Exchange");
+    Method::at("/tidelog.v1.RaftService/Exchange", Caller::Broker);
 
 impl<Q, A> Method<Q, A> {
-    const fn at(path: &'static str) -> Self {
-        Self { path, messages: PhantomData }
+    const fn at(path: &'static str, caller: Caller) -> Self {
+        Self { path, caller, messages: PhantomData }
     }
 
     /// Where requests for it go.
@@ -110,7 +121,7 @@ impl<Q: Carrier, A: Carrier> Method<Q, A> {
         F: Future<Output = Result<S, Status>>,
         S: Stream<Item = Result<A, Status>>,
     {
-        Served { handler, bytes_max, requests: PhantomData }
+        Served { handler, caller: self.caller, bytes_max, requests: PhantomData }
     }
 }
 
@@ -118,6 +129,7 @@ impl<Q: Carrier, A: Carrier> Method<Q, A> {
 #[derive(Clone, Debug)]
 pub struct Served<Q, H> {
     handler: H,
+    caller: Caller,
     bytes_max: usize,
     requests: PhantomData<fn(Q)>,
 }
@@ -143,8 +155,8 @@ where
         if let Some(refusal) = refuse_compression(&request) {
             return Box::pin(std::future::ready(Ok(refusal)));
         }
-        let bytes_max = self.bytes_max;
-        let answers = (self.handler)(Incoming::new(Body::new(request.into_body()), bytes_max));
+        let (body, bytes_max) = (Body::new(request.into_body()), self.bytes_max);
+        let answers = (self.handler)(Incoming::new(body, self.caller, bytes_max));
         Box::pin(async move {
             Ok(answers.await.map_or_else(Status::into_http, |answers| {
                 let answers = Outgoing::new(answers, Side::Server, bytes_max);

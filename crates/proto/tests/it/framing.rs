@@ -5,10 +5,10 @@ use std::future::ready;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http_body::{Body as _, Frame};
 use prost::Message;
-use tidelog_proto::framing::{Carrier, FETCH, Incoming, Method, PRODUCE};
+use tidelog_proto::framing::{Caller, Carrier, FETCH, Incoming, Method, PRODUCE};
 use tidelog_proto::v1::{FetchRequest, FetchResponse, ProduceRequest, ProduceResponse};
 use tonic::body::Body;
 use tonic::codegen::Service;
@@ -66,7 +66,8 @@ fn receive(
     frames: impl IntoIterator<Item = Result<Bytes, Status>>,
 ) -> Vec<Result<ProduceRequest, Code>> {
     let body = Body::new(Frames(frames.into_iter().collect()));
-    now(Incoming::new(body, BYTES_MAX).map(|next| next.map_err(|status| status.code())).collect())
+    let requests = Incoming::new(body, Caller::Anybody, BYTES_MAX);
+    now(requests.map(|next| next.map_err(|status| status.code())).collect())
 }
 
 /// The requests as a server gets them.
@@ -95,28 +96,27 @@ fn messages_are_the_same_however_their_bytes_are_cut() {
 }
 
 #[test]
-fn large_batches_are_passed_on_where_they_lie_and_others_are_copied() {
+fn batches_of_every_size_arrive_as_they_were_sent() {
     let sent = SIZES.map(request).to_vec();
-    let got = passed(&PRODUCE, sent.clone());
-    assert!(got == sent);
-    for (sent, got) in sent.iter().zip(got).filter(|(sent, _)| !sent.batch.is_empty()) {
-        let bytes = sent.batch.len();
-        assert_eq!(got.batch.as_ptr() == sent.batch.as_ptr(), bytes >= LARGE, "{bytes} bytes");
-    }
+    assert!(passed(&PRODUCE, sent.clone()) == sent);
 }
 
-/// Or a few bytes in the cache of a broker would keep a whole frame alive, and count as a few.
+/// Or a batch in the cache of a broker would keep many times as much alive as is counted for it.
 #[test]
-fn a_small_batch_keeps_nothing_of_a_large_frame() {
-    let padded = ProduceRequest { topic_id: "x".repeat(1 << 20), ..request(100) };
-    let frame = Bytes::from(framed(&padded));
-    let got = receive([Ok(frame.clone())]);
-    assert!(got == [Ok(padded)] && frame.is_unique());
+fn a_batch_of_a_client_keeps_nothing_of_what_it_came_with() {
+    for (bytes, padding) in [(100, 1 << 20), (LARGE, 0), (LARGE, 1 << 20)] {
+        let padded = ProduceRequest { topic_id: "x".repeat(padding), ..request(bytes) };
+        let frame = Bytes::from(framed(&padded));
+        let got = receive([Ok(frame.clone())]).remove(0).unwrap();
+        assert!(got == padded && frame.is_unique(), "{bytes} beside {padding}");
+        let room = BytesMut::from(got.batch).capacity();
+        assert!(room <= bytes + bytes / 64, "{bytes} beside {padding} keep {room}");
+    }
 }
 
 #[cfg(feature = "raft")]
 #[test]
-fn entries_keep_their_parts_and_their_order() {
+fn entries_keep_their_order_and_large_parts_stay_where_they_lie() {
     use tidelog_proto::framing::EXCHANGE;
     use tidelog_proto::v1::raft_request::Body as Ask;
     use tidelog_proto::v1::{self, AppendRequest, ExchangeRequest, RaftEntry, RaftRequest};
@@ -137,7 +137,16 @@ fn entries_keep_their_parts_and_their_order() {
     let request = |body| RaftRequest { group: batch(20), stream: 5, body };
     let requests = asks.map(Some).into_iter().chain([None]).map(request).collect();
     let sent = vec![ExchangeRequest { hello: Some(<_>::default()), requests }, <_>::default()];
-    assert!(passed(&EXCHANGE, sent.clone()) == sent);
+    let got = passed(&EXCHANGE, sent.clone());
+    assert!(got == sent);
+
+    let parts = |messages: &[ExchangeRequest]| match &messages[0].requests[0].body {
+        Some(Ask::Append(append)) => append.entries[0].parts.clone(),
+        _ => unreachable!("the first request is an append"),
+    };
+    for (sent, got) in parts(&sent).iter().zip(parts(&got)).filter(|(sent, _)| !sent.is_empty()) {
+        assert_eq!(got.as_ptr() == sent.as_ptr(), sent.len() >= LARGE, "{} bytes", sent.len());
+    }
 }
 
 #[test]

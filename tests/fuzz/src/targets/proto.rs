@@ -7,7 +7,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message;
-use tidelog_proto::framing::Incoming;
+use tidelog_proto::framing::{Caller, Incoming};
 use tidelog_proto::v1;
 use tidelog_types::ErrorCode;
 use tonic::body::Body;
@@ -113,7 +113,8 @@ pub(super) const FRAMING: Target = Target {
 fn requests_in(body: &[u8], frame_bytes: usize) -> Vec<Result<v1::ProduceRequest, Code>> {
     let frame = |bytes| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(bytes)));
     let frames: Vec<_> = body.chunks(frame_bytes).map(frame).collect();
-    let requests = Incoming::new(Body::new(StreamBody::new(stream::iter(frames))), 16 << 20);
+    let body = Body::new(StreamBody::new(stream::iter(frames)));
+    let requests = Incoming::new(body, Caller::Anybody, 16 << 20);
     let requests = requests.map(|next| next.map_err(|status| status.code()));
     requests.collect().now_or_never().expect("all frames are there")
 }
