@@ -277,6 +277,20 @@ async fn offsets_are_listed_by_bound_and_by_time() {
     cluster.stop_all().await;
 }
 
+/// All of a topic's first partition, from whoever leads it. Until an election is over brokers name who led last, even
+/// that one itself after a restart, so `by` is asked again after each refusal.
+async fn read_from_leader(cluster: &Cluster, by: u32, topic: &str) -> Vec<(u64, String)> {
+    let begun = std::time::Instant::now();
+    loop {
+        let leader = cluster.leader(by, topic, 0).await;
+        match read_all(cluster.log(leader).await, topic, 0).await {
+            Ok(found) => return found,
+            Err(status) => assert!(begun.elapsed() < PATIENCE, "{status}"),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acked_records_survive_the_loss_of_their_leader_and_of_all() {
     let mut cluster = Cluster::start(3).await;
@@ -289,34 +303,14 @@ async fn acked_records_survive_the_loss_of_their_leader_and_of_all() {
     drop(produce);
     cluster.stop(leader).await;
     let survivor = 1 + leader % 3;
-    let next = cluster.leader(survivor, "orders", 0).await;
-    assert_ne!(next, leader);
-    let begun = std::time::Instant::now();
-    let found = loop {
-        match read_all(cluster.log(next).await, "orders", 0).await {
-            Ok(found) => break found,
-            Err(status) => assert!(begun.elapsed() < PATIENCE, "{status}"),
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+    let found = read_from_leader(&cluster, survivor, "orders").await;
     assert_eq!(found.len(), 50);
     cluster.stop_all().await;
     for id in 1..=3 {
         cluster.start_broker(id).await;
     }
     cluster.ready().await;
-    let leader = cluster.leader(1, "orders", 0).await;
-    let begun = std::time::Instant::now();
-    loop {
-        match read_all(cluster.log(leader).await, "orders", 0).await {
-            Ok(again) => {
-                assert_eq!(again, found);
-                break;
-            }
-            Err(status) => assert!(begun.elapsed() < PATIENCE, "{status}"),
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    assert_eq!(read_from_leader(&cluster, 1, "orders").await, found);
     cluster.stop_all().await;
 }
 
