@@ -16,6 +16,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Either, Ready, ready as at_once};
 use hyper::body::{Body as HttpBody, Frame};
+use tidelog_proto::framing::HEAD_BYTES;
 use tidelog_proto::v1::Error;
 use tidelog_types::ErrorCode;
 use tokio::time::{Sleep, sleep};
@@ -27,9 +28,6 @@ use tower::{Layer, Service};
 use crate::budget::{Budget, Lease};
 use crate::core::Core;
 use crate::limits;
-
-/// gRPC's head of a message: a flag, and the length in four bytes.
-const HEAD_BYTES: usize = 5;
 
 /// Methods whose requests are streams: these may rest after any message. All others have one message and end.
 const STREAMS: [&str; 4] = ["Produce", "Fetch", "Subscribe", "ServerReflectionInfo"];

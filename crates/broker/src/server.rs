@@ -98,19 +98,19 @@ fn batch_streams(api: &Api) -> Routes {
     routes.route_service(PRODUCE.path(), produce).route_service(FETCH.path(), fetch).into()
 }
 
-/// The same of `RaftService`.
-fn entry_streams(raft: SwitchingRaft) -> Routes {
+/// Adds the same of `RaftService`.
+fn with_entry_streams(routes: Routes, raft: SwitchingRaft) -> Routes {
     let exchange = EXCHANGE.served_by(limits::RAFT_MESSAGE_BYTES_MAX, move |requests| {
         let server = raft.server();
         async move { server.converse(requests).await }
     });
-    Routes::default().into_axum_router().route_service(EXCHANGE.path(), exchange).into()
+    routes.into_axum_router().route_service(EXCHANGE.path(), exchange).into()
 }
 
 /// What the other brokers see.
 pub(crate) fn internal_router(core: &Arc<Core>, raft: SwitchingRaft) -> Router {
     let api = Arc::new(Api::new(Arc::clone(core), ListenerName::Internal));
-    let entries = entry_streams(raft.clone());
+    let streams = with_entry_streams(batch_streams(&api), raft.clone());
     let raft = RaftServiceServer::new(raft)
         .max_decoding_message_size(limits::RAFT_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::RAFT_MESSAGE_BYTES_MAX);
@@ -118,7 +118,7 @@ pub(crate) fn internal_router(core: &Arc<Core>, raft: SwitchingRaft) -> Router {
         .max_concurrent_streams(limits::INTERNAL_STREAMS_PER_CONNECTION_MAX)
         .initial_stream_window_size(limits::INTERNAL_STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::INTERNAL_CONNECTION_WINDOW_BYTES)
-        .add_routes(entries)
+        .add_routes(streams)
         .add_service(raft)
         .add_service(limited!(LogServiceServer::from_arc(Arc::clone(&api))))
         .add_service(limited!(GroupServiceServer::from_arc(Arc::clone(&api))))

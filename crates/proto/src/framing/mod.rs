@@ -2,7 +2,8 @@
 //!
 //! tonic encodes each message into one buffer and gathers each message in another, so a batch is copied once or twice
 //! on either side of each connection. Here a large batch goes to HTTP/2 as a frame of its own, and is handed on in the
-//! frame in which it has come, or in one copy of that; see [`Caller`]. The bytes on the wire are gRPC's as ever
+//! frame in which it has come, or in one copy of that; see [`Caller`]. One that comes in several frames, by flow control
+//! or for its size, is copied once more. The bytes on the wire are gRPC's as ever
 //! (`PROTOCOL-HTTP2.md` of its repository), without compression: either end may as well be a generated stub.
 
 mod carrier;
@@ -34,7 +35,7 @@ use self::outgoing::{Outgoing, Side};
 use crate::v1;
 
 /// gRPC's head of a message: whether it is compressed, and its length in four bytes.
-const HEAD_BYTES: usize = 5;
+pub const HEAD_BYTES: usize = 5;
 
 /// From this size on a batch is a frame of its own. Smaller: more system calls. Larger: batches of the default size are
 /// copied.
