@@ -155,7 +155,7 @@ fn has_work(cluster: &Cluster, lost: &BTreeSet<BrokerId>, live: &BTreeSet<Broker
     let from = from(&machine, lost);
     let concerns = |partition: &Partition| partition.replicas.iter().any(|id| from.contains(id));
     let is_due = |partition: &Partition| concerns(partition) && may_leave(partition, &told, live);
-    machine.live_partitions().any(|(_, partition)| is_due(partition))
+    !from.is_empty() && machine.live_partitions().any(|(_, partition)| is_due(partition))
 }
 
 /// Whether a partition may be sent away from where it is. One without a majority cannot move, and the brokers that it

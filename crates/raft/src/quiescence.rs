@@ -373,7 +373,7 @@ impl Quiescence {
     }
 }
 
-/// Tells when a replica falls asleep or wakes.
+/// Tells when a replica falls asleep or wakes, and when it begins or ends to doze.
 #[derive(Debug)]
 pub(crate) struct Changes(watch::Receiver<Phase>);
 

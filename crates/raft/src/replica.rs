@@ -371,8 +371,8 @@ impl<M: Machine> Member for Replica<M> {
     }
 
     fn rest(&self, after: Option<Duration>, able: &BTreeSet<NodeId>) -> Option<Led> {
-        let is_idle = after.is_some_and(|after| self.quiescence.idle() >= after);
-        if is_idle && self.quiescence.is_awake() {
+        if self.quiescence.is_awake() && after.is_some_and(|after| self.quiescence.idle() >= after)
+        {
             self.fall_asleep(able);
         }
         self.quiescence.told()

@@ -25,6 +25,9 @@ use crate::executor::{self, Executor};
 /// waits for room waits longer.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
+/// How often it is asked while it has room and nothing is written: only others can fill it then.
+const IDLE_ASK_EVERY: Duration = Duration::from_secs(1);
+
 /// How long the disk is waited for when it is asked: one that hangs may not answer this either.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -89,6 +92,7 @@ pub(crate) async fn follow(watched: Watched, space: watch::Sender<DiskSpace>) {
     let mut oldest = Oldest { number: None, since: Instant::now() };
     let mut asked = None;
     loop {
+        let (looked, written) = (Instant::now(), votes.stats().synced_bytes());
         let ask = || {
             let (disk, path) = (Arc::clone(&disk), dir.clone());
             Box::pin(executor::run(&*executor, move || disk.free_bytes(&path)))
@@ -124,7 +128,16 @@ pub(crate) async fn follow(watched: Watched, space: watch::Sender<DiskSpace>) {
             tell(before, now, free, free_min, waiting);
         }
         votes.room().try_again(&*flusher);
+        let is_idle = || {
+            now == DiskSpace::Enough
+                && votes.stats().synced_bytes() == written
+                && votes.underway().oldest().is_none()
+                && votes.room().awaited_by() == 0
+        };
         sleep(LOOK_EVERY).await;
+        while is_idle() && looked.elapsed() < IDLE_ASK_EVERY {
+            sleep(LOOK_EVERY).await;
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use tidelog_types::{GroupId, GroupName, MemberId, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
-use super::{Led, resolve};
+use super::{Led, coordinators, resolve};
 use crate::cluster::Cluster;
 use crate::core::Core;
 
@@ -36,6 +36,10 @@ const AT_A_TIME: usize = 64;
 
 /// Keeps the groups of all coordinators that this broker leads, until the node stops.
 pub(crate) async fn keep(core: Arc<Core>, cluster: Arc<Cluster>) {
+    // An error says that the replica of the metadata has stopped before there were any.
+    if cluster.machine_changes().wait_for(|machine| coordinators(machine) > 0).await.is_err() {
+        return;
+    }
     let mut resolved: BTreeMap<GroupId, Seen> = BTreeMap::new();
     loop {
         let slept = Instant::now();

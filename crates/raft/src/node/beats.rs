@@ -7,11 +7,12 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_request::Body as Ask;
 use tidelog_proto::v1::raft_response::Body as Answer;
-use tidelog_types::{NodeId, Term};
+use tidelog_types::{GroupId, NodeId, Term};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::Shared;
+use crate::quiescence::Led;
 use crate::replica::Member;
 
 /// Pause between two beats.
@@ -20,9 +21,12 @@ const BEAT_EVERY: Duration = Duration::from_millis(500);
 /// How long an answer is waited for before the next beat goes out to the same node.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Beats in a row that may say that nothing has changed. Then all groups are looked at: the idle fall asleep, and
-/// those that were left alone wake.
-const REPEATS_MAX: u32 = 3;
+/// Before every so many beats all groups are looked at, though none has stirred: the idle fall asleep, and those that
+/// were left alone wake.
+const LOOK_EVERY_BEATS: u32 = 4;
+
+/// Beats in a row that may say that nothing has changed. Then the groups are named all the same.
+const REPEATS_MAX: u32 = 19;
 
 /// One beat on its way.
 struct Sent {
@@ -38,12 +42,12 @@ struct Sent {
 /// Which nodes have said whether they understand beats.
 type Said = BTreeMap<NodeId, bool>;
 
-/// The last look at all groups, and what has become of the lists of it.
+/// The lists of groups that were sent last, and what has become of them.
 #[derive(Default)]
-struct Look {
-    /// The number of the lists.
+struct Lists {
+    /// Their number.
     list: u64,
-    /// How many groups had stirred before.
+    /// How many groups had stirred before they were made.
     stirs: u64,
     said: Said,
     /// The nodes that were told of groups, and whether all of these sleep there, by the last answer.
@@ -51,13 +55,29 @@ struct Look {
     repeats: u32,
 }
 
-impl Look {
-    /// Whether another one would find the same.
+impl Lists {
+    /// Whether new ones would say the same.
     fn holds(&self, stirs: u64, said: &Said) -> bool {
         self.repeats < REPEATS_MAX
             && self.stirs == stirs
             && self.said == *said
             && self.asleep.values().all(|asleep| *asleep)
+    }
+
+    /// What each other node is to be told now: new lists, or nothing but that these hold.
+    fn next(&mut self, shared: &Shared) -> BTreeMap<NodeId, Due> {
+        let (stirs, said) = (shared.pulse.stirs(), shared.peers.taking_beats());
+        if !self.holds(stirs, &said) || (self.repeats + 1).is_multiple_of(LOOK_EVERY_BEATS) {
+            let resting = look(shared, &said);
+            // The look may have stirred some.
+            if !self.holds(shared.pulse.stirs(), &said) {
+                let beats = due(resting, &said);
+                *self = Self { list: self.list.wrapping_add(1), stirs, said, ..Self::default() };
+                return beats;
+            }
+        }
+        self.repeats += 1;
+        self.asleep.keys().map(|node| (*node, Due::new())).collect()
     }
 }
 
@@ -68,7 +88,7 @@ pub(super) async fn beat(shared: Arc<Shared>) {
     let mut sent: JoinSet<Sent> = JoinSet::new();
     let mut waiting = BTreeSet::new();
     // Another run of this node must not seem to repeat what this one has said.
-    let mut look = Look { list: shared.run, repeats: REPEATS_MAX, ..Look::default() };
+    let mut lists = Lists { list: shared.run, repeats: REPEATS_MAX, ..Lists::default() };
     loop {
         tokio::select! {
             biased;
@@ -77,24 +97,15 @@ pub(super) async fn beat(shared: Arc<Shared>) {
                 waiting.remove(&answered.node);
                 let (node, list) = (answered.node, answered.list);
                 let asleep = take(&shared, answered);
-                if list == look.list {
-                    look.asleep.insert(node, asleep);
+                if list == lists.list {
+                    lists.asleep.insert(node, asleep);
                 }
             }
             _ = ticks.tick() => {
-                let (stirs, said) = (shared.pulse.stirs(), shared.peers.taking_beats());
-                let beats = if look.holds(stirs, &said) {
-                    look.repeats += 1;
-                    look.asleep.keys().map(|node| (*node, Due::new())).collect()
-                } else {
-                    let beats = due(&shared, &said);
-                    look = Look { list: look.list.wrapping_add(1), stirs, said, ..Look::default() };
-                    beats
-                };
-                for (node, groups) in beats {
-                    look.asleep.insert(node, false);
+                for (node, groups) in lists.next(&shared) {
+                    lists.asleep.insert(node, false);
                     if waiting.insert(node) {
-                        sent.spawn(send(Arc::clone(&shared), node, look.list, groups));
+                        sent.spawn(send(Arc::clone(&shared), node, lists.list, groups));
                     }
                 }
             }
@@ -104,23 +115,33 @@ pub(super) async fn beat(shared: Arc<Shared>) {
 
 type Due = Vec<(Arc<dyn Member>, v1::SleepingGroup)>;
 
-/// What each other node is to be told.
-fn due(shared: &Shared, said: &Said) -> BTreeMap<NodeId, Due> {
-    let after = shared.config.sleep_after;
-    let who = |takes| said.iter().filter(move |(_, says)| **says == takes).map(|(node, _)| *node);
-    let (able, unable): (BTreeSet<_>, BTreeSet<_>) = (who(true).collect(), who(false).collect());
-    let mut beats: BTreeMap<NodeId, Due> = BTreeMap::new();
+/// The groups that sleep under this node, or are to.
+type Resting = Vec<(GroupId, Arc<dyn Member>, Led)>;
+
+/// Has each group fall asleep or wake, if it is time for that.
+fn look(shared: &Shared, said: &Said) -> Resting {
+    let able: BTreeSet<_> = said.iter().filter(|(_, says)| **says).map(|(node, _)| *node).collect();
+    let mut resting = Resting::new();
     for (group, hosted) in shared.groups().iter() {
-        let Some(led) = hosted.member.rest(after, &able) else { continue };
-        if led.others.iter().any(|node| unable.contains(node)) {
+        let Some(led) = hosted.member.rest(shared.config.sleep_after, &able) else { continue };
+        if led.others.iter().any(|node| said.get(node) == Some(&false)) {
             // It came back as a version that does not know beats, and is to hear of its leader.
             hosted.member.wake();
-            continue;
+        } else {
+            resting.push((*group, Arc::clone(&hosted.member), led));
         }
+    }
+    resting
+}
+
+/// The list of each other node.
+fn due(resting: Resting, said: &Said) -> BTreeMap<NodeId, Due> {
+    let mut beats: BTreeMap<NodeId, Due> = BTreeMap::new();
+    for (group, member, led) in resting {
         let group = bytes::Bytes::from(group.to_bytes().to_vec());
-        for node in led.others.iter().filter(|node| able.contains(node)) {
+        for node in led.others.iter().filter(|node| said.get(node) == Some(&true)) {
             let (group, term, last) = (group.clone(), led.term.0, led.last.0);
-            let told = (Arc::clone(&hosted.member), v1::SleepingGroup { group, term, last });
+            let told = (Arc::clone(&member), v1::SleepingGroup { group, term, last });
             beats.entry(*node).or_default().push(told);
         }
     }
