@@ -542,6 +542,7 @@ fn node_config(config: &Config, identity: &Identity) -> NodeConfig {
             keys_bytes_max: config.storage.compact_keys.bytes(),
         },
         learn_rate_max: config.replicas.move_rate_max.0,
+        read_rate_max: config.storage.read_rate_max.0,
         free_min: config.storage.free_min.0,
         heartbeat: raft.heartbeat.0,
         election_min: raft.election_min.0,

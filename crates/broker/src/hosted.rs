@@ -6,12 +6,13 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use tidelog_raft::{
     Coordinator, Leadership, MemberError, MemberStep, Partition, RaftStatus, Role, Target,
-    TransferError,
+    Throttle, TransferError,
 };
 use tidelog_types::{GroupId, NodeId, Term, TopicName};
 use tokio::sync::watch;
 
 use crate::budget::Budget;
+use crate::config::LimitsConfig;
 use crate::counters::Traffic;
 
 /// One replica.
@@ -22,6 +23,8 @@ pub(crate) struct Replica {
     pub(crate) state: ReplicaState,
     /// Bytes of batches in flight that this partition may hold.
     pub(crate) share: Arc<Budget>,
+    /// How fast it takes them, if that is limited.
+    pub(crate) throttle: Option<Throttle>,
     pub(crate) traffic: Arc<Traffic>,
     batch_bytes_max: AtomicUsize,
     needs_keys: AtomicBool,
@@ -52,13 +55,14 @@ impl Replica {
         group: GroupId,
         topic: TopicName,
         state: ReplicaState,
-        share: Arc<Budget>,
+        limits: &LimitsConfig,
         takes: Takes,
     ) -> Self {
         let batch_bytes_max = AtomicUsize::new(takes.batch_bytes_max);
         let needs_keys = AtomicBool::new(takes.needs_keys);
-        let traffic = Arc::default();
-        Self { group, topic, state, share, traffic, batch_bytes_max, needs_keys }
+        let share = Budget::new(limits.in_flight_bytes_per_partition.bytes());
+        let (throttle, traffic) = (Throttle::new(limits.partition_rate_max.0), Arc::default());
+        Self { group, topic, state, share, throttle, traffic, batch_bytes_max, needs_keys }
     }
 
     /// The partition, if this is one, unless the replica stepped out.

@@ -23,9 +23,8 @@ use tidelog_types::{GroupId, LogIndex, NodeId, PartitionId, TopicId, TopicName, 
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
-use crate::budget::Budget;
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
-use crate::config::Config;
+use crate::config::{Config, LimitsConfig};
 use crate::hosted::{Replica, ReplicaState, Takes};
 use crate::repair;
 
@@ -78,7 +77,6 @@ async fn reconcile(
     machine: &Machine,
     is_fresh: bool,
 ) -> bool {
-    let share = config.limits.in_flight_bytes_per_partition.bytes();
     let mut wanted = wanted(cluster, machine);
     let left = if is_fresh {
         // A topic is known until the last of its replicas is deleted, and its id never comes again.
@@ -90,7 +88,7 @@ async fn reconcile(
         !needs_news(cluster, machine)
     };
     let opened = stream::iter(wanted)
-        .map(|wanted| open(cluster, wanted, share))
+        .map(|wanted| open(cluster, wanted, &config.limits))
         .buffer_unordered(AT_A_TIME)
         .fold(true, |all, one| async move { all && one });
     let opened = opened.await;
@@ -177,7 +175,7 @@ fn founding(partition: &Partition, me: NodeId) -> Founding {
     }
 }
 
-async fn open(cluster: &Arc<Cluster>, wanted: Wanted, share: usize) -> bool {
+async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> bool {
     let Wanted { group, topic, voters, config, takes, founding } = wanted;
     if let Some(replica) = cluster.hosted.find(group) {
         replica.set_takes(takes);
@@ -211,8 +209,7 @@ async fn open(cluster: &Arc<Cluster>, wanted: Wanted, share: usize) -> bool {
             return false;
         }
     };
-    let share = Budget::new(share);
-    cluster.hosted.put(Arc::new(Replica::new(group, topic, state, share, takes)));
+    cluster.hosted.put(Arc::new(Replica::new(group, topic, state, limits, takes)));
     if comes_back {
         // Not before: it looks for the replica among those that are hosted.
         tokio::spawn(repair::bring_back(Arc::clone(cluster), group));

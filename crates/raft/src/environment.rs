@@ -80,6 +80,9 @@ pub struct NodeConfig {
     /// Bytes a second that replicas which join a group are sent by this node, all together; 0: as fast
     /// as it goes. Smaller than what is produced: they never catch up.
     pub learn_rate_max: u64,
+    /// Bytes a second that are read from files for consumers, all together; 0: as fast as it goes. Smaller than what is
+    /// produced for them: they never catch up.
+    pub read_rate_max: u64,
     /// Free bytes on the disk below which no records are taken; 0: take them until it is full. Smaller
     /// than what is written within a second or two: the disk fills up all the same.
     pub free_min: u64,
@@ -106,6 +109,7 @@ impl NodeConfig {
             scrubbing: Scrubbing::default(),
             compacting: Compacting::default(),
             learn_rate_max: 100 * 1024 * 1024,
+            read_rate_max: 0,
             free_min: 0,
         }
     }

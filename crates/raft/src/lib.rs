@@ -41,6 +41,7 @@ mod sequencing;
 mod sources;
 mod space;
 mod store;
+mod throttle;
 
 pub use clock::{Clock, SystemClock};
 pub use commands::CommandError;
@@ -66,4 +67,5 @@ pub use sequencing::{Appended, ProposeError};
 pub use sources::with_sources;
 pub use space::DiskSpace;
 pub use store::machines::Progress;
+pub use throttle::Throttle;
 pub use tidelog_log::Read;

@@ -44,6 +44,7 @@ use crate::peers::{Peers, panic_among};
 use crate::pulse::Pulse;
 use crate::replica::{Campaigner, Member};
 use crate::space::{self, DiskSpace};
+use crate::throttle::ReadThrottle;
 
 use opening::Opening;
 
@@ -132,6 +133,7 @@ struct Shared {
     fence: Arc<Fence>,
     recovery: recover::Recovery,
     cache: Arc<CacheBudget>,
+    reads: Arc<ReadThrottle>,
     peers: Arc<Peers>,
     pulse: Arc<Pulse>,
     configs: OnceLock<Arc<dyn Configs>>,
@@ -213,6 +215,7 @@ impl Node {
             behind: behind::Behind::default(),
             run: (env.entropy)(),
             cache: Arc::new(CacheBudget::new(config.tail_cache_bytes as u64)),
+            reads: Arc::new(ReadThrottle::new(config.read_rate_max)),
             config,
             env,
             votes,

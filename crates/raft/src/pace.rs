@@ -11,39 +11,34 @@ use std::time::Duration;
 use tidelog_types::{GroupId, NodeId, Term};
 use tokio::time::{Instant, sleep_until};
 
+use crate::throttle::Throttle;
+
 /// How often a node that is held up is looked at: it may have been given its vote.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The pace of what this node sends to those that learn from it.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// Bytes a second; 0: as fast as it goes.
-    rate_max: u64,
-    state: Mutex<State>,
-}
-
-#[derive(Debug)]
-struct State {
+    /// `None`: as fast as it goes.
+    throttle: Option<Throttle>,
     /// Who learns in the groups that this node leads, and since which term it does. What was noted in
     /// an earlier term says nothing: somebody else may have made them voters since.
-    learning: BTreeMap<GroupId, (Term, BTreeSet<NodeId>)>,
-    /// When what was sent so far may have been sent.
-    free_at: Instant,
+    learning: Mutex<BTreeMap<GroupId, (Term, BTreeSet<NodeId>)>>,
 }
 
 impl Pace {
+    /// Of so many bytes a second; 0: as fast as it goes.
     pub(crate) fn new(rate_max: u64) -> Self {
-        let state = State { learning: BTreeMap::new(), free_at: Instant::now() };
-        Self { rate_max, state: Mutex::new(state) }
+        Self { throttle: Throttle::new(rate_max), learning: Mutex::default() }
     }
 
     /// From now on these nodes learn in the group, and no others.
     pub(crate) fn learn(&self, group: GroupId, term: Term, nodes: BTreeSet<NodeId>) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut learning = self.learning.lock().unwrap_or_else(PoisonError::into_inner);
         if nodes.is_empty() {
-            state.learning.remove(&group);
+            learning.remove(&group);
         } else {
-            state.learning.insert(group, (term, nodes));
+            learning.insert(group, (term, nodes));
         }
     }
 
@@ -55,16 +50,8 @@ impl Pace {
         node: NodeId,
         bytes: usize,
     ) -> Option<Instant> {
-        if self.rate_max == 0 {
-            return None;
-        }
-        if !self.is_learning(group, term, node) {
-            return None;
-        }
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let takes = Duration::from_secs_f64(bytes as f64 / self.rate_max as f64);
-        state.free_at = state.free_at.max(Instant::now()) + takes;
-        Some(state.free_at)
+        let throttle = self.throttle.as_ref()?;
+        self.is_learning(group, term, node).then(|| throttle.take(bytes, Instant::now()))
     }
 
     /// Waits until `at`, or until the node does not learn any more. Cancel safe.
@@ -75,8 +62,8 @@ impl Pace {
     }
 
     fn is_learning(&self, group: GroupId, term: Term, node: NodeId) -> bool {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let noted = state.learning.get(&group);
+        let learning = self.learning.lock().unwrap_or_else(PoisonError::into_inner);
+        let noted = learning.get(&group);
         noted.is_some_and(|(noted, nodes)| *noted == term && nodes.contains(&node))
     }
 }

@@ -25,6 +25,7 @@ use crate::replica::{Campaigner, RaftStatus, Refused, Replica};
 use crate::sequencing::{Appended, ProposeError, Reply, Request};
 use crate::space::DiskSpace;
 use crate::store::machines::{PartitionMachine, Progress};
+use crate::throttle::ReadThrottle;
 
 /// Requests that may wait for a partition's sequencer; beyond, it is overloaded.
 pub(crate) const QUEUE_REQUESTS_MAX: usize = 1024;
@@ -175,6 +176,8 @@ pub struct Partition {
     pub(crate) space: watch::Receiver<DiskSpace>,
     /// What the node's logs hold in memory.
     pub(crate) cache: Arc<CacheBudget>,
+    /// Shared by all partitions of the node.
+    pub(crate) reads: Arc<ReadThrottle>,
 }
 
 /// A batch on its way. Its place is fixed; dropping this only forgets the outcome.
@@ -262,7 +265,8 @@ impl Partition {
     /// Whole batches from `from` on, up to what is readable; at least one if there is any, though
     /// it be larger than `bytes_max`. The first may begin below `from`. Every checksum was verified.
     ///
-    /// Serves whatever is committed here: only a ready leader knows that nothing newer is.
+    /// Serves whatever is committed here: only a ready leader knows that nothing newer is. What is not in memory waits
+    /// for its turn, and may be less, where [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max) is set.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -281,9 +285,12 @@ impl Partition {
         if let Some(read) = log.read_in_memory(from, view.readable, bytes_here) {
             return Ok(read);
         }
-        let read = move || log.read(from, view.readable, bytes_max);
-        let read = executor::read(&*self.executor, read).await.map_err(storage)?;
-        read.map_err(|err| self.read_error(from, &err))
+        let read = |bytes_max| async move {
+            let read = move || log.read(from, view.readable, bytes_max);
+            let read = executor::read(&*self.executor, read).await.map_err(storage)?;
+            read.map_err(|err| self.read_error(from, &err))
+        };
+        self.reads.read(bytes_max, read, |read| read.as_ref().map_or(0, log::Read::bytes)).await
     }
 
     /// Where the records end that were written under `term` or before it, at the latest; `None` in a log that never had any.

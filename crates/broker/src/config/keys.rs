@@ -109,6 +109,8 @@ keys! {
     "Batches that wait for their ack, over all partitions. Too small: producers are told to slow down. Too large: memory."
     "limits.in_flight_bytes_per_partition": ByteSize = limits.in_flight_bytes_per_partition in "1MiB" to "64GiB";
     "The same for one partition, so that one without a quorum does not use up the whole. Too small: a busy partition is slowed down."
+    "limits.partition_rate_max": ByteSize = limits.partition_rate_max in "0B" to "10GiB";
+    "Bytes per second that one partition takes at most; beyond, acks come up to a second later, then producers are told to slow down. 0: as fast as it goes. Too small: producers wait. Too large: a hot partition keeps the acks of others waiting."
     "limits.fetch_bytes": ByteSize = limits.fetch_bytes in "1MiB" to "64GiB";
     "Batches read for consumers that have not taken them yet. Too small: smaller answers. Too large: memory."
     "limits.receive_bytes": ByteSize = limits.receive_bytes in "1MiB" to "64GiB";
@@ -135,6 +137,8 @@ keys! {
     "Threads that write and fsync. Too few: acks wait for each other. Too many: nothing gained."
     "storage.read_threads": u32 = storage.read_threads in "1" to "64";
     "Threads that read what is not in memory. Too few: consumers that lag wait for each other."
+    "storage.read_rate_max": ByteSize = storage.read_rate_max in "0B" to "10GiB";
+    "Bytes per second that consumers get at most of what is not in `storage.tail_cache`, all together; 0: as fast as it goes. Too small: who lags stays behind, below what is produced for ever. Too large: a replay keeps acks waiting."
     "storage.tail_cache": ByteSize = storage.tail_cache in "1MiB" to "64GiB";
     "Recent entries kept in memory, over all partitions. Too small: consumers and followers read the disk. Too large: memory."
     "storage.commands_segment": ByteSize = storage.commands_segment in "4KiB" to "1GiB";

@@ -83,6 +83,8 @@ pub struct LimitsConfig {
     pub in_flight_bytes: ByteSize,
     /// The same for one partition.
     pub in_flight_bytes_per_partition: ByteSize,
+    /// Bytes per second that one partition takes from producers; zero: as fast as it goes.
+    pub partition_rate_max: ByteSize,
     /// Bytes of batches read for consumers and not yet taken by them.
     pub fetch_bytes: ByteSize,
     /// Bytes of messages that have not arrived whole.
@@ -119,6 +121,8 @@ pub struct StorageConfig {
     pub flush_threads: u32,
     /// Threads that read what is not in memory.
     pub read_threads: u32,
+    /// Bytes per second that they read for consumers; zero: as fast as it goes.
+    pub read_rate_max: ByteSize,
     /// Recent entries kept in memory, over all partitions.
     pub tail_cache: ByteSize,
     /// Size at which the logs of the metadata and of the coordinators begin a new segment, with a snapshot.
@@ -184,6 +188,7 @@ impl Default for Config {
             limits: LimitsConfig {
                 in_flight_bytes: ByteSize::mib(64),
                 in_flight_bytes_per_partition: ByteSize::mib(16),
+                partition_rate_max: ByteSize(0),
                 fetch_bytes: ByteSize::mib(64),
                 receive_bytes: ByteSize::mib(64),
                 calls: 4096,
@@ -201,6 +206,7 @@ impl Default for Config {
             storage: StorageConfig {
                 flush_threads: 8,
                 read_threads: 4,
+                read_rate_max: ByteSize(0),
                 tail_cache: ByteSize::mib(64),
                 commands_segment: ByteSize::mib(4),
                 free_min: ByteSize::mib(512),

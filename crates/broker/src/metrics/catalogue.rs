@@ -49,7 +49,7 @@ families! {
         PRODUCE_BYTES: Counter "tidelog_produce_bytes_total" [], "Bytes of batches that were acked, as they are stored.";
         PRODUCE_SECONDS: Histogram "tidelog_produce_seconds" [], "From when a batch was checked and queued to its ack, which means synced at a majority, or until it was given up.";
         PRODUCE_ERRORS: Counter "tidelog_produce_errors_total" ["code"], "Batches answered with an error, by its code (docs/errors.md).";
-        PRODUCE_THROTTLED: Counter "tidelog_produce_throttled_total" [], "Batches that were not taken for lack of room; producers try again.";
+        PRODUCE_THROTTLED: Counter "tidelog_produce_throttled_total" [], "Batches that were not taken for lack of room, or beyond the rate of their partition; producers try again.";
         IN_FLIGHT_BYTES: Gauge "tidelog_in_flight_bytes" [], "Bytes of batches that wait for their ack, of limits.in_flight_bytes.";
     }
     "Consumers" {

@@ -294,7 +294,7 @@ impl Fetch {
         let due = Instant::now() >= deadline;
         if self.credit > 0 && self.next < view.readable {
             let read = self.read().await?;
-            let bytes: usize = read.batches.iter().map(bytes::Bytes::len).sum();
+            let bytes = read.bytes();
             let reaches = self.until.is_some_and(|until| read.next >= until);
             // More is there, and found no room: waiting would bring nothing.
             let is_full = read.next < view.readable;
@@ -330,7 +330,7 @@ impl Fetch {
         if let Some(until) = self.until {
             cut(&mut read, until);
         }
-        loan.settle(read.batches.iter().map(bytes::Bytes::len).sum());
+        loan.settle(read.bytes());
         self.loan = Some(loan);
         Ok(read)
     }

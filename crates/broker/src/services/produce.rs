@@ -15,7 +15,7 @@ use tidelog_raft::{Leadership, PendingAppend, ProposeError};
 use tidelog_types::batch::{self, Info};
 use tidelog_types::{ErrorCode, GroupId, TOPIC_NAME_BYTES_MAX, Term, failpoint};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Status;
 
 use super::fetch::fresh_view;
@@ -32,6 +32,10 @@ const REQUESTS_PER_TURN: usize = 64;
 
 /// The pause that is asked for when the leader cannot write for a moment.
 const LEADER_BUSY: std::time::Duration = std::time::Duration::from_millis(10);
+
+/// How long an ack is held for `limits.partition_rate_max`. A batch that would wait longer is not taken: so the rate
+/// holds however many producers there are, and no stop of the broker waits for it.
+const HELD_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// One produce stream.
 pub(crate) struct ProduceStream {
@@ -156,6 +160,8 @@ pub(super) struct Taken {
     info: Info,
     taken: Instant,
     deadline: Instant,
+    /// Until when its ack is held, if its partition is ahead of its rate.
+    held: Option<Instant>,
 }
 
 /// A batch that was not taken.
@@ -275,16 +281,30 @@ pub(super) fn enqueue(
         core.counters.produce_throttled.add(1);
         exhausted("bytes in flight are used up (limits.in_flight_bytes, or the partition's share)")
     })?;
+    let held =
+        hold(&replica, batch.len()).inspect_err(|_| core.counters.produce_throttled.add(1))?;
     let pending = partition.enqueue(batch, info, permit);
     let pending = pending.map_err(|err| propose_error(api, cluster, group, &err))?;
     let cluster = Arc::clone(cluster);
-    Ok(Taken { cluster, replica, term, pending, info, taken: Instant::now(), deadline })
+    Ok(Taken { cluster, replica, term, pending, info, taken: Instant::now(), deadline, held })
+}
+
+/// Counts a batch against the rate of its partition; gives until when those before it have used that up. The batch is
+/// written at once all the same: it is the next ones that wait, in their producers.
+fn hold(replica: &Replica, bytes: usize) -> Result<Option<Instant>, Error> {
+    let Some(throttle) = &replica.throttle else { return Ok(None) };
+    let (now, free_at) = (Instant::now(), throttle.free_at());
+    if free_at > now + HELD_MAX {
+        return Err(exhausted("the partition gets more than limits.partition_rate_max allows"));
+    }
+    throttle.take(bytes, now);
+    Ok((free_at > now).then_some(free_at))
 }
 
 impl Taken {
     /// What becomes of the batch, by its deadline.
     pub(super) async fn outcome(self, api: &Api) -> Result<Appended, Error> {
-        let Self { cluster, replica, term, pending, info, taken, deadline } = self;
+        let Self { cluster, replica, term, pending, info, taken, deadline, held } = self;
         let outcome = timeout_at(deadline, pending).await;
         api.core.counters.produce_times.record(taken.elapsed());
         let late = |_| {
@@ -311,6 +331,9 @@ impl Taken {
         let partition = replica.partition();
         let log_start = partition.map(|one| one.view().borrow().progress.log_start);
         let term = replica.leadership().map(|leadership| leadership.term);
+        if let Some(held) = held {
+            sleep_until(held.min(deadline)).await;
+        }
         failpoint!("answer", "produce", Before);
         Ok(Appended {
             base_offset: appended.base_offset.to_wire(),

@@ -9,6 +9,7 @@ mod life;
 mod limits;
 mod metrics;
 mod produce_and_fetch;
+mod rates;
 mod raw;
 mod records;
 mod subscribe;

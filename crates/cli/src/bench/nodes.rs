@@ -49,7 +49,16 @@ pub(super) async fn in_place<T>(
 
 /// Starts so many brokers below `dir` and waits until all are ready.
 pub(super) async fn start(dir: &Path, nodes: u32) -> Result<LocalCluster, Failure> {
-    let setup = Setup::new(dir, nodes).map_err(local)?;
+    start_with(dir, nodes, toml::Table::new()).await
+}
+
+/// The same, of brokers with these keys in their configuration.
+pub(super) async fn start_with(
+    dir: &Path,
+    nodes: u32,
+    settings: toml::Table,
+) -> Result<LocalCluster, Failure> {
+    let setup = Setup { settings, ..Setup::new(dir, nodes).map_err(local)? };
     let mut cluster = LocalCluster::create(&setup).map_err(local)?;
     cluster.start_all().map_err(local)?;
     cluster.ready(READY_WITHIN).await.map_err(local)?;

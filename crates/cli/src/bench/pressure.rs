@@ -46,6 +46,12 @@ pub(crate) struct PressureArgs {
     /// Megabytes that the readers have to read
     #[arg(long, default_value_t = 512, value_name = "MB", value_parser = clap::value_parser!(u64).range(1..))]
     stored: u64,
+    /// The brokers' `storage.read_rate_max`; 0: none
+    #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = clap::value_parser!(u32).range(..=10_240))]
+    read_rate_max: u32,
+    /// The brokers' `limits.partition_rate_max`; 0: none
+    #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = clap::value_parser!(u32).range(..=10_240))]
+    partition_rate_max: u32,
     /// Brokers of the cluster that is started for it
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]
     nodes: u32,
@@ -53,6 +59,17 @@ pub(crate) struct PressureArgs {
     /// something fails
     #[arg(long)]
     dir: Option<PathBuf>,
+}
+
+impl PressureArgs {
+    /// What the brokers are told.
+    fn settings(&self) -> toml::Table {
+        let (read, partition) = (self.read_rate_max, self.partition_rate_max);
+        let text = format!(
+            "storage.read_rate_max = '{read}MiB'\nlimits.partition_rate_max = '{partition}MiB'"
+        );
+        text.parse().expect("it is TOML")
+    }
 }
 
 /// Bytes of each value.
@@ -66,6 +83,8 @@ struct Report {
     rate: u64,
     rounds: u32,
     seconds: u64,
+    read_rate_max_mib: u32,
+    partition_rate_max_mib: u32,
     /// The first is the quiet load alone.
     beside: Vec<Beside>,
 }
@@ -78,8 +97,28 @@ struct Beside {
     pressure_mb_per_s: f64,
     #[serde(flatten)]
     latency: Percentiles,
-    /// `p99_ms` divided by that of the quiet load alone.
+    /// The median of the rounds' own p99: one stall of the machine decides `p99_ms`, and not this.
+    round_p99_ms: f64,
+    /// `round_p99_ms` divided by that of the quiet load alone.
     p99_ratio: f64,
+}
+
+/// The latencies of each round beside one kind of pressure; at least one.
+#[derive(Clone, Default)]
+struct Rounds(Vec<Latencies>);
+
+impl Rounds {
+    fn together(&self) -> Percentiles {
+        let mut all = Latencies::new();
+        self.0.iter().for_each(|round| all.add(round));
+        all.percentiles()
+    }
+
+    fn median_p99_ms(&self) -> f64 {
+        let mut p99s: Vec<_> = self.0.iter().map(|round| round.percentiles().p99_ms).collect();
+        p99s.sort_by(f64::total_cmp);
+        p99s[(p99s.len() - 1) / 2].midpoint(p99s[p99s.len() / 2])
+    }
 }
 
 /// Measures with a cluster of its own.
@@ -95,29 +134,29 @@ pub(crate) async fn run(globals: &Globals, args: PressureArgs) -> Result<ExitCod
 async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<Report, Failure> {
     let teller = Teller::new();
     teller.say(&format!("starting {} brokers in {}", args.nodes, dir.display()));
-    let cluster = nodes::start(dir, args.nodes).await?;
+    let cluster = nodes::start_with(dir, args.nodes, args.settings()).await?;
     let client = nodes::connect(globals, &cluster).await?;
     let quiet = create(&client, "quiet", args.partitions).await?;
     let pressures = Pressure::all(globals, &cluster, &client, args.stored).await?;
     let load = Quiet { globals, cluster: &cluster, topic: quiet, args };
     load.run().await?;
 
-    let mut all = vec![Latencies::new(); pressures.len() + 1];
+    let mut all = vec![Rounds::default(); pressures.len() + 1];
     for round in 1..=args.rounds {
         teller.say(&format!("round {round} of {}", args.rounds));
-        all[0].add(&load.run().await?);
-        for (pressure, latencies) in pressures.iter().zip(&mut all[1..]) {
-            latencies.add(&pressure.beside(load.run()).await?);
+        all[0].0.push(load.run().await?);
+        for (pressure, rounds) in pressures.iter().zip(&mut all[1..]) {
+            rounds.0.push(pressure.beside(load.run()).await?);
         }
     }
     let seconds = (u64::from(args.rounds) * args.seconds) as f64;
     let pressed = pressures.iter().map(|one| (one.name(), one.counter.bytes() as f64 / 1e6));
     let kinds = std::iter::once(("nothing", 0.0)).chain(pressed);
-    let alone = all[0].percentiles().p99_ms;
-    let beside = kinds.zip(&all).map(|((pressure, megabytes), latencies)| {
-        let latency = latencies.percentiles();
-        let (pressure_mb_per_s, p99_ratio) = (megabytes / seconds, latency.p99_ms / alone);
-        Beside { pressure, pressure_mb_per_s, latency, p99_ratio }
+    let alone = all[0].median_p99_ms();
+    let beside = kinds.zip(&all).map(|((pressure, megabytes), rounds)| {
+        let (latency, round_p99_ms) = (rounds.together(), rounds.median_p99_ms());
+        let (pressure_mb_per_s, p99_ratio) = (megabytes / seconds, round_p99_ms / alone);
+        Beside { pressure, pressure_mb_per_s, latency, round_p99_ms, p99_ratio }
     });
     Ok(Report {
         nodes: args.nodes,
@@ -125,6 +164,8 @@ async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<R
         rate: args.rate,
         rounds: args.rounds,
         seconds: args.seconds,
+        read_rate_max_mib: args.read_rate_max,
+        partition_rate_max_mib: args.partition_rate_max,
         beside: beside.collect(),
     })
 }
@@ -169,15 +210,23 @@ const COLUMNS: &[Column] = &[
     Column::number("P99 MS"),
     Column::number("P99.9 MS"),
     Column::number("MAX MS"),
-    Column::number("P99 RATIO"),
+    Column::number("P99 OF A ROUND"),
+    Column::number("RATIO"),
 ];
 
 impl Report {
     fn page(&self) -> Page {
         let rows = self.beside.iter().map(|beside| {
             let Percentiles { p50_ms, p99_ms, p999_ms, max_ms } = beside.latency;
-            let figures =
-                [beside.pressure_mb_per_s, p50_ms, p99_ms, p999_ms, max_ms, beside.p99_ratio];
+            let figures = [
+                beside.pressure_mb_per_s,
+                p50_ms,
+                p99_ms,
+                p999_ms,
+                max_ms,
+                beside.round_p99_ms,
+                beside.p99_ratio,
+            ];
             let figures = figures.iter().map(|figure| format!("{figure:.2}"));
             std::iter::once(beside.pressure.to_owned()).chain(figures).collect()
         });

@@ -95,6 +95,14 @@ pub struct Read {
     pub next: Offset,
 }
 
+impl Read {
+    /// The bytes of all batches.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.batches.iter().map(Bytes::len).sum()
+    }
+}
+
 /// A segment, for describing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {

@@ -111,6 +111,7 @@ impl Node {
             suspects: self.shared.scrubber.suspects(),
             space: self.shared.space.subscribe(),
             cache: Arc::clone(&self.shared.cache),
+            reads: Arc::clone(&self.shared.reads),
         };
         self.host(&partition.replica, Kind::Partition(partition.clone()), founding);
         Ok(partition)

@@ -1,0 +1,85 @@
+//! Rates that operators set: nothing goes faster, and nothing is lost by it.
+
+use std::time::{Duration, Instant};
+
+use tidelog_broker::config::ByteSize;
+use tidelog_types::ErrorCode;
+
+use crate::cluster::Cluster;
+use crate::records::{Produce, batch, read_all};
+
+const VALUE_BYTES: usize = 64 << 10;
+
+/// The values of a batch each that the rate of a test allows in a second.
+const VALUES_A_SECOND: u32 = 8;
+
+const RATE: ByteSize = ByteSize(VALUE_BYTES as u64 * VALUES_A_SECOND as u64);
+
+fn value(number: u32) -> String {
+    format!("{number:04}").repeat(VALUE_BYTES / 4)
+}
+
+/// The least time that so many take: the first one waits for none.
+fn time_of(values: usize) -> Duration {
+    Duration::from_secs(values as u64 - 1) / VALUES_A_SECOND
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partition_beyond_its_rate_acks_late_and_then_refuses_while_others_go_on() {
+    let mut cluster = Cluster::prepare(1).await;
+    cluster.seat(1).config.limits.partition_rate_max = RATE;
+    cluster.start_broker(1).await;
+    cluster.ready().await;
+    cluster.create_topic(1, "orders", 2, 1).await;
+    let mut hot = Produce::open(cluster.log(1).await).await;
+    let mut quiet = Produce::open(cluster.log(1).await).await;
+
+    let (begun, sent) = (Instant::now(), 20 * VALUES_A_SECOND);
+    for number in 0..sent {
+        hot.send("orders", 0, batch(&[&value(number)], None)).await;
+    }
+    quiet.put("orders", 1, batch(&["x"], None)).await.unwrap();
+    let mut acked = Vec::new();
+    for number in 0..sent {
+        match hot.answer().await.1 {
+            Ok(appended) => {
+                acked.push((appended.base_offset as u64, value(number)));
+                assert!(begun.elapsed() >= time_of(acked.len()), "ack {} is early", acked.len());
+            }
+            Err(error) => {
+                assert_eq!(error.error_code().unwrap(), ErrorCode::ResourceExhausted, "{error:?}");
+                assert!(error.message.contains("limits.partition_rate_max"), "{error:?}");
+            }
+        }
+    }
+    assert!((VALUES_A_SECOND..sent).contains(&(acked.len() as u32)), "{} acked", acked.len());
+    let found = read_all(cluster.log(1).await, "orders", 0).await.unwrap();
+    assert!(found == acked, "{} are there, {} were acked", found.len(), acked.len());
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumers_share_the_rate_of_what_is_read_from_files() {
+    let mut cluster = Cluster::prepare(1).await;
+    cluster.seat(1).config.storage.read_rate_max = RATE;
+    cluster.seat(1).config.storage.tail_cache = ByteSize::mib(1);
+    cluster.start_broker(1).await;
+    cluster.ready().await;
+    cluster.create_topic(1, "orders", 3, 1).await;
+    let mut produce = Produce::open(cluster.log(1).await).await;
+    // What goes to the last partition drives the others out of the memory.
+    for (partition, values) in [(0, 6), (1, 6), (2, 32)] {
+        for number in 0..values {
+            produce.put("orders", partition, batch(&[&value(number)], None)).await.unwrap();
+        }
+    }
+    drop(produce);
+
+    let (log, begun) = (cluster.log(1).await, Instant::now());
+    let (first, second) =
+        tokio::join!(read_all(log.clone(), "orders", 0), read_all(log, "orders", 1));
+    assert!(begun.elapsed() >= time_of(12), "{:?}", begun.elapsed());
+    let written: Vec<_> = (0..6).map(|number| (u64::from(number), value(number))).collect();
+    assert!(first.unwrap() == written && second.unwrap() == written);
+    cluster.stop_all().await;
+}
