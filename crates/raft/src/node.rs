@@ -44,7 +44,7 @@ use crate::peers::{Peers, panic_among};
 use crate::pulse::Pulse;
 use crate::replica::{Campaigner, Member};
 use crate::space::{self, DiskSpace};
-use crate::throttle::ReadThrottle;
+use crate::throttle::Throttle;
 
 use opening::Opening;
 
@@ -133,7 +133,7 @@ struct Shared {
     fence: Arc<Fence>,
     recovery: recover::Recovery,
     cache: Arc<CacheBudget>,
-    reads: Arc<ReadThrottle>,
+    reads: Option<Arc<Throttle>>,
     peers: Arc<Peers>,
     pulse: Arc<Pulse>,
     configs: OnceLock<Arc<dyn Configs>>,
@@ -215,7 +215,7 @@ impl Node {
             behind: behind::Behind::default(),
             run: (env.entropy)(),
             cache: Arc::new(CacheBudget::new(config.tail_cache_bytes as u64)),
-            reads: Arc::new(ReadThrottle::new(config.read_rate_max)),
+            reads: Throttle::new(config.read_rate_max).map(Arc::new),
             config,
             env,
             votes,

@@ -25,7 +25,7 @@ use crate::replica::{Campaigner, RaftStatus, Refused, Replica};
 use crate::sequencing::{Appended, ProposeError, Reply, Request};
 use crate::space::DiskSpace;
 use crate::store::machines::{PartitionMachine, Progress};
-use crate::throttle::ReadThrottle;
+use crate::throttle::ReadShare;
 
 /// Requests that may wait for a partition's sequencer; beyond, it is overloaded.
 pub(crate) const QUEUE_REQUESTS_MAX: usize = 1024;
@@ -176,8 +176,8 @@ pub struct Partition {
     pub(crate) space: watch::Receiver<DiskSpace>,
     /// What the node's logs hold in memory.
     pub(crate) cache: Arc<CacheBudget>,
-    /// Shared by all partitions of the node.
-    pub(crate) reads: Arc<ReadThrottle>,
+    /// `None` where reads have no rate.
+    pub(crate) reads: Option<Arc<ReadShare>>,
 }
 
 /// A batch on its way. Its place is fixed; dropping this only forgets the outcome.
@@ -265,8 +265,8 @@ impl Partition {
     /// Whole batches from `from` on, up to what is readable; at least one if there is any, though
     /// it be larger than `bytes_max`. The first may begin below `from`. Every checksum was verified.
     ///
-    /// Serves whatever is committed here: only a ready leader knows that nothing newer is. What is not in memory waits
-    /// for its turn, and may be less, where [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max) is set.
+    /// Serves whatever is committed here: only a ready leader knows that nothing newer is. Where reads have a rate
+    /// it may give less, and it is for the caller to wait: see [`Partition::read_due`].
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -285,12 +285,22 @@ impl Partition {
         if let Some(read) = log.read_in_memory(from, view.readable, bytes_here) {
             return Ok(read);
         }
-        let read = |bytes_max| async move {
-            let read = move || log.read(from, view.readable, bytes_max);
-            let read = executor::read(&*self.executor, read).await.map_err(storage)?;
-            read.map_err(|err| self.read_error(from, &err))
-        };
-        self.reads.read(bytes_max, read, |read| read.as_ref().map_or(0, log::Read::bytes)).await
+        let bytes_max = self.reads.as_ref().map_or(bytes_max, |it| it.bytes_max().min(bytes_max));
+        let (began, read) = (Instant::now(), move || log.read(from, view.readable, bytes_max));
+        let read = executor::read(&*self.executor, read).await.map_err(storage)?;
+        let read = read.map_err(|err| self.read_error(from, &err))?;
+        if let Some(reads) = &self.reads {
+            reads.count(read.bytes(), began);
+        }
+        Ok(read)
+    }
+
+    /// Until when a consumer must wait before it reads at `from`, to keep to
+    /// [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max); `None` when it need not, as for all that is in memory.
+    #[must_use]
+    pub fn read_due(&self, from: Offset) -> Option<Instant> {
+        let due = self.reads.as_ref()?.due()?;
+        (from < self.now().readable && !self.replica.log.is_in_memory(from)).then_some(due)
     }
 
     /// Where the records end that were written under `term` or before it, at the latest; `None` in a log that never had any.

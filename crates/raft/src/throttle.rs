@@ -1,10 +1,10 @@
 //! Rates that bulk work keeps to, so that it leaves room on the disk for what somebody waits for.
 
 use std::num::NonZeroU64;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 /// Bytes a second that are not to be passed. It only counts: whoever has it waits. Nothing is saved up while
 /// nobody takes anything, so there are no bursts.
@@ -39,80 +39,69 @@ impl Throttle {
 /// Reads a second that a rate is spent in. Fewer: syncs wait behind longer reads. More: timers are too coarse.
 const READS_A_SECOND: u64 = 100;
 
-/// The reads of consumers that go to files, at a rate: one after the other, in the order of their coming.
+/// The share of one partition in the rate at which a node reads from files for consumers.
+///
+/// A read is paid for afterwards, by the next one of its partition: so what it costs is known, whoever waits holds
+/// nothing, and whoever gives up has taken nothing.
 #[derive(Debug)]
-pub(crate) struct ReadThrottle(Option<tokio::sync::Mutex<Throttle>>);
+pub(crate) struct ReadShare {
+    all: Arc<Throttle>,
+    due: Mutex<Instant>,
+}
 
-impl ReadThrottle {
-    /// With a `rate` of 0 reads are left alone.
-    pub(crate) fn new(rate: u64) -> Self {
-        Self(Throttle::new(rate).map(tokio::sync::Mutex::new))
+impl ReadShare {
+    pub(crate) fn of(all: Arc<Throttle>) -> Self {
+        Self { all, due: Mutex::new(Instant::now()) }
     }
 
-    /// Does `read` in its turn, which is told how many bytes it may give, `bytes_max` at most. What it has given, by
-    /// `bytes_of`, holds up the next one; who gives up before that costs nothing.
-    pub(crate) async fn read<T, F: Future<Output = T>>(
-        &self,
-        bytes_max: usize,
-        read: impl FnOnce(usize) -> F,
-        bytes_of: impl FnOnce(&T) -> usize,
-    ) -> T {
-        let Some(throttle) = &self.0 else { return read(bytes_max).await };
-        let throttle = throttle.lock().await;
-        sleep_until(throttle.free_at()).await;
-        let share = usize::try_from(throttle.rate.get() / READS_A_SECOND).unwrap_or(usize::MAX);
-        let began = Instant::now();
-        let found = read(bytes_max.min(share)).await;
-        throttle.take(bytes_of(&found), began);
-        found
+    /// When the next read may begin, unless it may now.
+    pub(crate) fn due(&self) -> Option<Instant> {
+        let due = *self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        (due > Instant::now()).then_some(due)
+    }
+
+    /// Bytes that one read should give at most.
+    pub(crate) fn bytes_max(&self) -> usize {
+        usize::try_from(self.all.rate.get() / READS_A_SECOND).unwrap_or(usize::MAX)
+    }
+
+    /// Counts a read that `began` then.
+    pub(crate) fn count(&self, bytes: usize, began: Instant) {
+        let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        *due = self.all.take(bytes, began);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures_util::future::join_all;
-    use tokio::time::{sleep, timeout};
+    use tokio::time::advance;
 
     use super::*;
 
-    /// Reads `bytes` within `takes_ms`; gives when it began, in milliseconds from `start`, and how much it was allowed.
-    async fn read(
-        throttle: &ReadThrottle,
-        start: Instant,
-        bytes: usize,
-        takes_ms: u64,
-    ) -> (u128, usize) {
-        let read = async |allowed| {
-            let began = start.elapsed().as_millis();
-            sleep(Duration::from_millis(takes_ms)).await;
-            (began, allowed)
-        };
-        throttle.read(5_000, read, |_| bytes).await
+    fn waits_ms(share: &ReadShare) -> Option<u128> {
+        share.due().map(|due| due.duration_since(Instant::now()).as_millis())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn readers_share_the_rate_in_small_reads_whose_own_time_counts() {
-        let (throttle, start) = (ReadThrottle::new(100_000), Instant::now());
-        let reads = [(1_000, 4), (50_000, 0), (1_000, 30), (1_000, 0)];
-        let reads = reads.map(|(bytes, takes_ms)| read(&throttle, start, bytes, takes_ms));
-        assert_eq!(join_all(reads).await, [(0, 1_000), (10, 1_000), (510, 1_000), (540, 1_000)]);
+    async fn partitions_wait_for_their_own_reads_and_for_those_before_them() {
+        let all = Arc::new(Throttle::new(1_000).unwrap());
+        let [first, second, idle] = [(); 3].map(|()| ReadShare::of(Arc::clone(&all)));
+        first.count(500, Instant::now());
+        second.count(250, Instant::now());
+        assert_eq!([&first, &second, &idle].map(waits_ms), [Some(500), Some(750), None]);
+        advance(Duration::from_millis(500)).await;
+        assert_eq!(waits_ms(&first), None);
+        first.count(500, Instant::now());
+        assert_eq!([&first, &second].map(waits_ms), [Some(750), Some(250)]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn neither_a_pause_nor_who_gives_up_changes_what_is_left() {
-        let throttle = ReadThrottle::new(1_000);
-        sleep(Duration::from_secs(60)).await;
-        let start = Instant::now();
-        assert_eq!(read(&throttle, start, 1_000, 0).await.0, 0);
-        let impatient = timeout(Duration::from_millis(100), read(&throttle, start, 1_000, 0));
-        assert!(impatient.await.is_err());
-        assert_eq!(read(&throttle, start, 1_000, 0).await.0, 1_000);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn without_a_rate_reads_go_side_by_side_and_whole() {
-        let (throttle, start) = (ReadThrottle::new(0), Instant::now());
-        let reads = [(); 2].map(|()| read(&throttle, start, 5_000, 30));
-        assert_eq!(join_all(reads).await, [(0, 5_000); 2]);
+    async fn the_time_of_a_read_counts_and_a_pause_before_it_does_not() {
+        let share = ReadShare::of(Arc::new(Throttle::new(1_000).unwrap()));
+        advance(Duration::from_secs(60)).await;
+        let began = Instant::now();
+        advance(Duration::from_millis(100)).await;
+        share.count(500, began);
+        assert_eq!(waits_ms(&share), Some(400));
     }
 }

@@ -253,7 +253,8 @@ pub(super) fn read_error(err: &ReadError) -> Error {
 /// What to do next.
 enum Step {
     Answer(FetchResponse),
-    Wait,
+    /// For news, until then at most.
+    Wait(Instant),
 }
 
 impl Fetch {
@@ -268,7 +269,7 @@ impl Fetch {
         let answer = loop {
             match self.step(deadline).await {
                 Ok(Step::Answer(answer)) => break answer,
-                Ok(Step::Wait) => self.wait_for_news(deadline).await?,
+                Ok(Step::Wait(until)) => self.wait_for_news(until).await?,
                 Err(error) => {
                     self.ended = true;
                     return Err(error);
@@ -292,7 +293,8 @@ impl Fetch {
             return Ok(Step::Answer(self.response(view, leadership, Vec::new())));
         }
         let due = Instant::now() >= deadline;
-        if self.credit > 0 && self.next < view.readable {
+        let held = self.partition.read_due(self.next);
+        if self.credit > 0 && self.next < view.readable && held.is_none() {
             let read = self.read().await?;
             let bytes = read.bytes();
             let reaches = self.until.is_some_and(|until| read.next >= until);
@@ -314,7 +316,7 @@ impl Fetch {
         if due {
             return Ok(Step::Answer(self.response(view, leadership, Vec::new())));
         }
-        Ok(Step::Wait)
+        Ok(Step::Wait(held.map_or(deadline, |held| held.min(deadline))))
     }
 
     fn at_end(&self) -> bool {

@@ -332,7 +332,8 @@ impl Taken {
         let log_start = partition.map(|one| one.view().borrow().progress.log_start);
         let term = replica.leadership().map(|leadership| leadership.term);
         if let Some(held) = held {
-            sleep_until(held.min(deadline)).await;
+            // The ack must still find its producer waiting.
+            sleep_until(held.min(taken + deadline.duration_since(taken) / 2)).await;
         }
         failpoint!("answer", "produce", Before);
         Ok(Appended {

@@ -16,7 +16,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_types::batch::{self, Builder, Codec, NewRecord};
 use tidelog_types::{ErrorCode, GroupId, Kind, Offset, Timestamp};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tonic::transport::Channel;
 
 use super::fetch::{fresh_view, read_error, resolve, serving};
@@ -357,6 +357,9 @@ async fn read_here(
     let wait = Instant::now() + wanted.wait;
     // Nothing in time is no error: the answer is empty.
     let _ = timeout_at(wait, changes.wait_for(|view| view.readable > start)).await;
+    if let Some(due) = partition.read_due(start) {
+        sleep_until(due).await;
+    }
     // Only now: whoever just waits takes nobody's place.
     let place = enter(api)?;
     let mut loan = api.core.fetched.take_some(wanted.bytes, RESPONSE_BYTES_LEAST);

@@ -31,17 +31,19 @@ async fn a_partition_beyond_its_rate_acks_late_and_then_refuses_while_others_go_
     cluster.start_broker(1).await;
     cluster.ready().await;
     cluster.create_topic(1, "orders", 2, 1).await;
-    let mut hot = Produce::open(cluster.log(1).await).await;
-    let mut quiet = Produce::open(cluster.log(1).await).await;
+    let mut produce = Produce::open(cluster.log(1).await).await;
 
-    let (begun, sent) = (Instant::now(), 20 * VALUES_A_SECOND);
-    for number in 0..sent {
-        hot.send("orders", 0, batch(&[&value(number)], None)).await;
+    // One stream, so that the quiet partition gets its second's worth right behind the flood.
+    let (begun, hot, quiet) = (Instant::now(), 20 * VALUES_A_SECOND, VALUES_A_SECOND);
+    for number in 0..hot + quiet {
+        produce.send("orders", u32::from(number >= hot), batch(&[&value(number)], None)).await;
     }
-    quiet.put("orders", 1, batch(&["x"], None)).await.unwrap();
     let mut acked = Vec::new();
-    for number in 0..sent {
-        match hot.answer().await.1 {
+    for _ in 0..hot + quiet {
+        let (id, answer) = produce.answer().await;
+        let number = id as u32 - 1;
+        match answer {
+            answer if number >= hot => assert!(answer.is_ok(), "{answer:?}"),
             Ok(appended) => {
                 acked.push((appended.base_offset as u64, value(number)));
                 assert!(begun.elapsed() >= time_of(acked.len()), "ack {} is early", acked.len());
@@ -52,7 +54,7 @@ async fn a_partition_beyond_its_rate_acks_late_and_then_refuses_while_others_go_
             }
         }
     }
-    assert!((VALUES_A_SECOND..sent).contains(&(acked.len() as u32)), "{} acked", acked.len());
+    assert!((VALUES_A_SECOND..hot).contains(&(acked.len() as u32)), "{} acked", acked.len());
     let found = read_all(cluster.log(1).await, "orders", 0).await.unwrap();
     assert!(found == acked, "{} are there, {} were acked", found.len(), acked.len());
     cluster.stop_all().await;
@@ -78,7 +80,8 @@ async fn consumers_share_the_rate_of_what_is_read_from_files() {
     let (log, begun) = (cluster.log(1).await, Instant::now());
     let (first, second) =
         tokio::join!(read_all(log.clone(), "orders", 0), read_all(log, "orders", 1));
-    assert!(begun.elapsed() >= time_of(12), "{:?}", begun.elapsed());
+    // The last read of either is paid for by nobody.
+    assert!(begun.elapsed() >= time_of(11), "{:?}", begun.elapsed());
     let written: Vec<_> = (0..6).map(|number| (u64::from(number), value(number))).collect();
     assert!(first.unwrap() == written && second.unwrap() == written);
     cluster.stop_all().await;

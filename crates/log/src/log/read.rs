@@ -44,6 +44,12 @@ impl Log {
         Some(stamp_all(batches, from))
     }
 
+    /// Whether the record at `offset` is in memory. Never blocks.
+    #[must_use]
+    pub fn is_in_memory(&self, offset: Offset) -> bool {
+        self.state().held_at(offset).is_some()
+    }
+
     fn try_read(&self, from: Offset, until: Offset, bytes_max: usize) -> Result<Read, Error> {
         if let Some(read) = self.read_in_memory(from, until, bytes_max) {
             return Ok(read);
@@ -211,11 +217,16 @@ fn record_at(
 }
 
 impl State {
+    /// The place in the tail of the entry with the record at `offset`.
+    fn held_at(&self, offset: Offset) -> Option<usize> {
+        let at = self.tail.partition_point(|held| held.header.next_offset() <= offset);
+        // Entries without offsets in front of it do not make the record a cached one.
+        self.tail.get(at).filter(|held| held.header.base_offset <= offset).map(|_| at)
+    }
+
     /// Batches in memory from `from`, below `end`; `None` when the first is not there.
     fn batches_from(&self, from: Offset, end: Offset, bytes_max: usize) -> Option<Vec<Unstamped>> {
-        let at = self.tail.partition_point(|held| held.header.next_offset() <= from);
-        // Entries without offsets in front of it do not make the record a cached one.
-        self.tail.get(at).filter(|held| held.header.base_offset <= from)?;
+        let at = self.held_at(from)?;
         let mut room = Room(bytes_max);
         let mut batches = Vec::new();
         for held in self.tail.range(at..).filter(|held| !held.header.void) {

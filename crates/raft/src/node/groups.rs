@@ -26,6 +26,7 @@ use crate::sequencing::Sequencing;
 use crate::store::applier::{Applier, Machine};
 use crate::store::log_store::LogStore;
 use crate::store::machines::{CoordinatorMachine, MetadataMachine, PartitionMachine, Progress};
+use crate::throttle::ReadShare;
 
 impl Node {
     /// Opens the metadata group, creating it on an empty disk. `founders`, which exactly one node of
@@ -111,7 +112,7 @@ impl Node {
             suspects: self.shared.scrubber.suspects(),
             space: self.shared.space.subscribe(),
             cache: Arc::clone(&self.shared.cache),
-            reads: Arc::clone(&self.shared.reads),
+            reads: self.shared.reads.clone().map(ReadShare::of).map(Arc::new),
         };
         self.host(&partition.replica, Kind::Partition(partition.clone()), founding);
         Ok(partition)

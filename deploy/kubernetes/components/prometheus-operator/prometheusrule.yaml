@@ -146,7 +146,7 @@ spec:
           labels: {severity: ticket}
           annotations:
             summary: "Producers of broker {{ $labels.instance }} are told to slow down"
-            act: "more partitions or brokers; or raise limits.in_flight_bytes, if there is memory"
+            act: "more partitions or brokers; or raise limits.in_flight_bytes, if there is memory, or limits.partition_rate_max, if it is set"
         - alert: TidelogProduceErrors
           # Producers look for the leader by themselves: that is no error of theirs.
           expr: sum by (job, code) (rate(tidelog_produce_errors_total{code!="NOT_LEADER_OR_FOLLOWER"}[5m])) > 0.1
