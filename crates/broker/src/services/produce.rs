@@ -34,7 +34,7 @@ const REQUESTS_PER_TURN: usize = 64;
 const LEADER_BUSY: std::time::Duration = std::time::Duration::from_millis(10);
 
 /// How long an ack is held for `limits.partition_rate_max`. A batch that would wait longer is not taken: so the rate
-/// holds however many producers there are, and no stop of the broker waits for it.
+/// holds however many producers there are, and a stop of the broker waits no longer than this.
 const HELD_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// One produce stream.
