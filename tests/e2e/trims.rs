@@ -1,6 +1,10 @@
 //! The oldest records are deleted on demand: by offset, by time, all of them, and for good.
 
+use std::path::{Path, PathBuf};
+
 use serde_json::Value;
+use tidelog_log::disk::OsDisk;
+use tidelog_log::dump;
 
 use crate::command::{Ended, run, run_with};
 use crate::stage::{PATIENCE, Stage, TOPIC, until};
@@ -100,4 +104,47 @@ async fn old_records_go_by_themselves() {
     stage.cluster.start_all().unwrap();
     stage.cluster.ready(PATIENCE).await.unwrap();
     until("the very last one is gone", async || tidelog.values().is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_of_deleted_segments_are_written_over_and_nothing_of_them_comes_back() {
+    let quick = "[storage]\nclean_every = \"500ms\"\n";
+    let mut stage = Stage::with(3, |setup| setup.settings = quick.parse().unwrap()).await;
+    stage.start_all().await;
+    let tidelog = Tidelog { bootstrap: stage.cluster.bootstrap().join(",") };
+    let configs = ["-c", "segment.bytes=16384", "-c", "retention.bytes=65536"];
+    tidelog.run(&[&["topic", "create", TOPIC, "-p", "1"], &configs[..]].concat()).succeeded();
+    let produce = ["produce", TOPIC, "-p", "0", "-b", &tidelog.bootstrap];
+    let data = stage.cluster.broker(1).data_dir().to_owned();
+    let mut written = Vec::new();
+    until("a segment has the file of a deleted one", async || {
+        let lines = (written.len()..).take(50).map(|n| format!("{n:.<90}")).collect::<Vec<_>>();
+        run_with(&produce, lines.join("\n").as_bytes()).succeeded();
+        written.extend(lines);
+        holds_leftovers(&data)
+    })
+    .await;
+
+    stage.cluster.kill_all().unwrap();
+    stage.cluster.start_all().unwrap();
+    stage.cluster.ready(PATIENCE).await.unwrap();
+    let values = tidelog.values();
+    assert!(values.len() >= 500 && written.ends_with(&values), "{} are there", values.len());
+    assert!(!holds_leftovers(&data));
+}
+
+/// Whether a segment below `data` has more than zeros behind its entries.
+fn holds_leftovers(data: &Path) -> bool {
+    let listed = |dir: &Path| dir.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+    let has_more = |path: PathBuf| {
+        // The broker may delete it meanwhile.
+        let bytes = std::fs::read(&path).ok()?;
+        let entries = dump::segment(&OsDisk, &path).ok()?.map(|entry| entry.ok()?.ok());
+        let last = entries.collect::<Option<Vec<_>>>()?.pop()?;
+        Some(bytes.get((last.position + last.bytes) as usize..)?.iter().any(|byte| *byte != 0))
+    };
+    let files = listed(data).flat_map(|dir| listed(&dir));
+    files
+        .filter(|path| path.extension().is_some_and(|it| it == "log"))
+        .any(|path| has_more(path) == Some(true))
 }

@@ -533,6 +533,7 @@ fn node_config(config: &Config, identity: &Identity) -> NodeConfig {
         tail_cache_bytes: config.storage.tail_cache.bytes(),
         commands_segment_bytes: config.storage.commands_segment.0,
         clean_every: config.storage.clean_every.0,
+        spares_max: config.storage.spares_max as usize,
         scrubbing: Scrubbing {
             every: config.storage.scrub_every.0,
             rate_max: config.storage.scrub_rate_max.0,

@@ -135,6 +135,11 @@ impl CacheBudget {
         self.hot().retain(|hot| !Weak::ptr_eq(&hot.log, log));
     }
 
+    /// Lets go of a segment that was deleted.
+    pub(crate) fn forget_segment(&self, segment: &Arc<Segment>) {
+        self.hot().retain(|hot| !Arc::ptr_eq(&hot.segment, segment));
+    }
+
     fn hot(&self) -> MutexGuard<'_, VecDeque<Hot>> {
         self.hot.lock().expect("nothing panics under the lock of the hot segments")
     }

@@ -13,7 +13,7 @@ use crate::disk::{self, Disk, File};
 use crate::entry::{Header, Kind};
 use crate::error::OpenError;
 use crate::frontier::Frontier;
-use crate::segment::{Head, HeadError, ScanError, Scanned, Scanner, blank_from};
+use crate::segment::{Head, HeadError, ScanError, Scanned, Scanner, torn_bytes};
 use crate::start::{MalformedStart, StartPoint};
 use crate::votes::{self, GroupRecord};
 
@@ -171,7 +171,8 @@ impl Segment {
     fn damaged(&mut self, position: u64, reason: String) -> io::Result<Option<Damage>> {
         let resumes_at = self.scanner.pass_damage(|_| true)?;
         (self.frontier, self.ended) = (None, resumes_at.is_none());
-        if self.ended && blank_from(&*self.file, position, self.head.bytes)? == position {
+        let SegmentHead { generation, bytes, .. } = self.head;
+        if self.ended && torn_bytes(&*self.file, generation, position, bytes)? == 0 {
             return Ok(None);
         }
         Ok(Some(Damage { position, reason, resumes_at }))

@@ -73,6 +73,9 @@ pub struct NodeConfig {
     pub sleep_after: Option<Duration>,
     /// How often segments are checked for what nobody needs any more. Larger: retention is coarser.
     pub clean_every: Duration,
+    /// Files of deleted segments that one log keeps for new ones, at most, for some of those rounds. Smaller: busy logs
+    /// write more slowly. Larger: more of the disk.
+    pub spares_max: usize,
     /// How the logs are read again to find damage.
     pub scrubbing: Scrubbing,
     /// How logs are compacted.
@@ -106,6 +109,7 @@ impl NodeConfig {
             probe_missed: Duration::from_millis(900),
             sleep_after: Some(Duration::from_secs(3)),
             clean_every: Duration::from_secs(10),
+            spares_max: 16,
             scrubbing: Scrubbing::default(),
             compacting: Compacting::default(),
             learn_rate_max: 100 * 1024 * 1024,

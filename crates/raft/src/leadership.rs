@@ -1,12 +1,13 @@
 //! Who leads a group, as one replica sees it, and whether it may serve.
 
 use std::cmp::Reverse;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
+use tidelog_log::Log;
 use tidelog_types::{GroupId, NodeId, Term, canary};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -58,6 +59,7 @@ const READY_CHECK: Duration = Duration::from_millis(10);
 /// Tells who leads, as it changes, until the engine stops. Gives the other voters if they are without a leader then, for it
 /// has failed while it led: those first that had most of the log.
 pub(crate) async fn follow_leadership<M: Machine>(
+    log: Weak<Log>,
     group: GroupId,
     me: NodeId,
     raft: Raft<TypeConfig, Applier<M>>,
@@ -92,6 +94,10 @@ pub(crate) async fn follow_leadership<M: Machine>(
             quiescence.doze(false);
         }
         let leads = now.role == Role::Leader;
+        if let Some(log) = log.upgrade() {
+            // Consumers and followers read at the leader.
+            log.expect_readers(leads);
+        }
         tokio::select! {
             biased;
             changed = server.changed() => if changed.is_err() { break },

@@ -10,6 +10,7 @@ mod opening;
 mod recover;
 mod repair;
 mod scrub;
+mod spares;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -238,6 +239,7 @@ impl Node {
             tasks.spawn(upkeep::follow_deaths(Arc::clone(&shared), died));
             tasks.spawn(upkeep::follow_returns(Arc::clone(&shared)));
             tasks.spawn(upkeep::clean(Arc::clone(&shared)));
+            tasks.spawn(spares::give_up_when_low(Arc::clone(&shared)));
             tasks.spawn(beats::beat(Arc::clone(&shared)));
             tasks.spawn(compact::compact(Arc::clone(&shared)));
             tasks.spawn(upkeep::save_votes(Arc::clone(&shared)));
@@ -396,6 +398,9 @@ impl Node {
             join_all(members.iter().map(|member| member.stop())).await;
         };
         let is_orderly = timeout(within, orderly).await.is_ok();
+        if is_orderly {
+            spares::give_up(&self.shared).await;
+        }
         // Commits and durable marks that were noted lazily.
         self.shared.votes.tick();
         let logs = self.shared.groups().values().map(|hosted| hosted.port.log()).collect();

@@ -140,7 +140,8 @@ impl<M: Machine> Replica<M> {
         let ticks = Box::new(move |on| engine.runtime_config().tick(on));
         let quiescence = Arc::new(Quiescence::new(pulse, ticks));
         let sleeping = Arc::clone(&quiescence);
-        let following = follow_leadership(group, me, raft.clone(), progress, sleeping, sender);
+        let following =
+            follow_leadership(Arc::downgrade(&log), group, me, raft.clone(), progress, sleeping, sender);
         tokio::spawn(async move {
             // An engine that fails says nothing to the others, and its node lives on.
             let orphans = following.await;

@@ -147,6 +147,8 @@ keys! {
     "Free bytes on the disk of `data_dir` below which the broker takes no records, until there are more; reads, deletions and the metadata go on. Too small: the disk fills up all the same, and replicas stop. 0 turns it off."
     "storage.clean_every": Span = storage.clean_every in "100ms" to "10m";
     "Pause between two looks for segments that retention or trimming has given up. Too short: CPU. Too long: disks hold what nobody needs."
+    "storage.spares_max": u32 = storage.spares_max in "0" to "1024";
+    "Files of deleted segments that a busy partition keeps to write over, for six rounds of `storage.clean_every`; 0: none, which suits file systems that copy on write. Too few: writes and syncs take longer. Too many: disk."
     "storage.scrub_every": Span = storage.scrub_every in "1s" to "365d";
     "Within this time every byte is read again to find what has rotted. Too short: disk reads. Too long: rot in one copy may meet rot in another."
     "storage.scrub_rate_max": ByteSize = storage.scrub_rate_max in "0B" to "10GiB";

@@ -131,6 +131,8 @@ pub struct StorageConfig {
     pub free_min: ByteSize,
     /// How often old segments are looked for.
     pub clean_every: Span,
+    /// Files of deleted segments that one log keeps for new ones, at most; zero: they are deleted at once.
+    pub spares_max: u32,
     /// Within this time every byte is read again.
     pub scrub_every: Span,
     /// Bytes per second that are read for it at most.
@@ -211,6 +213,7 @@ impl Default for Config {
                 commands_segment: ByteSize::mib(4),
                 free_min: ByteSize::mib(512),
                 clean_every: Span::ms(10_000),
+                spares_max: 16,
                 scrub_every: Span::ms(7 * 24 * 60 * 60 * 1_000),
                 scrub_rate_max: ByteSize::mib(10),
                 compact_rate_max: ByteSize::mib(50),

@@ -1,6 +1,7 @@
 //! A disk whose every step can fail, take long, or be the last of its process.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -140,6 +141,14 @@ impl File for FaultyFile {
 
     fn len(&self) -> io::Result<u64> {
         self.file.len()
+    }
+
+    fn links(&self) -> io::Result<u64> {
+        self.file.links()
+    }
+
+    fn uncache(&self, range: Range<u64>) {
+        self.file.uncache(range);
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 /// Kinds of files, and directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
-    /// Entries of a group.
+    /// Entries of a group, or a file that is kept to take some.
     Segment,
     /// Where entries stand in a segment.
     Index,
@@ -59,7 +59,7 @@ impl Target {
             Some(("votes", "tmp")) => Self::VotesCopy,
             Some(("votes", _)) => Self::Votes,
             Some(("node", _)) => Self::Identity,
-            Some((_, "log")) => Self::Segment,
+            Some((_, "log" | "spare")) => Self::Segment,
             Some((_, "idx")) => Self::Index,
             Some((_, "start" | "tmp")) => Self::Start,
             Some((_, rest)) if rest.ends_with(".rewritten") => Self::Rewrite,

@@ -82,6 +82,12 @@ pub trait File: Send + Sync + Debug {
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
 
+    /// How many names it has: its hard links.
+    fn links(&self) -> io::Result<u64>;
+
+    /// Hints that these bytes, which are synced, are not going to be read soon.
+    fn uncache(&self, range: Range<u64>);
+
     /// Whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)

@@ -2,7 +2,8 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::FileExt;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -145,6 +146,22 @@ impl File for OsFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
     }
+
+    fn links(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.nlink())
+    }
+
+    #[cfg(target_os = "linux")]
+    fn uncache(&self, range: Range<u64>) {
+        // No length would mean all the rest.
+        let Some(bytes) = std::num::NonZeroU64::new(range.end - range.start) else { return };
+        // Where the hint is not taken, all is as without it.
+        let _ =
+            rustix::fs::fadvise(&self.0, range.start, Some(bytes), rustix::fs::Advice::DontNeed);
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn uncache(&self, _range: Range<u64>) {}
 }
 
 #[cfg(test)]

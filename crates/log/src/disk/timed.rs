@@ -1,6 +1,7 @@
 //! A disk whose syncs are timed.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -105,6 +106,14 @@ impl File for TimedFile {
 
     fn len(&self) -> io::Result<u64> {
         self.file.len()
+    }
+
+    fn links(&self) -> io::Result<u64> {
+        self.file.links()
+    }
+
+    fn uncache(&self, range: Range<u64>) {
+        self.file.uncache(range);
     }
 }
 

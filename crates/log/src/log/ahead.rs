@@ -92,12 +92,14 @@ impl Log {
             }
             (Arc::clone(state.last()), state.written.next_index())
         };
+        let bytes = segment.end();
         // A segment that is closed meanwhile is synced by whoever closes it.
         if let Err(err) = self.sync_segment(&segment) {
             self.poison(err);
             self.forget_nothing();
             return;
         }
+        self.uncache(&segment, bytes);
         let mut state = self.state();
         state.synced_end = state.synced_end.max(end);
         self.env.votes.raise_mark(self.group, state.synced_end);

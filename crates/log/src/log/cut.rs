@@ -166,8 +166,7 @@ impl Log {
     fn remove_oldest(&self, purged: &[Arc<Segment>]) -> io::Result<()> {
         let disk = &*self.env.disk;
         for segment in purged {
-            disk.remove_file(&segment.path)?;
-            disk.sync_dir(&self.dir)?;
+            self.discard(segment)?;
             disk::remove_if_there(disk, &segment.beside("idx"))?;
             disk::remove_if_there(disk, &segment.beside("start"))?;
             disk::remove_if_there(disk, &segment.beside(ROTTEN))?;
@@ -198,6 +197,7 @@ impl Log {
             state.planned.clear();
             state.unindexed.clear();
             state.starts.clear();
+            state.spares.clear();
             state.frontier = start.frontier;
             state.written = start.frontier;
             state.synced_end = start.index;

@@ -131,9 +131,10 @@ impl Log {
     /// What comes after the completions, which should not wait for it, if the ends of what is written and
     /// of what is synced are not where they were `before`.
     fn flushed(&self, before: (LogIndex, LogIndex)) {
-        let (written_end, synced_end, listeners) = {
+        let (written_end, synced_end, listeners, last) = {
             let state = self.state();
-            (state.written.next_index(), state.synced_end, state.listeners.clone())
+            let last = Arc::clone(state.last());
+            (state.written.next_index(), state.synced_end, state.listeners.clone(), last)
         };
         if (written_end, synced_end) == before {
             return;
@@ -141,6 +142,8 @@ impl Log {
         listeners.iter().for_each(|listener| listener());
         if synced_end < written_end {
             self.sync_later();
+        } else {
+            self.uncache(&last, last.end());
         }
         self.env.votes.raise_mark(self.group, synced_end);
         self.config.cache.flushed(self.me.clone(), written_end);
@@ -206,7 +209,7 @@ impl Log {
         let generation = (self.env.generations)();
         let path = self.dir.join(file_name(frontier.next_index(), "log"));
         let head = Head { group: self.group, generation, frontier };
-        let segment = Arc::new(Segment::create(&self.env.disk, path, head)?);
+        let segment = Arc::new(self.next_file(path, head)?);
         self.env.votes.stats().count(Head::BYTES as u64);
         let mut state = self.state();
         state.planned.pop_front();
@@ -220,7 +223,8 @@ impl Log {
     fn write_run(&self, run: &[Held], segment: &Segment, syncs: bool) -> Result<(), Failure> {
         let file = segment.writer()?;
         let (start, synced_end) = (segment.end(), self.state().synced_end);
-        let encoded = Encoded::of(run, start, segment.head.generation, synced_end);
+        let mut encoded = Encoded::of(run, start, segment.head.generation, synced_end);
+        encoded.end_mark = segment.end_mark(start + encoded.bytes);
         match encoded.write(&*file, start).map_err(Failure::of_write) {
             Err(Failure::Full(_)) if canary!(FullDiskAcked) => {}
             Err(full @ Failure::Full(_)) => {
@@ -255,6 +259,8 @@ pub(super) struct Encoded {
     arena: Vec<u8>,
     pieces: Vec<Piece>,
     bytes: u64,
+    /// What goes with them behind the last one, and is not among `bytes`.
+    end_mark: Vec<u8>,
 }
 
 enum Piece {
@@ -264,8 +270,8 @@ enum Piece {
 
 impl Encoded {
     pub(super) fn of(run: &[Held], start: u64, generation: u64, synced_end: LogIndex) -> Self {
-        let mut encoded =
-            Self { arena: Vec::with_capacity(run.len() * 128), pieces: Vec::new(), bytes: 0 };
+        let arena = Vec::with_capacity(run.len() * 128);
+        let mut encoded = Self { arena, pieces: Vec::new(), bytes: 0, end_mark: Vec::new() };
         for held in run {
             assert_eq!(
                 held.position,
@@ -320,6 +326,7 @@ impl Encoded {
                 Piece::Ours(range) => IoSlice::new(&self.arena[range.clone()]),
                 Piece::Body(bytes) => IoSlice::new(bytes),
             })
+            .chain([IoSlice::new(&self.end_mark)])
             .filter(|slice| !slice.is_empty())
             .collect();
         let mut position = start;
@@ -327,7 +334,8 @@ impl Encoded {
             file.write_at(slices, position)?;
             position += slices.iter().map(|slice| slice.len() as u64).sum::<u64>();
         }
-        assert_eq!(position, start + self.bytes, "what was planned is what was written");
+        let end = start + self.bytes + self.end_mark.len() as u64;
+        assert_eq!(position, end, "what was planned is what was written");
         Ok(())
     }
 }

@@ -13,17 +13,19 @@ mod look;
 mod mend;
 mod read;
 mod recover;
+mod recycle;
 mod rewrite;
 mod roll;
 mod salvage;
 mod scrub;
 mod starts;
 mod state;
+mod uncache;
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tidelog_types::{GroupId, LogIndex};
@@ -33,6 +35,7 @@ pub use compact::{CompactLimits, CompactReport, CompactStep, Compaction};
 pub use compacted::Compacted;
 pub use env::{Config, Done, Env, Generations, Listener, Opened, Read, SegmentInfo};
 pub use mend::Mending;
+pub use recycle::SPARE_ROUNDS;
 pub use salvage::Salvaged;
 pub use scrub::{Damage, DamagedFile, Scrub, Scrubbed};
 use state::State;
@@ -59,6 +62,8 @@ pub struct Log {
     config: Config,
     /// The size at which a segment is closed, as of now.
     segment_bytes: AtomicU64,
+    /// What is written is going to be read soon.
+    expects_readers: AtomicBool,
     state: Mutex<State>,
     /// The flush lock: held by whoever writes to the last segment.
     turn: Mutex<()>,
@@ -88,6 +93,7 @@ impl Log {
             env,
             config,
             segment_bytes,
+            expects_readers: AtomicBool::new(true),
             state: Mutex::new(state),
             turn: Mutex::default(),
             upkeep: Mutex::default(),

@@ -34,7 +34,7 @@ use crate::entry::Kind;
 use crate::envelope::Flaw;
 use crate::error::OpenError;
 use crate::frontier::Frontier;
-use crate::segment::{self, Head, HeadError, Index, ScanError, Scanner, Segment};
+use crate::segment::{self, Head, HeadError, Index, SPARE, ScanError, Scanner, Segment};
 use crate::start::{MalformedStart, StartPoint};
 
 /// How much of a segment is read at a time.
@@ -131,7 +131,7 @@ impl Recovery<'_> {
         for name in disk.list(&self.dir).map_err(self.io("list", &self.dir))? {
             let path = self.dir.join(&name);
             let Some((stem, extension)) = name.rsplit_once('.') else { continue };
-            if extension == REWRITTEN {
+            if [REWRITTEN, SPARE].contains(&extension) {
                 disk.remove_file(&path).map_err(self.io("remove", &path))?;
                 continue;
             }
@@ -363,9 +363,8 @@ impl Recovery<'_> {
                 let reason = format!("{flaw}, though entry {witness} says it was safe");
                 return Err(self.corrupt(segment, position, Some(bad), reason));
             }
-            let torn_end = segment::blank_from(&*file, position, end);
-            let torn_end = torn_end.map_err(unread)?;
-            self.torn_bytes += torn_end - position;
+            let torn = segment::torn_bytes(&*file, generation, position, end).map_err(unread)?;
+            self.torn_bytes += torn;
             segment.cut(position);
             break;
         }

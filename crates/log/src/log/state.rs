@@ -11,6 +11,7 @@ use tidelog_types::{LogIndex, Timestamp};
 
 use super::compacted::Compacted;
 use super::env::{Done, Listener};
+use super::recycle::Spares;
 use crate::entry::{Body, Entry, Header};
 use crate::envelope::Table;
 use crate::frontier::Frontier;
@@ -97,6 +98,7 @@ pub(super) struct State {
     pub(super) uncompactions: u64,
     /// The next entry begins a segment, however short the last one is.
     pub(super) rolls: bool,
+    pub(super) spares: Spares,
 }
 
 impl State {
@@ -122,6 +124,7 @@ impl State {
             compacted: Compacted::default(),
             uncompactions: 0,
             rolls: false,
+            spares: Spares::default(),
         }
     }
 

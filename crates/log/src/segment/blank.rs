@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::Segment;
+use super::spare::is_end_marked;
 use crate::disk::{self, File, Open};
 use crate::envelope::ALIGN;
 use crate::room::Failure;
@@ -21,7 +22,7 @@ const BLANK_BYTES_MAX: u64 = 256 * 1024;
 const SMALL_BYTES_MAX: u64 = 32 * 1024;
 
 /// What files grow by on most file systems.
-const BLOCK_BYTES: u64 = 4096;
+pub(super) const BLOCK_BYTES: u64 = 4096;
 
 /// How much is read at a time to see whether it is blank.
 const CHUNK_BYTES: u64 = 64 * 1024;
@@ -33,7 +34,7 @@ impl Segment {
         if end <= self.file_end.load(Ordering::Relaxed) {
             return Ok(());
         }
-        self.file_end.store(end, Ordering::Relaxed);
+        self.ends_at(end);
         if end - start > SMALL_BYTES_MAX {
             return Ok(());
         }
@@ -74,14 +75,34 @@ impl Segment {
     /// Has the file end at `end`, behind which there is no entry. The flush lock is held.
     pub(crate) fn cut_file(&self, file: &dyn File, end: u64) -> io::Result<()> {
         file.set_len(end)?;
-        self.file_end.store(end, Ordering::Relaxed);
+        self.ends_at(end);
         Ok(())
     }
+
+    /// Notes that nothing lies in the file behind `end`.
+    pub(super) fn ends_at(&self, end: u64) {
+        self.file_end.store(end, Ordering::Relaxed);
+        self.recycled.store(false, Ordering::Relaxed);
+    }
+}
+
+/// How many bytes behind the entries of a file, which end at `position`, are more than room for others; `end` is the
+/// file's. Of a recycled file that is none or, since nothing tells how far a write has come, all the rest.
+pub(crate) fn torn_bytes(
+    file: &dyn File,
+    generation: u64,
+    position: u64,
+    end: u64,
+) -> io::Result<u64> {
+    if is_end_marked(file, generation, position)? {
+        return Ok(0);
+    }
+    Ok(blank_from(file, position, end)? - position)
 }
 
 /// Where the blank rest of a file begins, from `position` on; `end` is the file's. Up to an alignment, for entries
 /// may end with a few zeros.
-pub(crate) fn blank_from(file: &dyn File, mut position: u64, end: u64) -> io::Result<u64> {
+fn blank_from(file: &dyn File, mut position: u64, end: u64) -> io::Result<u64> {
     let mut blank_from = position;
     let mut chunk = vec![0; end.saturating_sub(position).min(CHUNK_BYTES) as usize];
     while position < end {

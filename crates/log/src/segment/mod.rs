@@ -5,6 +5,8 @@ mod head;
 mod index;
 mod scan;
 mod slice;
+mod spare;
+mod uncache;
 
 use std::io;
 use std::path::PathBuf;
@@ -13,11 +15,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tidelog_types::{LogIndex, Offset, Timestamp, canary};
 
-pub(crate) use blank::blank_from;
+pub(crate) use blank::torn_bytes;
 pub(crate) use head::{Head, HeadError};
 pub(crate) use index::{Index, Point};
 pub(crate) use scan::{ScanError, Scanned, Scanner, find_behind};
 pub use slice::SegmentSlice;
+pub(crate) use spare::SPARE;
 
 use crate::disk::{self, Disk, File, Open};
 use crate::entry::Header;
@@ -48,10 +51,16 @@ pub(crate) struct Segment {
     end: AtomicU64,
     /// The bytes of the file of a segment that takes entries: behind them there may be blank room.
     file_end: AtomicU64,
+    /// That room is not blank: it is what the file held as another segment.
+    recycled: AtomicBool,
+    /// The system was told that the bytes below are not needed soon.
+    uncached_end: AtomicU64,
     /// Where the segment was cut, each time: a slice from before may hold other bytes now.
     cuts: Mutex<Vec<u64>>,
     /// The file is gone, or is another log's now.
     dead: AtomicBool,
+    /// A read has met damage.
+    damaged: AtomicBool,
     /// The start point is on disk, or none is needed.
     started: AtomicBool,
 }
@@ -75,8 +84,11 @@ impl Segment {
             newest: Mutex::default(),
             end: AtomicU64::new(end),
             file_end: AtomicU64::new(end),
+            recycled: AtomicBool::new(false),
+            uncached_end: AtomicU64::new(0),
             cuts: Mutex::default(),
             dead: AtomicBool::new(false),
+            damaged: AtomicBool::new(false),
             started: AtomicBool::new(false),
         }
     }
@@ -329,6 +341,7 @@ impl Segment {
     }
 
     pub(crate) fn corrupt(&self, position: u64, reason: String) -> Error {
+        self.damaged.store(true, Ordering::Relaxed);
         Error::Corrupt { path: self.path.clone(), position, reason }
     }
 
@@ -343,7 +356,7 @@ impl Segment {
     pub(crate) fn cut(&self, end: u64) {
         lock(&self.cuts).push(end);
         self.end.store(end, Ordering::Release);
-        self.file_end.store(end, Ordering::Relaxed);
+        self.ends_at(end);
         *lock(&self.newest) = None;
     }
 

@@ -8,6 +8,7 @@ mod image;
 mod timeline;
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -69,6 +70,7 @@ struct Inner {
     /// Handles of before the last crash belong to a process that is no more.
     epoch: u64,
     handles: usize,
+    uncached_bytes: u64,
 }
 
 impl Default for Inner {
@@ -82,6 +84,7 @@ impl Default for Inner {
             next_inode: 1,
             epoch: 0,
             handles: 0,
+            uncached_bytes: 0,
         }
     }
 }
@@ -148,6 +151,12 @@ impl SimDisk {
     #[must_use]
     pub fn handles(&self) -> usize {
         self.lock().handles
+    }
+
+    /// How many bytes were said not to be read soon.
+    #[must_use]
+    pub fn uncached_bytes(&self) -> u64 {
+        self.lock().uncached_bytes
     }
 
     /// Looks at what would be there after a power loss now, without copying it.
@@ -448,5 +457,16 @@ impl File for SimFile {
     fn len(&self) -> io::Result<u64> {
         let inner = self.lock()?;
         Ok(inner.now.file(self.file)?.len() as u64)
+    }
+
+    /// There are no hard links here.
+    fn links(&self) -> io::Result<u64> {
+        Ok(1)
+    }
+
+    fn uncache(&self, range: Range<u64>) {
+        if let Ok(mut inner) = self.lock() {
+            inner.uncached_bytes += range.end - range.start;
+        }
     }
 }

@@ -127,6 +127,7 @@ pub(super) async fn clean_once(shared: &Shared) {
             super::compact::roll(shared, partition, now).await;
         }
         drop(timeout(CLEAN_PATIENCE, group.member.clean()).await);
+        super::spares::age(shared, group.port.log()).await;
     }
 }
 

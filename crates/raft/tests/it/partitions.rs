@@ -10,7 +10,7 @@ use tidelog_raft::{Clock, Configs, PartitionConfig, SystemClock};
 use tidelog_types::{GroupId, NodeId, Offset};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Cluster, PATIENCE, until};
+use crate::cluster::{Cluster, PATIENCE, Timings, until};
 
 fn text(n: usize) -> String {
     format!("record {n}")
@@ -352,4 +352,17 @@ async fn a_new_leader_trims_at_its_first_look_what_has_just_expired() {
     node.set_configs(Arc::new(Told(Mutex::new(Some(config)))));
     node.clean_now().await;
     assert!(partition.now().progress.log_start > Offset::ZERO);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_keep_records_out_of_the_cache_of_the_system_and_the_leader_does_not() {
+    let cluster = Cluster::simulated(3, Timings::Patient).await;
+    let leader = cluster.leader().await;
+    for sequence in 0..6 {
+        cluster.produce(sequence, &["x".repeat(512 << 10)]).await;
+    }
+    let uncaches = |id: &NodeId| cluster.worlds[id].sim.as_ref().unwrap().uncached_bytes() > 0;
+    until("both followers have", || cluster.ids().iter().all(|id| *id == leader || uncaches(id)))
+        .await;
+    assert!(!uncaches(&leader));
 }

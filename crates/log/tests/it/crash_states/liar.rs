@@ -1,6 +1,7 @@
 //! A disk that leaves out one kind of fsync.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +18,8 @@ pub(super) enum Skipped {
     Entries,
     /// fsync of the head of a new segment.
     NewSegment,
+    /// fsync of the new head of a recycled file.
+    RecycledHead,
     /// fsync of a segment that was cut.
     Truncation,
     /// fsync of the group's directory.
@@ -60,13 +63,14 @@ impl Disk for Liar {
         let is_log = name.ends_with(".log") && name != "votes.log";
         let made = open == Open::Create;
         let new_segment = made && is_log && self.skips(Skipped::NewSegment);
+        let recycled = name.ends_with(".spare") && self.skips(Skipped::RecycledHead);
         let start = made && name.ends_with(".tmp") && self.skips(Skipped::StartPoint);
         Ok(Arc::new(LyingFile {
             file,
             armed: Arc::clone(&self.armed),
             skips_data: is_log && self.skipped == Skipped::Entries
                 || name == "votes.log" && self.skipped == Skipped::Votes,
-            skips_all: AtomicBool::new(new_segment || start),
+            skips_all: AtomicBool::new(new_segment || recycled || start),
             skips_cut: is_log && self.skipped == Skipped::Truncation,
         }))
     }
@@ -132,5 +136,13 @@ impl File for LyingFile {
 
     fn len(&self) -> io::Result<u64> {
         self.file.len()
+    }
+
+    fn links(&self) -> io::Result<u64> {
+        self.file.links()
+    }
+
+    fn uncache(&self, range: Range<u64>) {
+        self.file.uncache(range);
     }
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use check::{Event, Expected, check, check_kill};
 use liar::{Liar, Skipped};
-use script::{run, run_random};
+use script::{run, run_random, run_recycling};
 use tidelog_log::sim::{CrashPlan, Image, Op, SimDisk, Timeline};
 
 /// The power cuts that can follow after these unsynced operations.
@@ -113,6 +113,23 @@ fn every_crash_state_recovers() {
     println!("figure operations that crashes came between: {}", found.operations);
     assert_eq!(found.violation, None);
     assert!(found.states >= 10_000, "only {} distinct states", found.states);
+}
+
+#[test]
+fn every_crash_state_of_recycled_files_recovers() {
+    let (ops, events) = run_recycling(|disk, _| Arc::new(disk));
+    let is_taken =
+        |op: &Op| matches!(op, Op::Rename { from_name, .. } if from_name.ends_with(".spare"));
+    assert_eq!(count(&ops, is_taken), 4);
+    let found = enumerate(&ops, &events);
+    println!("figure crash states: {}", found.states);
+    println!("figure operations that crashes came between: {}", found.operations);
+    assert_eq!(found.violation, None);
+
+    for skipped in [Skipped::RecycledHead, Skipped::Directory, Skipped::Entries] {
+        let (ops, events) = run_recycling(|disk, armed| Arc::new(Liar { disk, armed, skipped }));
+        assert!(enumerate(&ops, &events).violation.is_some(), "{skipped:?} was not missed");
+    }
 }
 
 fn count(ops: &[Op], of: impl Fn(&Op) -> bool) -> usize {

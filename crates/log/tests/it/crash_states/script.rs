@@ -127,6 +127,13 @@ impl Script {
         self.event(Event::Purged(self.log().first_index().0));
     }
 
+    /// Another round of the spares.
+    pub(super) fn age_spares(&self, max: usize) {
+        if self.log().age_spares(max) {
+            self.log().drop_spares().expect("spares are dropped");
+        }
+    }
+
     /// Compacts all closed segments.
     pub(super) fn compact(&self) {
         let log = self.log.as_ref().expect("the log was created");
@@ -211,12 +218,40 @@ pub(super) fn run(
     (script.disk.recorded(), events)
 }
 
+/// A life in which most segments have the files of others, longer and shorter ones.
+pub(super) fn run_recycling(
+    wrap: impl FnOnce(SimDisk, Arc<AtomicBool>) -> Arc<dyn Disk>,
+) -> (Vec<Op>, Vec<Event>) {
+    let mut script = Script::new(wrap);
+    script.create();
+    script.age_spares(16);
+    script.append(&[8000, 5000, 6000, 7000, 3000]); // rolls four times
+    script.starts();
+    script.tick();
+    script.purge(1000);
+    script.append(&[6500]); // rolls into a longer file
+    script.append(&[100, 1]);
+    script.append(&[4000]); // cuts it, and rolls
+    script.append(&[1200, 2500]); // outgrows the file
+    script.append(&[300]);
+    script.append(&[1500, 100]); // rolls
+    script.truncate(12); // into a recycled file
+    script.append(&[100]);
+    script.append(&[7800]); // rolls
+    script.age_spares(0); // cuts what is left of before
+    script.append(&[2000]); // rolls into a new file
+
+    let events = script.events.lock().expect("events").clone();
+    (script.disk.recorded(), events)
+}
+
 /// What a seed's dice make of a log's life.
 pub(super) fn run_random(seed: u64) -> (Vec<Op>, Vec<Event>) {
     let mut dice = Dice(seed);
     let mut script = Script::new(|disk, _| Arc::new(disk));
     script.create();
     script.vote(1);
+    script.age_spares(seed as usize % 3);
     let mut next_term = 2;
     for _ in 0..16 {
         let (first, end) = (script.log().first_index().0, script.log().frontier().next_index().0);
