@@ -31,6 +31,10 @@ use crate::repair;
 /// Replicas opened or deleted at a time.
 const AT_A_TIME: usize = 16;
 
+/// How many places later than its own a new replica is opened that stands for the first election: the other voters are
+/// to have theirs by then. Fewer: they are asked in vain. More: they wait, and stand themselves.
+const LEADS_LATER_BY: usize = 192;
+
 /// Pause before what failed is tried again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
@@ -87,7 +91,7 @@ async fn reconcile(
         wanted.retain(|wanted| cluster.node.holds(wanted.group));
         !needs_news(cluster, machine)
     };
-    let opened = stream::iter(wanted)
+    let opened = stream::iter(followers_first(wanted))
         .map(|wanted| open(cluster, wanted, &config.limits))
         .buffer_unordered(AT_A_TIME)
         .fold(true, |all, one| async move { all && one });
@@ -157,6 +161,16 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
         });
     }
     all
+}
+
+/// The order in which to open replicas.
+fn followers_first(wanted: Vec<Wanted>) -> impl Iterator<Item = Wanted> {
+    let mut placed: Vec<_> = wanted.into_iter().enumerate().collect();
+    placed.sort_by_key(|(place, wanted)| match wanted.founding {
+        Founding::Leads => place + LEADS_LATER_BY,
+        Founding::Follows | Founding::Over => *place,
+    });
+    placed.into_iter().map(|(_, wanted)| wanted)
 }
 
 /// Whether all who hold a replica are members of the group: those that should be, and nobody that has

@@ -101,6 +101,8 @@ pub(crate) struct Quiescence {
     waits: AtomicBool,
     /// Whether a leader has said something since [`Quiescence::listen`].
     hears: AtomicBool,
+    /// Whether it has offered sleep before.
+    offered: AtomicBool,
     /// Held by who renews the lease of a leader that woke.
     pub(crate) settling: Mutex<()>,
 }
@@ -126,6 +128,7 @@ impl Quiescence {
             ticks,
             waits: AtomicBool::new(false),
             hears: AtomicBool::new(false),
+            offered: AtomicBool::new(false),
             settling: Mutex::new(()),
         }
     }
@@ -153,6 +156,11 @@ impl Quiescence {
     /// For how long nothing has happened.
     pub(crate) fn idle(&self) -> Duration {
         self.busy.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+    }
+
+    /// Whether it has not offered sleep since it was opened.
+    pub(crate) fn has_never_slept(&self) -> bool {
+        !self.offered.load(Ordering::Relaxed)
     }
 
     /// Changes the phase, and says whether it did.
@@ -246,6 +254,7 @@ impl Quiescence {
             if !matches!(phase, Phase::Awake { settled: true, .. }) {
                 return false;
             }
+            self.offered.store(true, Ordering::Relaxed);
             let open: BTreeSet<NodeId> = led.others.iter().copied().collect();
             *phase = match open.is_empty() {
                 true => Phase::Leading { led },

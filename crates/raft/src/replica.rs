@@ -32,6 +32,7 @@ pub(crate) use self::succession::{Campaigner, call_heir};
 use crate::config::{TypeConfig, Vote, log_id, position};
 use crate::latest::latest;
 use crate::leadership::{Leadership, Role, failure, follow_leadership, heirs};
+use crate::link::refusals::Refusals;
 use crate::link::server::Port;
 use crate::peers::Peers;
 use crate::pulse::Pulse;
@@ -67,11 +68,12 @@ pub struct RaftStatus {
     pub stopped: Option<String>,
 }
 
-/// The way to the other nodes, which all groups share.
+/// The way to the other nodes, and what they have answered.
 pub(crate) struct Others {
     pub(crate) pulse: Arc<Pulse>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) campaigner: Arc<dyn Campaigner>,
+    pub(crate) refusals: Arc<Refusals>,
 }
 
 /// A group's engine. Clones share it.
@@ -85,6 +87,7 @@ pub(crate) struct Replica<M: Machine> {
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// Whether the group sleeps.
     pub(crate) quiescence: Arc<Quiescence>,
+    pub(crate) refusals: Arc<Refusals>,
     succession: Arc<Succession>,
     rounds: Arc<Rounds>,
     /// Told when the engine is to end, whatever it waits for.
@@ -101,6 +104,7 @@ impl<M: Machine> Clone for Replica<M> {
             owed: Arc::clone(&self.owed),
             leadership: self.leadership.clone(),
             quiescence: Arc::clone(&self.quiescence),
+            refusals: Arc::clone(&self.refusals),
             succession: Arc::clone(&self.succession),
             rounds: Arc::clone(&self.rounds),
             closing: Arc::clone(&self.closing),
@@ -133,15 +137,22 @@ impl<M: Machine> Replica<M> {
         others: Others,
         closing: watch::Sender<bool>,
     ) -> Self {
-        let Others { pulse, peers, campaigner } = others;
+        let Others { pulse, peers, campaigner, refusals } = others;
         let (me, group) = (*raft.node_id(), log.group());
         let (sender, leadership) = watch::channel(Leadership::default());
         let engine = raft.clone();
         let ticks = Box::new(move |on| engine.runtime_config().tick(on));
         let quiescence = Arc::new(Quiescence::new(pulse, ticks));
         let sleeping = Arc::clone(&quiescence);
-        let following =
-            follow_leadership(Arc::downgrade(&log), group, me, raft.clone(), progress, sleeping, sender);
+        let following = follow_leadership(
+            Arc::downgrade(&log),
+            group,
+            me,
+            raft.clone(),
+            progress,
+            sleeping,
+            sender,
+        );
         tokio::spawn(async move {
             // An engine that fails says nothing to the others, and its node lives on.
             let orphans = following.await;
@@ -157,6 +168,7 @@ impl<M: Machine> Replica<M> {
             owed,
             leadership,
             quiescence,
+            refusals,
             succession,
             rounds: Arc::default(),
             closing,
@@ -262,6 +274,8 @@ pub(crate) trait Member: Send + Sync + fmt::Debug {
         last: Option<LogPosition>,
         at: LogPosition,
     ) -> BoxFuture<'static, Result<(), String>>;
+    /// Whether nothing has happened in the group but its founding, not even sleep.
+    fn is_unused(&self) -> bool;
     /// What the next beat has to tell of the group, if this node leads it and it sleeps; one that has been
     /// idle for `after`, if that is set, offers to sleep to the others, if all are `able`.
     fn rest(&self, after: Option<Duration>, able: &BTreeSet<NodeId>) -> Option<Led>;
@@ -369,6 +383,10 @@ impl<M: Machine> Member for Replica<M> {
                 debug!(group = %replica.group, %err, "log was not cleaned");
             }
         })
+    }
+
+    fn is_unused(&self) -> bool {
+        self.is_only_founded()
     }
 
     fn rest(&self, after: Option<Duration>, able: &BTreeSet<NodeId>) -> Option<Led> {

@@ -9,6 +9,7 @@ pub(crate) mod connector;
 pub(crate) mod network;
 pub(crate) mod peer;
 pub(crate) mod reading;
+pub(crate) mod refusals;
 #[cfg(tidelog_faults)]
 mod repeats;
 pub(crate) mod server;

@@ -24,6 +24,7 @@ use tokio::time::timeout;
 
 use super::appends::Appends;
 use super::peer::{Connection, Peer, PeerStatus};
+use super::refusals::Refusals;
 use super::session::Session;
 use super::wire;
 use crate::config::{Snapshot, TypeConfig, Vote};
@@ -49,12 +50,14 @@ pub(super) type RpcError = RPCError<TypeConfig>;
 pub(crate) struct Network {
     pub(crate) group: GroupId,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) refusals: Arc<Refusals>,
 }
 
 impl Network {
     fn link(&self, target: NodeId, lane: Lane) -> Link {
         let (peer, peers) = (self.peers.get(target), Arc::clone(&self.peers));
-        Link { group: self.group, peer, peers, lane, acked: Mutex::default() }
+        let refusals = Arc::clone(&self.refusals);
+        Link { group: self.group, peer, peers, refusals, lane, acked: Mutex::default() }
     }
 }
 
@@ -83,6 +86,7 @@ pub(crate) struct Link {
     pub(super) group: GroupId,
     pub(super) peer: Arc<Peer>,
     pub(super) peers: Arc<Peers>,
+    refusals: Arc<Refusals>,
     lane: Lane,
     /// The last entry that the follower has acked to this leader.
     acked: Mutex<Option<LogPosition>>,
@@ -191,7 +195,11 @@ impl NetVote<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask_vote(Ask::PreVote(wire::vote_request_out(&rpc)), &option).await
+        let answer = self.ask_vote(Ask::PreVote(wire::vote_request_out(&rpc)), &option).await;
+        if !answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
+            self.refusals.note(self.peer.node());
+        }
+        answer
     }
 }
 

@@ -28,6 +28,13 @@ const LOOK_EVERY_BEATS: u32 = 4;
 /// Beats in a row that may say that nothing has changed. Then the groups are named all the same.
 const REPEATS_MAX: u32 = 19;
 
+/// Among so many groups one that was just founded sleeps early: where many are founded, the heartbeats of the first would
+/// hold up the last. Among fewer they cost little, and a first write is near.
+const CROWD: usize = 100;
+
+/// How long nothing must have happened in it: a first proposal is in the log by then.
+const UNUSED_AFTER: Duration = Duration::from_millis(100);
+
 /// One beat on its way.
 struct Sent {
     node: NodeId,
@@ -122,8 +129,14 @@ type Resting = Vec<(GroupId, Arc<dyn Member>, Led)>;
 fn look(shared: &Shared, said: &Said) -> Resting {
     let able: BTreeSet<_> = said.iter().filter(|(_, says)| **says).map(|(node, _)| *node).collect();
     let mut resting = Resting::new();
-    for (group, hosted) in shared.groups().iter() {
-        let Some(led) = hosted.member.rest(shared.config.sleep_after, &able) else { continue };
+    let groups = shared.groups();
+    for (group, hosted) in groups.iter() {
+        let is_early = groups.len() >= CROWD && hosted.member.is_unused();
+        let after = shared
+            .config
+            .sleep_after
+            .map(|after| if is_early { after.min(UNUSED_AFTER) } else { after });
+        let Some(led) = hosted.member.rest(after, &able) else { continue };
         if led.others.iter().any(|node| said.get(node) == Some(&false)) {
             // It came back as a version that does not know beats, and is to hear of its leader.
             hosted.member.wake();

@@ -18,7 +18,6 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::config::Entry;
-use crate::leadership::{Leadership, Role};
 use crate::replica::{Member, Replica};
 use crate::store::applier::Machine;
 use crate::store::entry;
@@ -35,7 +34,7 @@ pub enum Founding {
 }
 
 /// Pause after the first try of the first election: the other voters open their replicas meanwhile. Each
-/// pause is twice the one before, for a new try ends an election that is only slow.
+/// pause is twice the one before.
 const FIRST_ELECTION_PAUSE: Duration = Duration::from_millis(20);
 
 /// Tries of the first election that follow each other so soon.
@@ -72,10 +71,10 @@ pub(super) async fn write_first_membership(
 /// Stands for the first election until somebody leads, by asking first: no vote is spent on voters that are
 /// not there yet.
 pub(super) async fn stand_first<M: Machine>(replica: Replica<M>) {
+    stand(&replica, iter::once(Duration::ZERO), || true).await;
     let pauses = (1..FIRST_ELECTION_TRIES).map(|tried| FIRST_ELECTION_PAUSE * (1 << (tried - 1)));
-    // A candidate has found the others, and waits for their disks: where many groups are founded, for longer than this.
-    let has_found_none = |now: &Leadership| now.role != Role::Candidate;
-    stand(replica.clone(), iter::once(Duration::ZERO).chain(pauses), has_found_none).await;
+    // Where many groups are founded answers take longer than this, and a new try ends an election that is only slow.
+    stand(&replica, pauses, || replica.is_turned_down()).await;
     // Busy nodes open their replicas late.
     stand_without_a_leader(replica).await;
 }
@@ -86,14 +85,14 @@ pub(super) async fn stand_without_a_leader<M: Machine>(replica: Replica<M>) {
     let before = replica.voters().iter().take_while(|voter| **voter != replica.me).count();
     let first = LEADERLESS_FIRST + LEADERLESS_STEP * before as u32;
     let pauses = iter::successors(Some(first), |pause| Some((*pause * 2).min(LEADERLESS_MAX)));
-    stand(replica, pauses, |_| true).await;
+    stand(&replica, pauses, || true).await;
 }
 
 /// Stands for election, by asking first, after each of the pauses in which nobody was heard to lead, if it `wants` to then.
 async fn stand<M: Machine>(
-    replica: Replica<M>,
+    replica: &Replica<M>,
     pauses: impl Iterator<Item = Duration>,
-    wants: impl Fn(&Leadership) -> bool,
+    wants: impl Fn() -> bool,
 ) {
     let mut leadership = replica.leadership.clone();
     for pause in pauses {
@@ -101,13 +100,12 @@ async fn stand<M: Machine>(
         if timeout(pause, led).await.is_ok() {
             return;
         }
-        let now = *leadership.borrow();
         // Who was voted for a moment ago may lead already, and would be deposed by another election.
-        if wants(&now)
-            && replica.may_stand().is_ok()
-            && !replica.is_electing()
-            && let Err(err) = replica.raft.trigger().elect(true).await
-        {
+        if !wants() || replica.may_stand().is_err() || replica.is_electing() {
+            continue;
+        }
+        replica.refusals.clear();
+        if let Err(err) = replica.raft.trigger().elect(true).await {
             debug!(group = %replica.group, %err, "an election is off");
             return;
         }

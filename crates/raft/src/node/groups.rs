@@ -19,6 +19,7 @@ use crate::config::{Timings, TypeConfig, engine};
 use crate::coordinator::Coordinator;
 use crate::executor;
 use crate::link::network::Network;
+use crate::link::refusals::Refusals;
 use crate::metadata::Metadata;
 use crate::partition::{Partition, PartitionConfig, QUEUE_REQUESTS_MAX};
 use crate::replica::{Member, Others, Replica, call_heir};
@@ -256,6 +257,8 @@ impl Node {
         let mut groups = self.shared.groups.write().unwrap_or_else(PoisonError::into_inner);
         groups.insert(replica.group, hosted);
         drop(groups);
+        // No timeout is near, and as a rule a leader is there before the timers are needed.
+        replica.quiescence.doze(founding != Founding::Over);
         match founding {
             Founding::Leads => drop(tokio::spawn(founding::stand_first(replica.clone()))),
             // Whoever leads it stands.
@@ -301,7 +304,9 @@ impl Node {
             election_min: shared.config.election_min,
             election_max: shared.config.election_max,
         };
-        let network = Network { group, peers: Arc::clone(&shared.peers) };
+        let refusals = Arc::<Refusals>::default();
+        let network =
+            Network { group, peers: Arc::clone(&shared.peers), refusals: Arc::clone(&refusals) };
         let me = shared.config.node;
         let owed = shared.votes.get(group).map_or(LogIndex::ZERO, |record| record.owed);
         let settings = engine(
@@ -322,6 +327,7 @@ impl Node {
             pulse: Arc::clone(&shared.pulse),
             peers: Arc::clone(&shared.peers),
             campaigner: Arc::clone(shared) as _,
+            refusals,
         };
         let replica = Replica::new(raft, log, owed, progress, others, close);
         drop(timers.set(Arc::clone(&replica.quiescence)));

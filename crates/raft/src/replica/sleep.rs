@@ -22,7 +22,15 @@ const HEARD_MAX: Duration = Duration::from_secs(1);
 /// How long a leader that woke waits for its quorum to answer.
 const ROUSE_PATIENCE: Duration = Duration::from_millis(500);
 
+/// The last entry of a group that was founded and no more: its first membership is at 0, then its first leader's.
+const FOUNDED: LogIndex = LogIndex(1);
+
 impl<M: Machine> Replica<M> {
+    /// See [`Member::is_unused`].
+    pub(super) fn is_only_founded(&self) -> bool {
+        self.quiescence.has_never_slept() && self.log.last().is_some_and(|it| it.index == FOUNDED)
+    }
+
     /// Wakes the group if it sleeps, and waits until a leader's lease is renewed: the engine refuses what
     /// is proposed before. For whatever this replica is about to do in its group.
     pub(crate) async fn rouse(&self) {

@@ -189,6 +189,12 @@ impl<M: Machine> Replica<M> {
         self.succession.is_electing()
     }
 
+    /// Whether so many have refused this replica's last pre-vote, or are silent, that nothing can come of it.
+    pub(crate) fn is_turned_down(&self) -> bool {
+        let voters = self.metrics().membership_config.voter_ids().collect();
+        self.refusals.leave_no_majority(&voters, &self.succession.peers.live())
+    }
+
     /// Whether nobody leads that this node hears of.
     pub(super) fn misses_leader(&self) -> bool {
         self.lacks_leader(self.me)

@@ -65,7 +65,7 @@ pub(crate) struct Cluster {
     /// Bytes a second for those that learn, where a test sets them.
     learn_rate_max: Option<u64>,
     /// How soon an idle group sleeps, where a test sets that.
-    sleep_after: Option<Duration>,
+    pub(crate) sleep_after: Option<Duration>,
     /// With less free space on its disk a node takes no records.
     free_min: u64,
     /// How far the wall clocks of nodes are ahead, in milliseconds, where a test sets that.

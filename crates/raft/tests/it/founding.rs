@@ -1,9 +1,11 @@
 //! A group comes to life on a majority of its voters, whichever of them die on the way.
 
-use tidelog_raft::Founding;
-use tidelog_types::{NodeId, Offset};
+use std::time::Duration;
 
-use crate::cluster::Cluster;
+use tidelog_raft::{Founding, PartitionConfig};
+use tidelog_types::{GroupId, NodeId, Offset, PartitionId, TopicId};
+
+use crate::cluster::{Cluster, until};
 
 /// The voter that stands first is gone before another has opened its replica: the others were
 /// asked for nothing and told nothing.
@@ -43,4 +45,24 @@ async fn a_voter_that_founds_late_joins_what_is_there() {
         let read = cluster.read(node, Offset(2)).await;
         assert_eq!(read, ["written without the first", "written with it"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_many_groups_those_that_are_only_founded_sleep_early() {
+    const UNUSED: u32 = 100;
+    let mut cluster = Cluster::reserved(1).await;
+    cluster.sleep_after = Some(Duration::from_secs(3_600));
+    let me = NodeId::new(1, 1);
+    cluster.open(me, Founding::Leads).await;
+    cluster.produce(0, &["used".to_owned()]).await;
+
+    let node = &cluster.running[&me].node;
+    for partition in 0..UNUSED {
+        let group = GroupId::new(TopicId(7 << 100), PartitionId(partition));
+        let config = PartitionConfig::default();
+        node.open_partition(group, &[me], config, Founding::Leads).await.unwrap();
+    }
+    let asleep = || u32::try_from(node.stats().groups_asleep).unwrap();
+    until("the unused groups sleep", || asleep() >= UNUSED).await;
+    assert_eq!(asleep(), UNUSED, "the one that was written to waits its time");
 }

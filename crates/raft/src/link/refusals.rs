@@ -1,0 +1,67 @@
+//! Who has turned a replica down that asked whether it would be elected. The engine does not tell, and until it is a
+//! candidate one that waits for answers looks like one that got none.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tidelog_types::NodeId;
+
+/// The voters that have refused a pre-vote, or could not be asked for it.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals(Mutex<BTreeSet<NodeId>>);
+
+impl Refusals {
+    pub(super) fn note(&self, voter: NodeId) {
+        self.voters().insert(voter);
+    }
+
+    /// Forgets them all, before the voters are asked anew.
+    pub(crate) fn clear(&self) {
+        self.voters().clear();
+    }
+
+    /// Whether those who are `live` and have not refused are no majority of `voters`.
+    pub(crate) fn leave_no_majority(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        live: &BTreeSet<NodeId>,
+    ) -> bool {
+        let refused = self.voters();
+        let may_agree = voters.intersection(live).filter(|voter| !refused.contains(voter));
+        may_agree.count() <= voters.len() / 2
+    }
+
+    fn voters(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_silent_is_not_waited_for() {
+        let [me, silent, late] = [1, 2, 3].map(|broker| NodeId::new(broker, 1));
+        let (voters, live, refusals) =
+            ([me, silent, late].into(), [me, late].into(), Refusals::default());
+        assert!(!refusals.leave_no_majority(&voters, &live));
+        refusals.note(late);
+        assert!(refusals.leave_no_majority(&voters, &live));
+    }
+
+    #[test]
+    fn a_majority_is_possible_until_half_have_refused() {
+        for (count, needed) in [(2, 1), (3, 2), (4, 2), (5, 3)] {
+            let voters = (1..=count).map(|broker| NodeId::new(broker, 1)).collect();
+            let refusals = Refusals::default();
+            for broker in 1..=needed {
+                assert!(!refusals.leave_no_majority(&voters, &voters), "{broker} of {count}");
+                refusals.note(NodeId::new(broker, 1));
+            }
+            assert!(refusals.leave_no_majority(&voters, &voters), "{count}");
+            refusals.clear();
+            assert!(!refusals.leave_no_majority(&voters, &voters), "{count}");
+        }
+    }
+}
