@@ -242,6 +242,11 @@ fn config(id: u32, plan: &Plan) -> Config {
     config.groups.coordinators = COORDINATORS;
     // Some brokers stop in time when their disk fills up, and some run into its end.
     config.storage.free_min = ByteSize(if id.is_multiple_of(2) { 256 << 10 } else { 0 });
+    // And some hold readers and writers to rates.
+    if id.is_multiple_of(3) {
+        config.storage.read_rate_max = ByteSize::mib(4);
+        config.limits.partition_rate_max = ByteSize::mib(1);
+    }
     config.storage.clean_every = Span::ms(1_000);
     config.storage.scrub_every = Span::ms(4_000);
     config.storage.commands_segment = ByteSize(plan.commands_segment_bytes);
