@@ -2,12 +2,12 @@
 
 from .kafka import Kafka
 from .nats import Nats
-from .tidelog import Tidelog, TidelogReplicated, TidelogSlowDisk
+from .tidelog import Tidelog, TidelogReplicated, TidelogRetention, TidelogSlowDisk
 
 REFERENCE = "tidelog"
 
-NAMES = ("tidelog", "tidelog-replicated", "tidelog-slow-disk", "nats", "nats-always",
-         "nats-batched", "kafka", "kafka-flush")
+NAMES = ("tidelog", "tidelog-replicated", "tidelog-retention", "tidelog-slow-disk", "nats",
+         "nats-always", "nats-batched", "kafka", "kafka-flush")
 
 
 def contenders(names, options):
@@ -15,6 +15,7 @@ def contenders(names, options):
     known = {
         "tidelog": lambda: Tidelog(options),
         "tidelog-replicated": lambda: TidelogReplicated(options),
+        "tidelog-retention": lambda: TidelogRetention(options),
         "tidelog-slow-disk": lambda: TidelogSlowDisk(options),
         "nats": lambda: Nats("nats", options),
         "nats-always": lambda: Nats("nats-always", options, always=True),

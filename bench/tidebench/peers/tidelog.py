@@ -18,6 +18,11 @@ WARM_S = 3
 CREATED_S = 2
 # What a slow disk takes longer for each sync.
 SLOWER_MS = 50
+# What a partition keeps where retention deletes; the load until it does, and the least that is counted then: several of
+# its rounds, so that no files that were left over beforehand decide.
+RETAINED_BYTES = 128 << 20
+UNTIL_RETENTION_S = 40
+WITH_RETENTION_MIN_S = 45
 BROKER = re.compile(r"broker \d+\s+clients (\S+)\s.*\bpid (\d+)")
 
 
@@ -64,6 +69,18 @@ class TidelogReplicated(Tidelog):
     ack = "In the page caches of a majority, each of which fsyncs it later."
     figures = ("produce", "latency")
     durability = "replicated"
+
+
+class TidelogRetention(Tidelog):
+    """Tidelog as it is by default, once retention deletes as much as is written."""
+
+    name = "tidelog-retention"
+    label = "Tidelog, while retention deletes"
+    figures = ("produce",)
+
+    def start(self, data):
+        cluster = RetainingCluster(self.program, data, self.durability)
+        return started(cluster, cluster.wait_ready)
 
 
 class TidelogSlowDisk(Tidelog):
@@ -158,10 +175,11 @@ class TidelogCluster(Cluster):
         self.bench("produce", ["--topic", "many", "--records", count, "--clients", 1])
         return {"partitions": count, "create_s": time.monotonic() - begun}
 
-    def create(self, topic, partitions):
+    def create(self, topic, partitions, *configs):
         """Creates a topic."""
+        configs = (f"durability={self.durability}", *configs)
         self.run("topic", "create", topic, "--partitions", partitions, "--timeout", "120s",
-                 "--config", f"durability={self.durability}")
+                 *(f"--config={config}" for config in configs))
 
     def end_of(self, topic):
         """The number of records of a new topic."""
@@ -181,6 +199,18 @@ class TidelogCluster(Cluster):
         if self.tracer:
             self.tracer.stop(STOP_WITHIN_S)
         self.process.stop(STOP_WITHIN_S)
+
+
+class RetainingCluster(TidelogCluster):
+    """One whose topics keep little. What was acked is deleted soon, so it is not read back."""
+
+    def produce(self, topic, seconds, rate=None):
+        self.create(topic, PARTITIONS, f"retention.bytes={RETAINED_BYTES}")
+        found = {"records_per_s": self.warm_up()}
+        for load_s in (UNTIL_RETENTION_S, max(seconds, WITH_RETENTION_MIN_S)):
+            records = int(found["records_per_s"] * load_s)
+            found = self.bench("produce", ["--topic", topic, "--records", records])
+        return found
 
 
 def bench(program, what, flags, env=None, within=COMMAND_WITHIN_S):
