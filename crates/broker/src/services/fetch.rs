@@ -26,7 +26,7 @@ use crate::cluster::Cluster;
 use crate::counters::{Place, Traffic};
 use crate::limits;
 
-/// What a response may hold even when the node's budget is used up.
+/// What a response may hold even when the node's budget, or nearly all credit, is used up.
 const RESPONSE_BYTES_LEAST: usize = 64 << 10;
 
 /// What the client of a fetch stream says.
@@ -324,7 +324,9 @@ impl Fetch {
     }
 
     async fn read(&mut self) -> Result<Read, Error> {
-        let mut loan = self.api.core.fetched.take_some(self.bytes_max, RESPONSE_BYTES_LEAST);
+        let credit = usize::try_from(self.credit).unwrap_or_default().max(RESPONSE_BYTES_LEAST);
+        let wanted = self.bytes_max.min(credit);
+        let mut loan = self.api.core.fetched.take_some(wanted, RESPONSE_BYTES_LEAST);
         let began = Instant::now();
         let read = self.partition.read(self.next, loan.bytes()).await;
         self.api.core.counters.fetch_read_times.record(began.elapsed());

@@ -138,6 +138,25 @@ async fn a_resent_batch_gets_its_first_offset_after_a_change_of_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_response_holds_no_more_than_the_credit_though_it_might() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.create_topic(1, "orders", 1, 1).await;
+    let mut produce = Produce::open(cluster.log(1).await).await;
+    for _ in 0..8 {
+        produce.put("orders", 0, batch(&[&"x".repeat(30_000)], None)).await.unwrap();
+    }
+    drop(produce);
+    for (credit_bytes, batches) in [(1, 2), (100_000, 3), (1 << 20, 8)] {
+        let open = from("orders", 0, 0, credit_bytes);
+        let (_credit, answers) = fetch(cluster.log(1).await, open).await.unwrap();
+        // The first one tells where it begins.
+        let answer = answers.skip(1).next().await.unwrap().unwrap();
+        assert_eq!(answer.batches.len(), batches, "with {credit_bytes} bytes of credit");
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fetch_sends_as_far_as_credit_goes_and_follows() {
     let mut cluster = Cluster::start(1).await;
     cluster.create_topic(1, "orders", 1, 1).await;

@@ -18,6 +18,7 @@ use tonic::Streaming;
 use tracing::debug;
 
 use super::check::Checker;
+use super::window::Window;
 use super::{Chunk, Credit, Outlet, Place, ReadBytes, Source, Tally};
 use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Backoff, Leader};
 use crate::{Error, Position, ReadError, ReadRecord, Until};
@@ -57,12 +58,7 @@ pub(crate) struct Fetcher<O> {
     epoch: Option<i32>,
     /// Where to stop, once it is known.
     until: Option<Offset>,
-    /// Bytes that may be on their way or unread, all together.
-    credit: Credit,
-    /// Bytes sent and not yet read.
-    unread: u64,
-    /// Bytes that the broker may still send; below zero when a response overdrew it.
-    granted: i64,
+    window: Window,
     tally: Arc<Tally>,
     outlet: O,
     /// When the leader was last heard of, or reading began.
@@ -95,7 +91,6 @@ impl<O: Outlet> Fetcher<O> {
             _ => None,
         };
         let (tally, heard) = (Arc::default(), Instant::now());
-        let (unread, granted) = (0, 0);
         Self {
             source,
             name,
@@ -104,9 +99,7 @@ impl<O: Outlet> Fetcher<O> {
             next,
             epoch,
             until,
-            credit,
-            unread,
-            granted,
+            window: Window::new(credit),
             tally,
             outlet,
             heard,
@@ -239,10 +232,9 @@ impl<O: Outlet> Fetcher<O> {
         let address = &*leader.address;
         let channel = self.source.connection(address).map_err(|error| self.client(error))?;
         let (requests, outgoing) = mpsc::unbounded_channel();
-        // What was granted on the stream before is void.
-        self.granted = 0;
-        self.granted = self.room() as i64;
-        let open = self.open(leader);
+        self.window.read(self.tally.take());
+        let credit_bytes = self.window.open();
+        let open = self.open(leader, credit_bytes);
         // The receiver is here still.
         let _ = requests.send(FetchRequest { request: Some(Request::Open(open)) });
         let mut client =
@@ -298,27 +290,16 @@ impl<O: Outlet> Fetcher<O> {
         }
     }
 
-    /// Lets the broker send what there is room for, in portions, so that there are not more grants
-    /// than responses.
+    /// Lets the broker send what there is room for.
     fn grant(&mut self, requests: &mpsc::UnboundedSender<FetchRequest>) {
-        let bytes = self.room();
-        if bytes == 0 || bytes < self.credit.bytes() / 4 {
-            return;
-        }
-        self.granted += bytes as i64;
+        self.window.read(self.tally.take());
+        let Some(bytes) = self.window.grant() else { return };
         let credit = FetchCredit { bytes };
         // When it fails the responses end too, and tell why.
         let _ = requests.send(FetchRequest { request: Some(Request::Credit(credit)) });
     }
 
-    /// How many bytes more may be granted.
-    fn room(&mut self) -> u64 {
-        self.unread = self.unread.saturating_sub(self.tally.take());
-        let taken = self.granted.saturating_add_unsigned(self.unread);
-        u64::try_from((self.credit.bytes() as i64).saturating_sub(taken)).unwrap_or_default()
-    }
-
-    fn open(&self, leader: &Leader) -> FetchOpen {
+    fn open(&self, leader: &Leader, credit_bytes: u64) -> FetchOpen {
         let start = match (self.next, self.start) {
             (Some(next), _) => OffsetSpec::from(next),
             (None, Position::Timestamp(time)) => OffsetSpec::from(time),
@@ -343,10 +324,9 @@ impl<O: Outlet> Fetcher<O> {
             max_wait_ms: u32::try_from(config.max_wait.as_millis()).unwrap_or(u32::MAX),
             min_bytes: config.min_bytes,
             // A response may overdraw the credit; by no more than the partition's share of the buffer.
-            max_bytes: self.credit.bytes().min(config.max_bytes.into()) as u32,
+            max_bytes: self.window.bytes_max().min(config.max_bytes.into()) as u32,
             leader_epoch: Some(leader.epoch),
-            // While nothing more fits there is none; it is granted as soon as there is room.
-            credit_bytes: self.granted as u64,
+            credit_bytes,
             start_epoch: self.epoch,
         }
     }
@@ -422,8 +402,7 @@ impl<O: Outlet> Fetcher<O> {
         high_watermark: Offset,
         records: Result<Vec<ReadRecord>, ReadError>,
     ) {
-        self.unread += bytes;
-        self.granted = self.granted.saturating_sub_unsigned(bytes);
+        self.window.received(bytes);
         let (partition, tally) = (self.name.clone(), Arc::clone(&self.tally));
         let read = ReadBytes { bytes, partition, tally };
         let next = Place { offset: self.next.unwrap_or_default(), epoch: self.epoch };

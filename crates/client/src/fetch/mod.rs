@@ -3,11 +3,12 @@
 //! ```text
 //! broker ══> fetcher ─> outlet        one fetcher (task, stream) per partition
 //!   ^           │          │
-//!   └── credit ─┴── read ──┘          what is sent and not yet read is bounded by the credit
+//!   └── credit ─┴── read ──┘          what is sent and not yet read is bounded by a window
 //! ```
 
 mod check;
 mod fetcher;
+mod window;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
