@@ -7,8 +7,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use tidelog_log::OpenError;
 use tidelog_log::disk::{DataLock, LockError};
-use tidelog_raft::{Compacting, Metadata, Node, NodeConfig, RaftServer, Scrubbing, with_sources};
+use tidelog_raft::{
+    Compacting, Error as RaftError, Metadata, Node, NodeConfig, RaftServer, Scrubbing, with_sources,
+};
 use tidelog_types::{BrokerId, GroupId, NodeId};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -92,6 +95,9 @@ pub enum RunError {
     /// Its Raft node does not start.
     #[error("{0}")]
     Node(String),
+    /// It does not know any more what it has voted.
+    #[error("{0}; move the data directory aside and bring the broker back as a new incarnation")]
+    Votes(String),
     /// The cluster refuses it.
     #[error("{0}")]
     Refused(String),
@@ -465,7 +471,12 @@ async fn open_cluster(
     let failed = |err: &dyn std::error::Error| RunError::Node(with_sources(err));
     let (config, env) = (&core.config, &core.env);
     let node = Node::open(node, env.node.clone());
-    let node = node.await.map_err(|err| failed(&err))?;
+    let node = node.await.map_err(|err| match err {
+        RaftError::Log { source: OpenError::Corrupt { .. }, .. } => {
+            RunError::Votes(with_sources(&err))
+        }
+        _ => failed(&err),
+    })?;
     let first = if config.seeds.is_empty() {
         let initial = config.initial_brokers.iter().map(|one| one.address.to_string());
         formation::initial_nodes(config).into_iter().zip(initial).collect()

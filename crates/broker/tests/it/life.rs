@@ -123,6 +123,24 @@ async fn a_wiped_disk_is_refused_with_the_reason() {
     cluster.stop_all().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_votes_are_refused_with_what_to_do() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.stop_all().await;
+    let path = cluster.data(1).join("votes.log");
+    let mut votes = std::fs::read(&path).unwrap();
+    votes[0] ^= 1;
+    std::fs::write(&path, votes).unwrap();
+    cluster.start_broker(1).await;
+    let broker = cluster.seat(1).broker.take().unwrap();
+    let end = timeout(PATIENCE, broker.wait()).await.expect("it gives up");
+    let reason = end.unwrap_err().to_string();
+    assert!(
+        reason.contains("votes.log is corrupt") && reason.ends_with("new incarnation"),
+        "{reason}"
+    );
+}
+
 /// The broker that would form a cluster asks others that do not know yet what their cluster knows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_disk_is_refused_when_all_start_together() {
