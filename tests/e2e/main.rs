@@ -49,6 +49,7 @@ mod overload;
 mod patience;
 mod pauses;
 mod pipes;
+mod rates;
 mod rebalances;
 mod recovers;
 mod rolling;

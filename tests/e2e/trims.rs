@@ -34,6 +34,16 @@ impl Tidelog {
     }
 }
 
+/// Three brokers that look so often what they can delete, and a topic of one partition.
+async fn cleaning_every(pause: &str, configs: &[&str]) -> (Stage, Tidelog) {
+    let quick = format!("storage.clean_every = '{pause}'");
+    let mut stage = Stage::with(3, |setup| setup.settings = quick.parse().unwrap()).await;
+    stage.start_all().await;
+    let tidelog = Tidelog { bootstrap: stage.cluster.bootstrap().join(",") };
+    tidelog.run(&[&["topic", "create", TOPIC, "-p", "1"], configs].concat()).succeeded();
+    (stage, tidelog)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn trimmed_records_are_gone_for_good_and_no_others() {
     let mut stage = Stage::ready().await;
@@ -74,12 +84,8 @@ async fn trimmed_records_are_gone_for_good_and_no_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_records_go_by_themselves() {
-    let quick = "[storage]\nclean_every = \"100ms\"\n";
-    let mut stage = Stage::with(3, |setup| setup.settings = quick.parse().unwrap()).await;
-    stage.start_all().await;
-    let tidelog = Tidelog { bootstrap: stage.cluster.bootstrap().join(",") };
     let configs = ["-c", "segment.bytes=4096", "-c", "retention.ms=1500"];
-    tidelog.run(&[&["topic", "create", TOPIC, "-p", "1"], &configs[..]].concat()).succeeded();
+    let (mut stage, tidelog) = cleaning_every("100ms", &configs).await;
     let produce = ["produce", TOPIC, "-p", "0", "-b", &tidelog.bootstrap];
     let mut round = 0;
     // One leader from the first record on: nobody was elected since who could have seen a time.
@@ -108,12 +114,8 @@ async fn old_records_go_by_themselves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_of_deleted_segments_are_written_over_and_nothing_of_them_comes_back() {
-    let quick = "[storage]\nclean_every = \"500ms\"\n";
-    let mut stage = Stage::with(3, |setup| setup.settings = quick.parse().unwrap()).await;
-    stage.start_all().await;
-    let tidelog = Tidelog { bootstrap: stage.cluster.bootstrap().join(",") };
     let configs = ["-c", "segment.bytes=16384", "-c", "retention.bytes=65536"];
-    tidelog.run(&[&["topic", "create", TOPIC, "-p", "1"], &configs[..]].concat()).succeeded();
+    let (mut stage, tidelog) = cleaning_every("500ms", &configs).await;
     let produce = ["produce", TOPIC, "-p", "0", "-b", &tidelog.bootstrap];
     let data = stage.cluster.broker(1).data_dir().to_owned();
     let mut written = Vec::new();

@@ -68,6 +68,8 @@ pub(crate) struct Cluster {
     pub(crate) sleep_after: Option<Duration>,
     /// With less free space on its disk a node takes no records.
     free_min: u64,
+    /// How often nodes look by themselves what they can delete, where a test sets that.
+    clean_every: Option<Duration>,
     /// How far the wall clocks of nodes are ahead, in milliseconds, where a test sets that.
     pub(crate) clocks: BTreeMap<NodeId, i64>,
     /// Whoever looks at a clock panics.
@@ -143,6 +145,18 @@ impl Cluster {
         let (dir, timings) = (TempDir::new().unwrap(), Timings::Usual);
         let mut cluster = Self::reserved_in(3, config, dir, World::simulated, timings).await;
         cluster.scrubbing = scrubbing;
+        cluster.start_all().await;
+        cluster
+    }
+
+    /// Starts one node on a simulated disk, whose segments are small and which wants so many bytes free. It cleans only
+    /// when it is told to.
+    pub(crate) async fn alone_above(free_min: u64) -> Self {
+        let config = PartitionConfig { segment_bytes: 4 * 1024, ..PartitionConfig::default() };
+        let (dir, timings) = (TempDir::new().unwrap(), Timings::Usual);
+        let mut cluster = Self::reserved_in(1, config, dir, World::simulated, timings).await;
+        cluster.free_min = free_min;
+        cluster.clean_every = Some(Duration::from_secs(3_600));
         cluster.start_all().await;
         cluster
     }
@@ -238,6 +252,7 @@ impl Cluster {
             learn_rate_max: None,
             sleep_after: None,
             free_min: 0,
+            clean_every: None,
             clocks: BTreeMap::new(),
             clocks_break: Arc::default(),
             scrubbing: Scrubbing { rate_max: 0, ..Scrubbing::default() },
@@ -390,6 +405,7 @@ impl Cluster {
         config.sleep_after = self.sleep_after.or(config.sleep_after);
         config.scrubbing = self.scrubbing;
         config.free_min = self.free_min;
+        config.clean_every = self.clean_every.unwrap_or(config.clean_every);
         (config.election_min, config.election_max) = match self.timings {
             Timings::Usual => (Duration::from_millis(1_000), Duration::from_millis(1_500)),
             Timings::Patient => (PATIENCE, PATIENCE * 2),

@@ -15,4 +15,5 @@ mod quorums;
 mod recover;
 mod repair;
 mod sleep;
+mod spares;
 mod world;
