@@ -61,13 +61,12 @@ const READY_CHECK: Duration = Duration::from_millis(10);
 pub(crate) async fn follow_leadership<M: Machine>(
     log: Weak<Log>,
     group: GroupId,
-    me: NodeId,
     raft: Raft<TypeConfig, Applier<M>>,
     mut progress: watch::Receiver<Progress>,
     quiescence: Arc<Quiescence>,
     sender: watch::Sender<Leadership>,
 ) -> Vec<NodeId> {
-    let mut server = raft.server_metrics();
+    let (me, mut server) = (*raft.node_id(), raft.server_metrics());
     let mut sleep_changes = quiescence.changes();
     let mut since = Instant::now();
     // A silent leader is missed at the second look at the latest, before the engine would stand for election.

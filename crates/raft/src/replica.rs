@@ -27,6 +27,7 @@ use tracing::debug;
 
 use self::following::Rounds;
 use self::owed::Owed;
+pub(crate) use self::sleep::SleepAfter;
 use self::succession::Succession;
 pub(crate) use self::succession::{Campaigner, call_heir};
 use crate::config::{TypeConfig, Vote, log_id, position};
@@ -147,7 +148,6 @@ impl<M: Machine> Replica<M> {
         let following = follow_leadership(
             Arc::downgrade(&log),
             group,
-            me,
             raft.clone(),
             progress,
             sleeping,
@@ -274,11 +274,9 @@ pub(crate) trait Member: Send + Sync + fmt::Debug {
         last: Option<LogPosition>,
         at: LogPosition,
     ) -> BoxFuture<'static, Result<(), String>>;
-    /// Whether nothing has happened in the group but its founding, not even sleep.
-    fn is_unused(&self) -> bool;
     /// What the next beat has to tell of the group, if this node leads it and it sleeps; one that has been
-    /// idle for `after`, if that is set, offers to sleep to the others, if all are `able`.
-    fn rest(&self, after: Option<Duration>, able: &BTreeSet<NodeId>) -> Option<Led>;
+    /// idle for long enough, if groups sleep at all, offers to sleep to the others, if all are `able`.
+    fn rest(&self, after: Option<SleepAfter>, able: &BTreeSet<NodeId>) -> Option<Led>;
     /// `node` sleeps under this leader of `term`, as it was asked at `sent`.
     fn agreed(&self, term: Term, node: NodeId, sent: Instant);
     /// Somebody does not sleep, so nobody does.
@@ -332,7 +330,7 @@ impl<M: Machine> Member for Replica<M> {
     }
 
     fn voters(&self) -> std::collections::BTreeSet<NodeId> {
-        self.metrics().membership_config.voter_ids().collect()
+        latest(&self.raft.metrics(), |metrics| metrics.membership_config.voter_ids().collect())
     }
 
     fn all(&self) -> BTreeSet<NodeId> {
@@ -385,13 +383,8 @@ impl<M: Machine> Member for Replica<M> {
         })
     }
 
-    fn is_unused(&self) -> bool {
-        self.is_only_founded()
-    }
-
-    fn rest(&self, after: Option<Duration>, able: &BTreeSet<NodeId>) -> Option<Led> {
-        if self.quiescence.is_awake() && after.is_some_and(|after| self.quiescence.idle() >= after)
-        {
+    fn rest(&self, after: Option<SleepAfter>, able: &BTreeSet<NodeId>) -> Option<Led> {
+        if self.quiescence.is_awake() && after.is_some_and(|after| self.has_idled(after)) {
             self.fall_asleep(able);
         }
         self.quiescence.told()

@@ -61,10 +61,7 @@ impl Segment {
     /// What is to be written behind entries that end at `end`: nothing, unless what the file held before lies there.
     /// The zeros spare the system reading the rest of the block. The flush lock is held.
     pub(crate) fn end_mark(&self, end: u64) -> Vec<u8> {
-        let file_end = self.file_end.load(Ordering::Relaxed);
-        if !self.recycled.load(Ordering::Relaxed) || end >= file_end {
-            return Vec::new();
-        }
+        let Some(file_end) = self.leftovers_behind(end) else { return Vec::new() };
         let mut mark = end_mark(self.head.generation).to_vec();
         let block_end = (end + mark.len() as u64).next_multiple_of(BLOCK_BYTES);
         mark.resize((block_end.min(file_end) - end) as usize, 0);
@@ -78,7 +75,13 @@ impl Segment {
 
     /// Whether some of what the file held before is still in it. The flush lock is held.
     pub(crate) fn holds_leftovers(&self) -> bool {
-        self.recycled.load(Ordering::Relaxed) && self.end() < self.file_end.load(Ordering::Relaxed)
+        self.leftovers_behind(self.end()).is_some()
+    }
+
+    /// Where the file ends, if some of what it held before lies behind `position`.
+    fn leftovers_behind(&self, position: u64) -> Option<u64> {
+        let file_end = self.file_end.load(Ordering::Relaxed);
+        (self.recycled.load(Ordering::Relaxed) && position < file_end).then_some(file_end)
     }
 }
 

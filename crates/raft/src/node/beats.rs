@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::Shared;
 use crate::quiescence::Led;
-use crate::replica::Member;
+use crate::replica::{Member, SleepAfter};
 
 /// Pause between two beats.
 const BEAT_EVERY: Duration = Duration::from_millis(500);
@@ -130,12 +130,11 @@ fn look(shared: &Shared, said: &Said) -> Resting {
     let able: BTreeSet<_> = said.iter().filter(|(_, says)| **says).map(|(node, _)| *node).collect();
     let mut resting = Resting::new();
     let groups = shared.groups();
+    let after = shared.config.sleep_after.map(|used| {
+        let unused = if groups.len() >= CROWD { used.min(UNUSED_AFTER) } else { used };
+        SleepAfter { used, unused }
+    });
     for (group, hosted) in groups.iter() {
-        let is_early = groups.len() >= CROWD && hosted.member.is_unused();
-        let after = shared
-            .config
-            .sleep_after
-            .map(|after| if is_early { after.min(UNUSED_AFTER) } else { after });
         let Some(led) = hosted.member.rest(after, &able) else { continue };
         if led.others.iter().any(|node| said.get(node) == Some(&false)) {
             // It came back as a version that does not know beats, and is to hear of its leader.

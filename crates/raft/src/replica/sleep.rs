@@ -25,10 +25,19 @@ const ROUSE_PATIENCE: Duration = Duration::from_millis(500);
 /// The last entry of a group that was founded and no more: its first membership is at 0, then its first leader's.
 const FOUNDED: LogIndex = LogIndex(1);
 
+/// How long a group is idle before it sleeps.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SleepAfter {
+    pub(crate) used: Duration,
+    /// One in which nothing has happened but its founding, not even sleep.
+    pub(crate) unused: Duration,
+}
+
 impl<M: Machine> Replica<M> {
-    /// See [`Member::is_unused`].
-    pub(super) fn is_only_founded(&self) -> bool {
-        self.quiescence.has_never_slept() && self.log.last().is_some_and(|it| it.index == FOUNDED)
+    pub(super) fn has_idled(&self, after: SleepAfter) -> bool {
+        let is_founded = self.log.last().is_some_and(|last| last.index == FOUNDED);
+        let is_unused = is_founded && self.quiescence.has_never_slept();
+        self.quiescence.idle() >= if is_unused { after.unused } else { after.used }
     }
 
     /// Wakes the group if it sleeps, and waits until a leader's lease is renewed: the engine refuses what

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
-use super::{Refused, Replica};
+use super::{Member, Refused, Replica};
 use crate::config::{Entry, Members, Payload, TypeConfig, Vote, log_id, position};
 use crate::leadership::Role;
 use crate::link::wire;
@@ -191,8 +191,7 @@ impl<M: Machine> Replica<M> {
 
     /// Whether so many have refused this replica's last pre-vote, or are silent, that nothing can come of it.
     pub(crate) fn is_turned_down(&self) -> bool {
-        let voters = self.metrics().membership_config.voter_ids().collect();
-        self.refusals.leave_no_majority(&voters, &self.succession.peers.live())
+        self.refusals.leave_no_majority(&self.voters(), &self.succession.peers.live())
     }
 
     /// Whether nobody leads that this node hears of.
@@ -203,7 +202,7 @@ impl<M: Machine> Replica<M> {
     /// How many live voters are in line before this node; `None` when it is not.
     fn rank(&self) -> Option<u32> {
         let (gone, live) = (self.leadership.borrow().leader, self.succession.peers.live());
-        let voters: Vec<NodeId> = self.metrics().membership_config.voter_ids().collect();
+        let voters = Vec::from_iter(self.voters());
         let after = voters.iter().position(|voter| Some(*voter) == gone).map_or(0, |at| at + 1);
         let in_line = voters.iter().cycle().skip(after).take(voters.len());
         let mut in_line = in_line
