@@ -20,7 +20,7 @@ use crate::hosted::Replica;
 /// Reports gathered before they are sent: many groups elect at once. It doubles while they go on doing so, for each
 /// report has every broker look at all its replicas.
 const GATHER_MIN: Duration = Duration::from_millis(5);
-const GATHER_MAX: Duration = Duration::from_millis(80);
+const GATHER_MAX: Duration = Duration::from_millis(320);
 
 /// How soon it is looked whether a report has arrived.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);

@@ -28,8 +28,11 @@ use crate::config::{Config, LimitsConfig};
 use crate::hosted::{Replica, ReplicaState, Takes};
 use crate::repair;
 
-/// Replicas opened or deleted at a time.
-const AT_A_TIME: usize = 16;
+/// Replicas opened at a time: new ones share syncs. Fewer: more syncs. More: reads from disk wait longer behind them.
+const OPENED_AT_A_TIME: usize = 64;
+
+/// Replicas deleted at a time.
+const DELETED_AT_A_TIME: usize = 16;
 
 /// How many places later than its own a new replica is opened that stands for the first election: the other voters are
 /// to have theirs by then. Fewer: they are asked in vain. More: they wait, and stand themselves.
@@ -91,9 +94,10 @@ async fn reconcile(
         wanted.retain(|wanted| cluster.node.holds(wanted.group));
         !needs_news(cluster, machine)
     };
+    wanted.retain(|wanted| !reconfigure(cluster, wanted));
     let opened = stream::iter(followers_first(wanted))
         .map(|wanted| open(cluster, wanted, &config.limits))
-        .buffer_unordered(AT_A_TIME)
+        .buffer_unordered(OPENED_AT_A_TIME)
         .fold(true, |all, one| async move { all && one });
     let opened = opened.await;
     let deleted = delete(cluster, machine).await;
@@ -189,15 +193,18 @@ fn founding(partition: &Partition, me: NodeId) -> Founding {
     }
 }
 
+/// Tells a replica what is wanted of it, and whether it is hosted.
+fn reconfigure(cluster: &Cluster, wanted: &Wanted) -> bool {
+    let Some(replica) = cluster.hosted.find(wanted.group) else { return false };
+    replica.set_takes(wanted.takes);
+    if let Some(partition) = replica.partition() {
+        partition.set_config(wanted.config);
+    }
+    true
+}
+
 async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> bool {
     let Wanted { group, topic, voters, config, takes, founding } = wanted;
-    if let Some(replica) = cluster.hosted.find(group) {
-        replica.set_takes(takes);
-        if let Some(partition) = replica.partition() {
-            partition.set_config(config);
-        }
-        return true;
-    }
     let opened = if group.topic == TopicId::CONSUMER_GROUPS {
         let coordinator = cluster.node.open_coordinator(group, &voters, founding).await;
         coordinator.map(ReplicaState::Coordinator)
@@ -252,7 +259,7 @@ async fn leave(cluster: &Arc<Cluster>, groups: Vec<(GroupId, LogIndex)>) -> bool
         .map(|(group, released)| async move {
             delete_replica(cluster, group, released).await.then_some(group)
         })
-        .buffer_unordered(AT_A_TIME)
+        .buffer_unordered(DELETED_AT_A_TIME)
         .filter_map(|gone| async move { gone })
         .collect()
         .await;
@@ -302,7 +309,7 @@ async fn delete(cluster: &Arc<Cluster>, machine: &Machine) -> bool {
             let deleted = delete_replica(cluster, group, LogIndex::ZERO).await;
             (!deleted).then_some(group.topic)
         })
-        .buffer_unordered(AT_A_TIME)
+        .buffer_unordered(DELETED_AT_A_TIME)
         .filter_map(|failed| async move { failed })
         .collect()
         .await;

@@ -50,8 +50,8 @@ pub use frontier::Frontier;
 pub use histogram::{Distribution, Histogram};
 pub use log::{
     CompactLimits, CompactReport, CompactStep, Compacted, Compaction, Config, Damage, DamagedFile,
-    Done, Env, Generations, Listener, Log, Mending, Opened, Read, SPARE_ROUNDS, Salvaged, Scrub,
-    Scrubbed, SegmentInfo,
+    Done, Env, Generations, Listener, Log, Mending, NewLog, Opened, Read, SPARE_ROUNDS, Salvaged,
+    Scrub, Scrubbed, SegmentInfo,
 };
 pub use room::{Room, is_full};
 pub use segment::SegmentSlice;

@@ -25,6 +25,15 @@ impl Failure {
     pub(crate) fn of_write(err: io::Error) -> Self {
         if is_full(&err) { Self::Full(err) } else { Self::Final(err) }
     }
+
+    /// The same failure, for one more of those whom it concerns.
+    pub(crate) fn duplicate(&self) -> Self {
+        let copy = |err: &io::Error| io::Error::new(err.kind(), err.to_string());
+        match self {
+            Self::Full(err) => Self::Full(copy(err)),
+            Self::Final(err) => Self::Final(copy(err)),
+        }
+    }
 }
 
 /// Whether an error says that the disk is full. A quota is a disk of one's own.

@@ -4,6 +4,7 @@ mod beats;
 mod behind;
 mod clocks;
 mod compact;
+mod creating;
 mod founding;
 mod groups;
 mod opening;
@@ -47,6 +48,7 @@ use crate::replica::{Campaigner, Member};
 use crate::space::{self, DiskSpace};
 use crate::throttle::Throttle;
 
+use creating::Creating;
 use opening::Opening;
 
 pub use compact::{COMPACT_INFLATE_BYTES_MAX, Compacting};
@@ -146,6 +148,7 @@ struct Shared {
     behind: behind::Behind,
     /// Groups that are being opened or deleted.
     opening: Opening,
+    creating: Arc<Creating>,
     stopped: watch::Sender<bool>,
     /// How much room there is on the disk.
     space: watch::Sender<DiskSpace>,
@@ -227,6 +230,7 @@ impl Node {
             configs: OnceLock::new(),
             groups: RwLock::new(BTreeMap::new()),
             opening: Opening::default(),
+            creating: Arc::default(),
             stopped: watch::Sender::new(false),
             space: watch::Sender::new(DiskSpace::default()),
             free: watch::Sender::default(),

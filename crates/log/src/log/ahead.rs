@@ -1,11 +1,11 @@
 //! Acks that run ahead of the disk: entries are completed once they are written, and synced about a second
-//! later, while the log goes on taking others.
+//! later, or as soon as they are many, while the log goes on taking others.
 //!
 //! After a power loss the log may lack what it has acked. So its vote record says that it runs ahead before it
 //! does; what that means after a power loss is the node's business ([`Log::mark_behind`]).
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use tidelog_types::Durability;
@@ -16,34 +16,38 @@ use crate::entry::Kind;
 use crate::flusher::FlushJob;
 use crate::segment::Segment;
 
+/// So many bytes are synced without waiting for the tick. Fewer: more syncs. More: the disk stands idle between ticks, and
+/// the end of a segment, at which entries wait for all before them, takes longer.
+const OVERDUE_BYTES: u64 = 4 * 1024 * 1024;
+
 /// Whether a log runs ahead of its disk.
-#[derive(Debug)]
 pub(super) struct Ahead {
     /// Somebody wants it.
     wanted: AtomicBool,
     /// The vote record says so, on stable storage.
     noted: AtomicBool,
-    /// Syncs what was completed; waits for the next tick, or nothing is to be synced.
-    job: Arc<LaterSync>,
+    /// Syncs what was completed.
+    job: Arc<dyn FlushJob>,
+    /// Written ahead since the last sync began.
+    bytes: AtomicU64,
 }
 
-#[derive(Debug)]
-struct LaterSync {
-    log: Weak<Log>,
-    waits: AtomicBool,
-}
+struct LaterSync(Weak<Log>);
 
 impl Ahead {
     pub(super) fn new(log: Weak<Log>) -> Self {
-        let job = Arc::new(LaterSync { log, waits: AtomicBool::new(false) });
-        Self { wanted: AtomicBool::new(false), noted: AtomicBool::new(false), job }
+        let (job, bytes) = (Arc::new(LaterSync(log)), AtomicU64::new(0));
+        Self { wanted: AtomicBool::new(false), noted: AtomicBool::new(false), job, bytes }
+    }
+
+    pub(super) fn wrote(&self, bytes: u64) {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
 impl FlushJob for LaterSync {
     fn flush(&self) {
-        self.waits.store(false, Ordering::Release);
-        if let Some(log) = self.log.upgrade() {
+        if let Some(log) = self.0.upgrade() {
             log.sync_rest();
         }
     }
@@ -75,9 +79,13 @@ impl Log {
 
     /// Has what was completed synced with the next tick.
     pub(super) fn sync_later(&self) {
-        if !self.ahead.job.waits.swap(true, Ordering::AcqRel) {
-            let job: Weak<LaterSync> = Arc::downgrade(&self.ahead.job);
-            self.env.votes.sync_later(job);
+        self.env.votes.sync_later(self.group, &self.ahead.job);
+    }
+
+    /// Has it synced sooner, if it is much.
+    pub(super) fn sync_if_overdue(&self) {
+        if self.ahead.bytes.load(Ordering::Relaxed) >= OVERDUE_BYTES {
+            self.env.votes.sync_soon(self.group, &self.ahead.job);
         }
     }
 
@@ -123,6 +131,7 @@ impl Log {
         self.unpoisoned()?;
         let file = segment.file().map_err(io::Error::other)?;
         self.env.votes.stats().synced();
+        self.ahead.bytes.store(0, Ordering::Relaxed);
         self.end_at_failure(file.sync_data())
     }
 

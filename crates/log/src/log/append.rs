@@ -49,7 +49,7 @@ impl Log {
         done(Err(poison));
     }
 
-    fn try_append(
+    pub(super) fn try_append(
         &self,
         entries: Vec<NewEntry>,
         done: &mut Option<Done>,

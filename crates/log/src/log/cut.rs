@@ -217,7 +217,7 @@ impl Log {
         self.env.votes.try_lower_mark(self.group, start.index)?;
         let generation = (self.env.generations)();
         let head = Head { group: self.group, generation, frontier: start.frontier };
-        let segment = build(&self.env, self.group, head, Some(start))?;
+        let segment = build(&self.env, head, start)?;
         // From here on a path of the old log may name a file of the new one.
         self.state().segments.iter().for_each(|segment| segment.kill());
         switch(&self.env, self.group)?;

@@ -13,7 +13,7 @@ use tidelog_types::canary;
 use super::env::Done;
 use super::state::Held;
 use super::{Log, file_name, lock};
-use crate::entry::Kind;
+use crate::entry::{Kind, NewEntry};
 use crate::envelope;
 use crate::flusher::FlushJob;
 use crate::room::Failure;
@@ -35,6 +35,7 @@ impl FlushJob for Log {
                 if std::mem::take(&mut self.state().waits) {
                     self.env.votes.room().leave(&self.as_job());
                 }
+                self.sync_if_overdue();
                 self.write_indexes();
             }
             Err(NoRoom) => self.await_room(),
@@ -79,6 +80,21 @@ impl Log {
         drop(pending);
         self.flushed(before);
         wrote
+    }
+
+    /// Writes the first entry of a log that nobody else has yet, and syncs it together with the head before it.
+    pub(super) fn write_first(&self, entry: NewEntry) -> io::Result<()> {
+        self.try_append(vec![entry], &mut None).map_err(io::Error::other)?;
+        let (pending, segment) = {
+            let state = self.state();
+            (state.pending(), Arc::clone(state.last()))
+        };
+        let start = segment.end();
+        self.write_run(&pending, &segment, false)?;
+        segment.leave_room(&*segment.writer()?, start, segment.end())?;
+        self.catch_up_with_writes()?;
+        self.config.cache.flushed(self.me.clone(), self.synced_end());
+        Ok(())
     }
 
     /// Keeps completions that must wait for room, before those that came meanwhile; or calls them, if
@@ -239,6 +255,8 @@ impl Log {
             if !canary!(AckBeforeFsync) {
                 self.sync_segment(segment)?;
             }
+        } else {
+            self.ahead.wrote(encoded.bytes);
         }
         self.env.votes.stats().wrote(encoded.bytes);
 

@@ -33,6 +33,7 @@ use tidelog_types::{GroupId, LogIndex};
 use ahead::Ahead;
 pub use compact::{CompactLimits, CompactReport, CompactStep, Compaction};
 pub use compacted::Compacted;
+pub use create::NewLog;
 pub use env::{Config, Done, Env, Generations, Listener, Opened, Read, SegmentInfo};
 pub use mend::Mending;
 pub use recycle::SPARE_ROUNDS;

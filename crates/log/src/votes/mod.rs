@@ -2,12 +2,12 @@
 
 mod file;
 mod record;
+mod unsynced;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId};
@@ -21,6 +21,7 @@ use crate::stats::Stats;
 use file::VotesFile;
 pub(crate) use file::{FORMAT, read};
 pub use record::{GroupRecord, Vote};
+use unsynced::Unsynced;
 
 /// The votes of a node: what Raft must never forget, of all its groups.
 ///
@@ -34,7 +35,10 @@ pub struct VotesLog {
     stats: Arc<Stats>,
     room: Room,
     state: Mutex<State>,
+    /// Logs that are synced with the next tick.
     unsynced: Arc<Unsynced>,
+    /// Logs that have written too much to wait for it.
+    overdue: Arc<Unsynced>,
     /// The flush lock.
     file: Mutex<VotesFile>,
     submitted: Submitted,
@@ -84,6 +88,7 @@ impl VotesLog {
             room: Room::default(),
             state: Mutex::new(State { groups, ..State::default() }),
             unsynced: Arc::default(),
+            overdue: Arc::default(),
             file: Mutex::new(file),
             submitted: Submitted::default(),
             underway: Underway::default(),
@@ -155,9 +160,15 @@ impl VotesLog {
         self.change(done, |state| state.update(group, |record| record.runs_ahead = true));
     }
 
-    /// Has `job` run with the next [`VotesLog::tick`].
-    pub(crate) fn sync_later(&self, job: Weak<dyn FlushJob>) {
-        self.unsynced.jobs().push(job);
+    /// Has the `job` that syncs a group's log run with the next [`VotesLog::tick`].
+    pub(crate) fn sync_later(&self, group: GroupId, job: &Arc<dyn FlushJob>) {
+        self.unsynced.push(group, job);
+    }
+
+    /// Has it run now, unless others do that were given here: then with the next call.
+    pub(crate) fn sync_soon(&self, group: GroupId, job: &Arc<dyn FlushJob>) {
+        self.overdue.push(group, job);
+        self.overdue.start(&*self.flusher);
     }
 
     /// Notes a commit, in memory; written with the next flush or [`VotesLog::tick`]. Losing it only
@@ -211,10 +222,7 @@ impl VotesLog {
     pub fn tick(&self) {
         self.state().seal = true;
         self.submit();
-        let has_jobs = !self.unsynced.jobs().is_empty();
-        if has_jobs && !self.unsynced.at_work.swap(true, Ordering::AcqRel) {
-            self.flusher.submit(Arc::clone(&self.unsynced) as _);
-        }
+        self.unsynced.start(&*self.flusher);
     }
 
     /// Reads the file again, and writes it anew from memory when something in it is damaged: a start
@@ -273,10 +281,13 @@ impl VotesLog {
         self.state().poison.clone()
     }
 
-    /// [`VotesLog::create`] at once, on the caller's thread.
-    pub(crate) fn create_now(&self, group: GroupId, mark: LogIndex) -> Result<(), Failure> {
-        self.state().create(group, mark);
-        self.settle(group)
+    /// [`VotesLog::create`] for groups with their marks, at once, on the caller's thread.
+    pub(crate) fn create_now(&self, groups: &[(GroupId, LogIndex)]) -> Result<(), Failure> {
+        let mut state = self.state();
+        groups.iter().for_each(|(group, mark)| state.create(*group, *mark));
+        drop(state);
+        // A flush takes all that is dirty, and puts all of it back: one stands for the others.
+        groups.first().map_or(Ok(()), |(group, _)| self.settle(*group))
     }
 
     /// [`VotesLog::delete`] at once, on the caller's thread.
@@ -403,29 +414,6 @@ impl FlushJob for VotesLog {
             Err(Failure::Full(_)) => self.put_back(batch),
             Err(Failure::Final(err)) => self.poison(batch.done, err),
         }
-    }
-}
-
-/// Logs with entries that were completed and not synced. They are synced one after another: nobody waits for
-/// them, and they must not hold up those that are waited for.
-#[derive(Default)]
-struct Unsynced {
-    jobs: Mutex<Vec<Weak<dyn FlushJob>>>,
-    at_work: AtomicBool,
-}
-
-impl Unsynced {
-    fn jobs(&self) -> MutexGuard<'_, Vec<Weak<dyn FlushJob>>> {
-        self.jobs.lock().expect("nothing panics under the lock of unsynced logs")
-    }
-}
-
-impl FlushJob for Unsynced {
-    fn flush(&self) {
-        let jobs = std::mem::take(&mut *self.jobs());
-        jobs.iter().filter_map(Weak::upgrade).for_each(|job| job.flush());
-        // What came meanwhile waits for the next tick.
-        self.at_work.store(false, Ordering::Release);
     }
 }
 

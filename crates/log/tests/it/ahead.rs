@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tidelog_log::sim::{Action, CrashPlan, Fault, SimDisk};
 use tidelog_log::{Log, OpenError, Salvaged};
-use tidelog_types::{Durability, LogIndex, Offset};
+use tidelog_types::{Durability, GroupId, LogIndex, Offset, PartitionId};
 
 use crate::support::*;
 
@@ -42,6 +42,23 @@ fn records_are_completed_once_written_and_synced_with_the_next_tick() {
     let node = Node::start(&disk);
     assert_eq!(node.open().log.frontier().next_index(), LogIndex(5));
     assert!(node.env.votes.get(group()).unwrap().mark >= LogIndex(5));
+}
+
+#[test]
+fn much_is_synced_without_a_tick_and_little_beside_it_is_not() {
+    let node = Node::start(&SimDisk::new()).segment_bytes(1 << 30);
+    let other = GroupId::new(group().topic, PartitionId(0));
+    let quiet = Log::create(node.env.clone(), other, node.config.clone(), None).unwrap();
+    quiet.set_durability(Durability::Replicated);
+    append(&quiet, 1, &Told::default());
+
+    let log = ahead(&node);
+    let append_mib = |_| {
+        log.append(vec![next_records(&log.frontier(), 1, 1, 1 << 20)], sure()).unwrap();
+        log.unsynced()
+    };
+    assert_eq!([(); 9].map(append_mib), [1, 2, 3, 0, 1, 2, 3, 0, 1]);
+    assert_eq!(quiet.unsynced(), 1);
 }
 
 #[test]

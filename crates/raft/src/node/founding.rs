@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::{EntryPayload, Membership};
-use tidelog_log::Log;
+use tidelog_log::{Log, NewEntry};
 use tidelog_types::{LogPosition, NodeId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -46,22 +46,24 @@ const LEADERLESS_FIRST: Duration = Duration::from_secs(1);
 const LEADERLESS_STEP: Duration = Duration::from_millis(200);
 const LEADERLESS_MAX: Duration = Duration::from_secs(8);
 
-/// Writes the first membership, unless the log holds or held something, and waits for the disk.
-pub(super) async fn write_first_membership(
-    log: &Arc<Log>,
-    voters: BTreeSet<NodeId>,
-) -> io::Result<()> {
+/// The entry with which the log of each of the first `voters` begins.
+pub(super) fn first_membership(voters: BTreeSet<NodeId>) -> io::Result<NewEntry> {
+    let nodes: BTreeMap<NodeId, ()> = voters.iter().map(|node| (*node, ())).collect();
+    let members = Membership::new(vec![voters], nodes).map_err(io::Error::other)?;
+    entry::into_new(Entry::at(LogPosition::default(), EntryPayload::Membership(members)))
+}
+
+/// Writes the `first` entry into a log that was created without it, unless that holds or held something, and waits for
+/// the disk.
+pub(super) async fn write_if_missing(log: &Arc<Log>, first: NewEntry) -> io::Result<()> {
     if log.frontier().last.is_some() || log.purged().is_some() {
         return Ok(());
     }
-    let nodes: BTreeMap<NodeId, ()> = voters.iter().map(|node| (*node, ())).collect();
-    let members = Membership::new(vec![voters], nodes).map_err(io::Error::other)?;
-    let first = Entry::at(LogPosition::default(), EntryPayload::Membership(members));
     let (done, written) = oneshot::channel();
     let done = Box::new(move |result| drop(done.send(result)));
     // Whoever opens the group holds up all others, and tries again.
     log.be_patient(false);
-    log.append(vec![entry::into_new(first)?], done).map_err(io::Error::other)?;
+    log.append(vec![first], done).map_err(io::Error::other)?;
     let written = written.await.map_err(|_| io::Error::other("flusher stopped"))?;
     written.map_err(|err| io::Error::new(err.kind(), err))?;
     log.be_patient(true);

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use openraft::Raft;
 use tidelog_log as log;
-use tidelog_log::Log;
+use tidelog_log::{Log, NewEntry, NewLog};
 use tidelog_state::group;
 use tidelog_types::{GroupId, LogIndex, NodeId, canary};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -283,9 +283,11 @@ impl Node {
         let was_here = shared.votes.get(group).is_some_and(|record| {
             record.deleted || record.owed > LogIndex::ZERO || record.vote.is_some()
         });
-        let log = self.open_log(group, config).await?;
-        if founding != Founding::Over && !was_here {
-            founding::write_first_membership(&log, voters).await?;
+        let founds = founding != Founding::Over && !was_here;
+        let first = founds.then(|| founding::first_membership(voters)).transpose()?;
+        let log = self.open_log(group, config, first.clone()).await?;
+        if let Some(first) = first {
+            founding::write_if_missing(&log, first).await?;
         }
         let (close, closing) = watch::channel(false);
         let store = LogStore::new(
@@ -334,23 +336,26 @@ impl Node {
         Ok(replica)
     }
 
-    /// Opens the group's log, or creates it when this node has no trace of it. Anything between
+    /// Opens the group's log, or creates it, with its `first` entry, when this node has no trace of it. Anything between
     /// is a lost replica: it may have voted and forgotten.
-    async fn open_log(&self, group: GroupId, config: log::Config) -> Result<Arc<Log>, Error> {
-        let known = self.holds(group);
-        let (env, shared) = (self.log_env(), Arc::clone(&self.shared));
-        let open = executor::run(&*self.shared.env.executor, move || {
-            if known {
-                let opened = Log::open(env, group, config);
-                opened.map(|opened| recovered(opened, &shared.scrubber.counters))
-            } else {
-                Log::create(env, group, config, None)
-            }
-        });
+    async fn open_log(
+        &self,
+        group: GroupId,
+        config: log::Config,
+        first: Option<NewEntry>,
+    ) -> Result<Arc<Log>, Error> {
+        let (env, shared) = (self.log_env(), &self.shared);
+        let opened = if self.holds(group) {
+            let open = executor::run(&*shared.env.executor, move || Log::open(env, group, config));
+            open.await?.map(|opened| recovered(opened, &shared.scrubber.counters))
+        } else {
+            let build = move || NewLog::build(env, group, config, first);
+            shared.creating.create(&*shared.env.executor, build).await?
+        };
         let quarantined = |err: &log::OpenError, is_repairable| {
             Err(Error::Quarantined { group, reason: err.to_string(), is_repairable })
         };
-        match open.await? {
+        match opened {
             Ok(log) => Ok(log),
             Err(err @ log::OpenError::Corrupt { .. }) => {
                 Err(self.found_damaged(group, err.to_string()))

@@ -6,6 +6,7 @@
 //! leave out one kind of fsync: each makes it fail.
 
 mod check;
+mod creation;
 mod liar;
 mod script;
 

@@ -1,0 +1,43 @@
+//! Logs with entries that were completed and not synced.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use tidelog_types::GroupId;
+
+use crate::flusher::{FlushJob, Flusher};
+
+/// Their syncs, one for each. These are done one after another: nobody waits for them, and they must not hold up those that
+/// are waited for.
+#[derive(Default)]
+pub(super) struct Unsynced {
+    jobs: Mutex<BTreeMap<GroupId, Weak<dyn FlushJob>>>,
+    at_work: AtomicBool,
+}
+
+impl Unsynced {
+    pub(super) fn push(&self, group: GroupId, job: &Arc<dyn FlushJob>) {
+        self.jobs().insert(group, Arc::downgrade(job));
+    }
+
+    /// Has what is queued done, unless it is at work: what has come meanwhile waits for the next call.
+    pub(super) fn start(self: &Arc<Self>, flusher: &dyn Flusher) {
+        let has_jobs = !self.jobs().is_empty();
+        if has_jobs && !self.at_work.swap(true, Ordering::AcqRel) {
+            flusher.submit(Arc::clone(self) as _);
+        }
+    }
+
+    fn jobs(&self) -> MutexGuard<'_, BTreeMap<GroupId, Weak<dyn FlushJob>>> {
+        self.jobs.lock().expect("nothing panics under the lock of unsynced logs")
+    }
+}
+
+impl FlushJob for Unsynced {
+    fn flush(&self) {
+        let jobs = std::mem::take(&mut *self.jobs());
+        jobs.values().filter_map(Weak::upgrade).for_each(|job| job.flush());
+        self.at_work.store(false, Ordering::Release);
+    }
+}

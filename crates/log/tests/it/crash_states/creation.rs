@@ -1,0 +1,121 @@
+//! Logs that are created together: each is whole, with its first entry, or not there at all.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tidelog_log::disk::Disk;
+use tidelog_log::flusher::InlineFlusher;
+use tidelog_log::sim::{Action, CrashPlan, Fault, Op, SimDisk};
+use tidelog_log::{Log, NewLog, OpenError};
+use tidelog_types::{GroupId, LogIndex, PartitionId};
+
+use super::liar::{Liar, Skipped};
+use super::{brief, count, plans};
+use crate::support::{Node, at, command, data, group};
+
+fn groups(count: u32) -> impl Iterator<Item = GroupId> {
+    (0..count).map(|partition| GroupId::new(group().topic, PartitionId(partition)))
+}
+
+fn build(node: &Node, group: GroupId) -> Result<NewLog, OpenError> {
+    NewLog::build(node.env.clone(), group, node.config.clone(), Some(command(0, 0, b"first")))
+}
+
+fn create(node: &Node, count: u32) -> Vec<Result<Arc<Log>, OpenError>> {
+    NewLog::place_all(groups(count).map(|group| build(node, group).unwrap()).collect())
+}
+
+/// Opens or creates a group's log as a node does, and finds its first entry.
+fn take_up(node: &Node, group: GroupId) -> Result<(), String> {
+    let log = match node.env.votes.get(group) {
+        Some(_) => Log::open(node.env.clone(), group, node.config.clone()).map(|opened| opened.log),
+        None => build(node, group).and_then(|new| NewLog::place_all(vec![new]).remove(0)),
+    };
+    match log.map_err(|err| err.to_string())?.frontier().last {
+        Some(last) if last == at(0, 0) => Ok(()),
+        last => Err(format!("{group} ends with {last:?}")),
+    }
+}
+
+/// What is wrong after some power cut during the creation of three logs, on a disk that leaves out what is `skipped`.
+fn violation(skipped: Option<Skipped>) -> Option<String> {
+    let (sim, armed) = (SimDisk::new(), Arc::new(AtomicBool::new(false)));
+    let disk: Arc<dyn Disk> = match skipped {
+        Some(skipped) => Arc::new(Liar { disk: sim.clone(), armed: Arc::clone(&armed), skipped }),
+        None => Arc::new(sim.clone()),
+    };
+    let node = Node::with(disk, data(), Arc::new(InlineFlusher::default()), None).unwrap();
+    let mut timeline = sim.timeline();
+    armed.store(true, Ordering::Relaxed);
+    sim.record();
+    assert!(create(&node, 3).iter().all(Result::is_ok));
+
+    let ops = sim.recorded();
+    for (n, op) in ops.iter().enumerate() {
+        timeline.step(op);
+        for plan in plans(timeline.unsynced(), n as u64) {
+            let node = Node::start(&SimDisk::of(timeline.crash(plan)));
+            let whole = |group| match node.env.votes.get(group) {
+                None if n + 1 == ops.len() => Err(format!("{group} was created, and is gone")),
+                _ => take_up(&node, group),
+            };
+            if let Err(reason) = groups(3).try_for_each(whole) {
+                return Some(format!("after operation {n} {}, {plan:?}: {reason}", brief(op)));
+            }
+        }
+    }
+    None
+}
+
+#[test]
+fn every_crash_state_of_logs_that_are_created_together_recovers() {
+    assert_eq!(violation(None), None);
+    for skipped in [Skipped::Entries, Skipped::Directory, Skipped::DataDirectory, Skipped::Votes] {
+        assert!(violation(Some(skipped)).is_some(), "{skipped:?} was not missed");
+    }
+}
+
+#[test]
+fn each_takes_two_syncs_and_all_share_three() {
+    let disk = SimDisk::new();
+    let node = Node::start(&disk);
+    disk.record();
+    let logs = create(&node, 10);
+    assert_eq!(count(&disk.recorded(), |op| matches!(op, Op::Sync { .. })), 2 * 10 + 3);
+    for (log, group) in logs.into_iter().zip(groups(10)) {
+        assert_eq!(log.unwrap().group(), group);
+        assert_eq!(node.env.votes.get(group).unwrap().mark, LogIndex(1));
+    }
+}
+
+#[test]
+fn all_hear_that_there_is_no_room_and_are_finished_later() {
+    for (action, path) in [(Action::Write, "votes.log"), (Action::Rename, "-1")] {
+        let disk = SimDisk::new();
+        let node = Node::start(&disk);
+        let built = groups(3).map(|group| build(&node, group).unwrap()).collect();
+        disk.refuse(Fault { action, path: path.into(), after: 0, times: 1 });
+        let placed = NewLog::place_all(built);
+        let is_full = |placed: &Result<_, _>| matches!(placed, Err(OpenError::Full { .. }));
+        assert_eq!(placed.iter().map(is_full).collect::<Vec<_>>(), [true; 3], "{placed:?}");
+
+        groups(3).try_for_each(|group| take_up(&node, group)).unwrap();
+        disk.crash(CrashPlan::LoseAll);
+        let node = Node::start(&disk);
+        assert!(groups(3).all(|group| node.env.votes.get(group).is_some()));
+        groups(3).try_for_each(|group| take_up(&node, group)).unwrap();
+    }
+}
+
+#[test]
+fn nothing_stays_of_a_first_entry_that_finds_no_room() {
+    for (action, after) in [(Action::Write, 0), (Action::Write, 1), (Action::Sync, 0)] {
+        let disk = SimDisk::new();
+        let node = Node::start(&disk);
+        disk.refuse(Fault { action, path: "0.log".into(), after, times: 1 });
+        let built = build(&node, group());
+        assert!(matches!(built, Err(OpenError::Full { .. })), "{action:?} {after}: {built:?}");
+        assert_eq!(disk.list(&data()).unwrap(), ["votes.log"]);
+        take_up(&node, group()).unwrap();
+    }
+}
