@@ -153,7 +153,16 @@ async fn a_new_group_begins_so_after_an_outage_too() {
         state.unreadable = false;
         state.partition(TOPIC, 0).unwrap().trim_on_fetch = Some(6);
     });
-    assert_eq!(next(&mut consumer).await.offset, Offset(6));
+    // Its patience is so short that it may run out once more before the first record is there.
+    let first = async {
+        loop {
+            match consumer.recv().await {
+                Err(error) => assert!(error.is_retriable(), "{error}"),
+                Ok(record) => return record,
+            }
+        }
+    };
+    assert_eq!(timeout(PATIENCE, first).await.unwrap().unwrap().offset, Offset(6));
 }
 
 #[tokio::test(flavor = "multi_thread")]
