@@ -36,6 +36,8 @@ const UNKNOWN_TOPIC_MAX: u32 = 10;
 enum Failure {
     /// Go on elsewhere, or here again.
     Interrupted(Error),
+    /// Retention was faster than the first read: the leader is there, and its records begin elsewhere now.
+    Moved,
     /// There is nothing to go on with.
     Final(ReadError),
 }
@@ -127,21 +129,20 @@ impl<O: Outlet> Fetcher<O> {
 
     async fn read_all(&mut self) -> Result<(), ReadError> {
         let mut backoff = Backoff::short();
-        let mut stale: Option<Leader> = None;
         let mut unknown = 0;
         loop {
             let leader = self.leader();
             let mut problem = None;
-            if let Some(leader) = leader.as_ref().filter(|leader| Some(*leader) != stale.as_ref()) {
+            if let Some(leader) = &leader {
                 let heard = self.heard;
                 match self.read_from(leader).await {
                     Ok(()) => return Ok(()),
                     Err(Failure::Final(error)) => return Err(error),
-                    Err(Failure::Interrupted(error)) => {
-                        if error.code() == Some(ErrorCode::OffsetOutOfRange) {
-                            self.next = None;
-                        }
-                        problem = Some(error);
+                    Err(Failure::Interrupted(error)) => problem = Some(error),
+                    Err(Failure::Moved) => {
+                        (self.next, self.heard) = (None, Instant::now());
+                        sleep(backoff.next()).await;
+                        continue;
                     }
                 }
                 if self.heard != heard {
@@ -188,7 +189,6 @@ impl<O: Outlet> Fetcher<O> {
             if self.leader() == leader {
                 sleep(backoff.next()).await;
             }
-            stale = None;
         }
     }
 
@@ -413,9 +413,8 @@ impl<O: Outlet> Fetcher<O> {
     fn ended(&self, address: &str, status: &tonic::Status) -> Failure {
         let error = Error::from_status(address, status);
         match (&error, error.code()) {
-            // Retention was faster than the first read: records begin elsewhere now.
             (_, Some(ErrorCode::OffsetOutOfRange)) if self.may_move && !self.has_begun => {
-                Failure::Interrupted(error)
+                Failure::Moved
             }
             (Error::Refused(refusal), Some(ErrorCode::OffsetOutOfRange)) => {
                 Failure::Final(ReadError::OffsetOutOfRange {

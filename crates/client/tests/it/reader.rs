@@ -104,6 +104,18 @@ async fn what_is_written_once_a_reader_is_there_is_read_from_latest_on() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_tells_of_a_start_that_has_moved_is_not_silent() {
+    let cluster = Cluster::start(1);
+    cluster.world.create(TOPIC, 1);
+    fill_batches(&cluster.world, 0, 0..4);
+    cluster.world.change(|state| state.partition(TOPIC, 0).unwrap().trim_on_fetch = Some(3));
+    let reader = client(&cluster).await.reader().topic(TOPIC, Position::Earliest);
+    let mut reader = reader.unavailable_timeout(Duration::ZERO).build().await.unwrap();
+    let first = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap().unwrap();
+    assert_eq!(first.offset, Offset(3));
+}
+
 /// Who asked for the first record that is still there is given it, wherever that is by now; who asked for
 /// an offset is told that it is gone.
 #[tokio::test(flavor = "multi_thread")]
