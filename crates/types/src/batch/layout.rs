@@ -74,7 +74,11 @@ pub(super) fn whole(bytes: &[u8]) -> Result<&Head, BatchError> {
 
 /// The checksum that `batch` should carry. `batch` is at least a header.
 pub(super) fn crc_of(batch: &[u8]) -> u32 {
-    crc32c::crc32c(&batch[CRC_FROM..])
+    #[cfg(feature = "fast-crc")]
+    use crc_fast::crc32_iscsi as crc32c;
+    #[cfg(not(feature = "fast-crc"))]
+    use crc32c::crc32c;
+    crc32c(&batch[CRC_FROM..])
 }
 
 /// Writes the checksum of `batch` into it. `batch` is at least a header.
