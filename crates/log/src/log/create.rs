@@ -2,7 +2,7 @@
 //!
 //! A new log is built in `<group>.new` and renamed; the one it replaces becomes `<group>.old`.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::slice;
 use std::sync::Arc;
@@ -34,20 +34,10 @@ impl NewLog {
         config: Config,
         first: Option<NewEntry>,
     ) -> Result<Self, OpenError> {
-        Self::build_at(env, group, config, None, first)
-    }
-
-    fn build_at(
-        env: Env,
-        group: GroupId,
-        config: Config,
-        start: Option<&StartPoint>,
-        first: Option<NewEntry>,
-    ) -> Result<Self, OpenError> {
         make_way(&env, group)?;
-        let frontier = start.map_or_else(Frontier::default, |start| start.frontier);
+        let frontier = Frontier::default();
         let head = Head { group, generation: (env.generations)(), frontier };
-        let built = build_with(&env, head, start, |segment| {
+        let built = build_with(&env, head, None, |segment| {
             let segment = Arc::new(segment);
             let state = State::new([Arc::clone(&segment)].into(), frontier);
             let log = Log::new(env.clone(), group, config, state);
@@ -111,16 +101,10 @@ fn place(logs: &[Arc<Log>]) -> Result<(), Failure> {
 impl Log {
     /// Creates the log of a group and its vote record, durably. Blocks.
     ///
-    /// With `start`, the log begins there, empty; without, at index 0. After a crash at any point
-    /// it is either whole or not there at all. A group that was deleted can be created again. Many logs cost less as
-    /// [`NewLog`]s.
-    pub fn create(
-        env: Env,
-        group: GroupId,
-        config: Config,
-        start: Option<StartPoint>,
-    ) -> Result<Arc<Self>, OpenError> {
-        let NewLog(log) = NewLog::build_at(env, group, config, start.as_ref(), None)?;
+    /// It is empty and begins at index 0. After a crash at any point it is either whole or not there at all. A group that
+    /// was deleted can be created again. Many logs cost less as [`NewLog`]s.
+    pub fn create(env: Env, group: GroupId, config: Config) -> Result<Arc<Self>, OpenError> {
+        let NewLog(log) = NewLog::build(env, group, config, None)?;
         place(slice::from_ref(&log)).map_err(OpenError::failed("create", &log.dir))?;
         Ok(log)
     }
@@ -194,9 +178,7 @@ fn lay_out(
         disk::try_replace(&*env.disk, &path, &start.encode())?;
     }
     let name = file_name(first_index, "log");
-    let file = disk::write_anew(&*env.disk, &dir.join(&name), |file| {
-        file.write_at(&[IoSlice::new(&head.encode())], 0)
-    })?;
+    let file = disk::write_anew(&*env.disk, &dir.join(&name), |file| head.write(file))?;
     let path = directory(&env.data, head.group).join(name);
     let segment = Segment::new(Arc::clone(&env.disk), path, head, Some(file), Head::BYTES as u64);
     if start.is_some() || first_index == LogIndex::ZERO {

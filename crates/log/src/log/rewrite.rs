@@ -4,7 +4,7 @@
 //! as its index, can pass for the new one's. It holds the same entries: the chain, from the frontier
 //! before the segment to the one that the next segment begins with, proves it.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl Rewrite {
         log.alive()?;
         let head = Head { generation: (log.env.generations)(), ..old.segment.head };
         let path = path(&old.segment, head.generation);
-        let write = |file: &dyn File| file.write_at(&[IoSlice::new(&head.encode())], 0);
+        let write = |file: &dyn File| head.write(file);
         let file = disk::write_anew(&*log.env.disk, &path, write);
         let file = file.map_err(|failure| Error::io("create segment", &path)(failure.into()))?;
         Ok(Self {

@@ -1,7 +1,10 @@
 //! The first bytes of a segment file.
 
+use std::io::{self, IoSlice};
+
 use tidelog_types::GroupId;
 
+use crate::disk::File;
 use crate::frontier::{FRONTIER_BYTES, Frontier};
 use crate::wire::Reader;
 
@@ -49,6 +52,11 @@ impl Head {
         let crc = crc32c::crc32c(&out[..124]);
         out[124..].copy_from_slice(&crc.to_be_bytes());
         out
+    }
+
+    /// Writes it into a new file, and does not sync that.
+    pub(crate) fn write(&self, file: &dyn File) -> io::Result<()> {
+        file.write_at(&[IoSlice::new(&self.encode())], 0)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, HeadError> {

@@ -30,7 +30,7 @@ use crate::room::Failure;
 /// How much of a segment is read at a time where no caller says how much it wants.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
-/// A segment whose file exists and has its head on stable storage.
+/// A segment whose file exists and has its head, which is on stable storage once its log is in its place.
 ///
 /// The file and the index points of a closed segment are loaded when they are needed and let go
 /// again, so that a long log costs neither handles nor memory.
@@ -98,7 +98,7 @@ impl Segment {
     pub(crate) fn create(disk: &Arc<dyn Disk>, path: PathBuf, head: Head) -> Result<Self, Failure> {
         let dir = path.parent().ok_or_else(|| io::Error::other("segment without a directory"))?;
         let file = disk::write_anew(&**disk, &path, |file| {
-            file.write_at(&[io::IoSlice::new(&head.encode())], 0)?;
+            head.write(file)?;
             file.sync_all()
         })?;
         if !canary!(SegmentNotInDirectory) {

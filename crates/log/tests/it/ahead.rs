@@ -48,7 +48,7 @@ fn records_are_completed_once_written_and_synced_with_the_next_tick() {
 fn much_is_synced_without_a_tick_and_little_beside_it_is_not() {
     let node = Node::start(&SimDisk::new()).segment_bytes(1 << 30);
     let other = GroupId::new(group().topic, PartitionId(0));
-    let quiet = Log::create(node.env.clone(), other, node.config.clone(), None).unwrap();
+    let quiet = Log::create(node.env.clone(), other, node.config.clone()).unwrap();
     quiet.set_durability(Durability::Replicated);
     append(&quiet, 1, &Told::default());
 

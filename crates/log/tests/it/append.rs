@@ -253,8 +253,7 @@ fn a_busy_log_evicts_an_idle_one() {
     let idle = node.create();
     fill(&idle, 1, 10);
     let other = tidelog_types::GroupId::METADATA;
-    let busy =
-        tidelog_log::Log::create(node.env.clone(), other, node.config.clone(), None).unwrap();
+    let busy = tidelog_log::Log::create(node.env.clone(), other, node.config.clone()).unwrap();
     fill(&busy, 1, 40);
     assert!(idle.in_memory(LogIndex(0)..LogIndex(9), 1).is_none(), "the oldest goes first");
     assert!(busy.in_memory(LogIndex(39)..LogIndex(40), 1).is_some());
@@ -291,8 +290,7 @@ fn threads_flush_many_logs_on_a_real_disk() {
         .collect();
     let mut written = Vec::new();
     for group in &groups {
-        let log =
-            tidelog_log::Log::create(node.env.clone(), *group, node.config.clone(), None).unwrap();
+        let log = tidelog_log::Log::create(node.env.clone(), *group, node.config.clone()).unwrap();
         let (done, wait) = std::sync::mpsc::channel();
         for _ in 0..200 {
             let done = done.clone();

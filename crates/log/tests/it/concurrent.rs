@@ -117,7 +117,7 @@ fn a_log_whose_flush_hangs_holds_up_no_other() {
     let node = Node::with(Arc::new(disk), data(), flusher, None).unwrap();
     let stuck = node.create();
     let other = GroupId::new(group().topic, PartitionId(77));
-    let other = Log::create(node.env.clone(), other, node.config.clone(), None).unwrap();
+    let other = Log::create(node.env.clone(), other, node.config.clone()).unwrap();
 
     let (release, released) = mpsc::channel::<()>();
     let begun = Arc::new(Barrier::new(2));

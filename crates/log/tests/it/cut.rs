@@ -175,26 +175,12 @@ fn a_start_point_that_does_not_end_at_its_index_is_refused() {
 }
 
 #[test]
-fn create_begins_at_a_start_point() {
-    let disk = SimDisk::new();
-    let node = Node::start(&disk);
-    let start = Some(snapshot(50));
-    let log = Log::create(node.env.clone(), group(), node.config.clone(), start.clone()).unwrap();
-    assert_eq!((log.first_index(), log.log_start()), (LogIndex(50), Offset(5000)));
-    fill(&log, 7, 3);
-    disk.crash(CrashPlan::LoseAll);
-    let log = Node::start(&disk).open().log;
-    assert_eq!(log.oldest_start().unwrap(), start);
-    assert_eq!(all(&log).len(), 3);
-}
-
-#[test]
 fn create_refuses_what_exists_and_open_what_is_missing() {
     let disk = SimDisk::new();
     let node = Node::start(&disk);
     assert!(matches!(node.try_open().unwrap_err(), OpenError::Missing { .. }));
     node.create();
-    let again = Log::create(node.env.clone(), group(), node.config.clone(), None);
+    let again = Log::create(node.env.clone(), group(), node.config.clone());
     assert!(matches!(again.unwrap_err(), OpenError::Exists { .. }));
 
     // A directory without its vote record, and the reverse, are lost replicas.
@@ -202,7 +188,7 @@ fn create_refuses_what_exists_and_open_what_is_missing() {
     let node = Node::start(&other);
     node.disk.create_dir(&dir()).unwrap();
     assert!(matches!(node.try_open().unwrap_err(), OpenError::Missing { .. }));
-    let create = Log::create(node.env.clone(), group(), node.config.clone(), None);
+    let create = Log::create(node.env.clone(), group(), node.config.clone());
     assert!(matches!(create.unwrap_err(), OpenError::Exists { .. }));
 }
 

@@ -385,7 +385,7 @@ fn a_log_whose_vote_record_found_no_room_is_finished_later() {
         let disk = SimDisk::new();
         let node = Node::start(&disk);
         leave(&disk, room);
-        let made = Log::create(node.env.clone(), group(), node.config.clone(), None);
+        let made = Log::create(node.env.clone(), group(), node.config.clone());
         if made.is_ok() {
             break;
         }

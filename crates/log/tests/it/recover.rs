@@ -212,7 +212,7 @@ fn a_segment_of_another_group_is_refused() {
     let disk = written(2);
     let other = tidelog_types::GroupId::METADATA;
     let node = Node::start(&disk);
-    tidelog_log::Log::create(node.env.clone(), other, node.config.clone(), None).unwrap();
+    tidelog_log::Log::create(node.env.clone(), other, node.config.clone()).unwrap();
     let theirs = data().join("metadata").join(format!("{:020}.log", 0));
     disk.rename(&path(0, "log"), &theirs).unwrap();
     let err = tidelog_log::Log::open(node.env.clone(), other, node.config.clone()).unwrap_err();

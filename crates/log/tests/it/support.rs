@@ -92,7 +92,7 @@ impl Node {
     }
 
     pub(crate) fn create(&self) -> Arc<Log> {
-        Log::create(self.env.clone(), group(), self.config.clone(), None).expect("log is created")
+        Log::create(self.env.clone(), group(), self.config.clone()).expect("log is created")
     }
 
     pub(crate) fn open(&self) -> Opened {

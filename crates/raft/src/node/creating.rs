@@ -95,7 +95,7 @@ mod tests {
         let (env, creating, queue) = (env(), Arc::<Creating>::default(), Queue::default());
         let config = Config::new(Arc::new(CacheBudget::new(1 << 20)));
         let groups = [0, 1, 2].map(|partition| GroupId::new(TopicId(1), PartitionId(partition)));
-        Log::create(env.clone(), groups[1], config.clone(), None).unwrap();
+        Log::create(env.clone(), groups[1], config.clone()).unwrap();
         let syncs = env.votes.stats().syncs();
 
         let mut all = pin!(join_all(groups.map(|group| {

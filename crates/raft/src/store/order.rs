@@ -41,7 +41,7 @@ impl Fixture {
             generations: Arc::new(|| 1),
         };
         let config = log::Config::new(Arc::new(CacheBudget::new(1024 * 1024)));
-        let log = Log::create(env, GROUP, config, None).unwrap();
+        let log = Log::create(env, GROUP, config).unwrap();
         let store = LogStore::new(
             GROUP,
             log,

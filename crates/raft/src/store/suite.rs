@@ -193,7 +193,7 @@ impl StoreBuilder<TypeConfig, Padded, Pointed, ()> for Builder {
             generations: Arc::new(move || generation.fetch_add(1, Ordering::Relaxed)),
         };
         let config = log::Config::new(Arc::new(CacheBudget::new(1024 * 1024)));
-        let log = Log::create(env, GroupId::METADATA, config, None).unwrap();
+        let log = Log::create(env, GroupId::METADATA, config).unwrap();
         let executor: Arc<dyn Executor> = Arc::new(ThreadExecutor::new(1).unwrap());
         let store = LogStore::new(
             GroupId::METADATA,

@@ -153,7 +153,7 @@ fn written() -> &'static Written {
 fn write() -> Written {
     let disk = SimDisk::new();
     let env = env(&disk).expect("an empty disk");
-    let log = Log::create(env, GROUP, config(), None).expect("an empty disk");
+    let log = Log::create(env, GROUP, config()).expect("an empty disk");
     for index in 0..ENTRIES {
         let body: SmallVec<[Bytes; 1]> = match index {
             0 => smallvec![Bytes::from_static(b"members")],

@@ -116,7 +116,7 @@ pub(super) fn check(disk: &SimDisk, expected: &Expected) -> Result<(), String> {
         Ok(opened) => opened,
         // Not created: then it can be, and is empty.
         Err(OpenError::Missing { .. }) if !expected.created => {
-            let created = Log::create(node.env.clone(), group(), node.config.clone(), None);
+            let created = Log::create(node.env.clone(), group(), node.config.clone());
             created.map_err(|err| format!("create: {err}"))?;
             return Ok(());
         }
