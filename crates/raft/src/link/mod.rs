@@ -1,11 +1,12 @@
 //! Broker to broker: one connection per ordered pair, two multiplexed streams on it, all groups.
 //!
-//! [`peer`] dials and keeps a [`session`] per stream; [`server`] takes the other end and hands each
+//! [`peer`] dials and keeps a [`session`] per stream; [`server`] takes the other end, where [`demux`] hands each
 //! group its messages; [`network`] is what openraft sees, [`appends`] its way for entries; [`wire`] converts;
 //! [`reading`] is for logs that have lost something.
 
 mod appends;
 pub(crate) mod connector;
+mod demux;
 pub(crate) mod network;
 pub(crate) mod peer;
 pub(crate) mod reading;
