@@ -205,7 +205,8 @@ impl Cluster {
         cluster
     }
 
-    async fn start_all(&mut self) {
+    /// Starts the nodes that were reserved.
+    pub(crate) async fn start_all(&mut self) {
         for node in self.reserved.keys().copied().collect::<Vec<_>>() {
             let founding = match node == NodeId::new(1, 1) {
                 true => Founding::Leads,

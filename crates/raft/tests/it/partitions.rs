@@ -171,19 +171,20 @@ async fn batches_that_claim_more_records_than_an_entry_can_count_stop_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_clock_is_days_off_stamps_records_with_the_time_of_the_others() {
     const DAYS: i64 = 24 * 60 * 60 * 1000;
-    let mut cluster = Cluster::start(3, PartitionConfig::default()).await;
-    let odd = *cluster.ids().first().unwrap();
-    for (sequence, off) in [(0, -2 * DAYS), (1, 2 * DAYS)] {
-        cluster.kill(odd).await;
+    for off in [-2 * DAYS, 2 * DAYS] {
+        // From its start on: those who notice a restart late may elect another leader.
+        let (mut cluster, odd) = (Cluster::reserved(3).await, NodeId::new(1, 1));
         cluster.clocks.insert(odd, off);
-        cluster.restart(odd).await;
+        cluster.start_all().await;
         let node = |id: &NodeId| &cluster.running[id].node;
         until("all know", || cluster.ids().iter().all(|id| node(id).clocks_off() == [odd].into()))
             .await;
+        // With the word of one other node it is only in doubt.
+        until("it is outvoted", || (node(&odd).now().0 - SystemClock.now().0).abs() < DAYS).await;
         let leader = cluster.leader().await;
         cluster.partition(leader).transfer_leader(odd).await.unwrap();
         until("it leads", || cluster.partition(odd).leadership().borrow().ready).await;
-        let appended = cluster.enqueue(odd, sequence).await.await.unwrap();
+        let appended = cluster.enqueue(odd, 0).await.await.unwrap();
         let error_ms = appended.append_time.0 - SystemClock.now().0;
         assert!(error_ms.abs() < DAYS / 24, "{error_ms} ms off, with a clock that is {off} ms off");
     }
