@@ -10,12 +10,13 @@ use std::time::Duration;
 use tidelog_log::OpenError;
 use tidelog_log::disk::{DataLock, LockError};
 use tidelog_raft::{
-    Compacting, Error as RaftError, Metadata, Node, NodeConfig, RaftServer, Scrubbing, with_sources,
+    BulkLimits, Compacting, Error as RaftError, Metadata, Node, NodeConfig, RaftServer, Scrubbing,
+    with_sources,
 };
 use tidelog_types::{BrokerId, GroupId, NodeId};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tracing::{error, info, warn};
@@ -555,6 +556,10 @@ fn node_config(config: &Config, identity: &Identity) -> NodeConfig {
         },
         learn_rate_max: config.replicas.move_rate_max.0,
         read_rate_max: config.storage.read_rate_max.0,
+        bulk: BulkLimits {
+            read_percent: config.storage.read_percent,
+            write_bytes: config.limits.bulk_write_bytes.bytes(),
+        },
         free_min: config.storage.free_min.0,
         heartbeat: raft.heartbeat.0,
         election_min: raft.election_min.0,
@@ -582,7 +587,12 @@ async fn follow_health(core: Arc<Core>, health: HealthReporter) {
         for service in services {
             health.set_service_status(service, status).await;
         }
-        // Completes early when the broker stops; otherwise it is time to look again.
-        let _ = timeout(HEALTH_EVERY, stopping.changed()).await;
+        let tick = core.running().map(|cluster| cluster.node.cadence().tick(HEALTH_EVERY));
+        tokio::select! {
+            biased;
+            // Its sender lives as long as the core.
+            _ = stopping.changed() => {}
+            () = tick.unwrap_or_else(|| sleep(HEALTH_EVERY)) => {}
+        }
     }
 }

@@ -12,7 +12,7 @@ use tidelog_state::metadata::{
     widen,
 };
 use tidelog_types::{BrokerId, GroupId, NodeId, TopicId};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
@@ -33,7 +33,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
     let rebuild_after = Some(config.replicas.rebuild_after.0).filter(|after| !after.is_zero());
     loop {
-        sleep(LOOK_EVERY).await;
+        cluster.node.cadence().tick(LOOK_EVERY).await;
         let now = *cluster.metadata.leadership().borrow();
         if now.role != Role::Leader || !now.ready {
             cluster.missed.send_replace(None);

@@ -28,6 +28,10 @@ const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a broker that has caught up makes sure that it still hears from its cluster.
 const HEAR_EVERY: Duration = Duration::from_secs(10);
 
+/// How many times in a row its replica's word is taken for that. To ask the cluster wakes the metadata on all brokers; but the
+/// leader that a replica hears may be cut off with it.
+const TRUSTED_TIMES: u32 = 30;
+
 /// Pause between two tries.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
@@ -183,7 +187,7 @@ pub(crate) async fn catch_up(
                     check_levels(level, introducer.levels(), cluster.me.broker)?;
                 }
                 introducer.caught_up();
-                sleep(HEAR_EVERY).await;
+                until_in_doubt(&cluster).await;
             }
             Err(err) => {
                 debug!(%err, "not caught up with the metadata");
@@ -191,6 +195,16 @@ pub(crate) async fn catch_up(
                     .map_err(|err| err.to_string())?;
                 sleep(AGAIN_AFTER).await;
             }
+        }
+    }
+}
+
+/// Completes when it is time to ask the cluster again.
+async fn until_in_doubt(cluster: &Cluster) {
+    for _ in 0..TRUSTED_TIMES {
+        cluster.node.cadence().tick(HEAR_EVERY).await;
+        if !cluster.metadata.is_led() {
+            return;
         }
     }
 }

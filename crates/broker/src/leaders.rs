@@ -9,8 +9,8 @@ use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{Leadership, RaftStatus, Role};
 use tidelog_state::metadata::{Command, LeaderReport};
 use tidelog_types::{GroupId, NodeId};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::cluster::Cluster;
@@ -21,6 +21,9 @@ use crate::hosted::Replica;
 /// report has every broker look at all its replicas.
 const GATHER_MIN: Duration = Duration::from_millis(5);
 const GATHER_MAX: Duration = Duration::from_millis(320);
+
+/// Without a change for so long they have ended, and what was gathered is sent.
+const GATHER_LULL: Duration = Duration::from_millis(40);
 
 /// How soon it is looked whether a report has arrived.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -47,7 +50,7 @@ const HANDED_OVER_MAX: usize = 8;
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(200);
 
 /// Pause between two looks at whether the disk is nearly full.
-const RELIEVE_EVERY: Duration = Duration::from_millis(250);
+const RELIEVE_EVERY: Duration = Duration::from_millis(200);
 
 /// Partitions that are handed over at a time then.
 const RELIEVED_AT_A_TIME: usize = 32;
@@ -76,7 +79,20 @@ pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
             () = sleep(pause) => {}
         }
         gather = if looked.elapsed() < gather { (gather * 2).min(GATHER_MAX) } else { GATHER_MIN };
-        sleep(gather).await;
+        // Either is reason enough.
+        let _ = timeout(gather, lull(&mut changes, &mut arrivals)).await;
+    }
+}
+
+/// Completes once no leadership has changed and no replica has arrived for a while.
+async fn lull(changes: &mut mpsc::Receiver<()>, arrivals: &mut watch::Receiver<()>) {
+    loop {
+        tokio::select! {
+            biased;
+            Some(()) = changes.recv() => {}
+            Ok(()) = arrivals.changed() => {}
+            () = sleep(GATHER_LULL) => return,
+        }
     }
 }
 
@@ -145,6 +161,7 @@ async fn send(cluster: &Cluster, reports: Vec<LeaderReport>) {
 /// Hands leaderships to their preferred replicas until the node stops.
 pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
     let mut alive_since: BTreeMap<NodeId, Instant> = BTreeMap::new();
+    let (mut changes, mut is_balanced) = (cluster.machine_changes(), false);
     loop {
         sleep(BALANCE_EVERY).await;
         if *core.stopping.borrow() {
@@ -154,6 +171,14 @@ pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
         alive_since.retain(|node, _| live.contains(node));
         for node in live {
             alive_since.entry(node).or_insert_with(Instant::now);
+        }
+        // Whatever comes to be led here is reported, and so changes the metadata.
+        if changes.borrow_and_update().has_changed() || !is_balanced {
+            let is_astray = |replica: &Arc<Replica>| preferred_leader(&cluster, replica).is_some();
+            is_balanced = !cluster.hosted.all().iter().any(is_astray);
+        }
+        if is_balanced {
+            continue;
         }
         let settled =
             |node: &NodeId| alive_since.get(node).is_some_and(|since| since.elapsed() >= ALIVE_FOR);
@@ -175,7 +200,7 @@ pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
 /// stops. Where there is none, producers are told.
 pub(crate) async fn relieve(core: Arc<Core>, cluster: Arc<Cluster>) {
     loop {
-        sleep(RELIEVE_EVERY).await;
+        cluster.node.cadence().tick(RELIEVE_EVERY).await;
         if *core.stopping.borrow() {
             return;
         }
@@ -217,22 +242,23 @@ fn lacks_little(status: &RaftStatus, node: NodeId) -> bool {
     matched.is_some_and(|matched| last.saturating_sub(matched.0) <= LAG_ENTRIES_MAX)
 }
 
-/// Who should lead instead of this broker: the first replica that is not on a broker that is being
-/// drained, once it has been alive for a while and lacks little.
+/// Who should lead what this broker leads, if another one: the first replica that is not on a broker that is being drained.
+fn preferred_leader(cluster: &Cluster, replica: &Replica) -> Option<NodeId> {
+    replica.leadership().filter(|now| now.role == Role::Leader)?;
+    let machine = cluster.machine();
+    let partition = machine.partition(replica.group)?;
+    let stays = |node: &NodeId| machine.broker(node.broker).is_some_and(|it| !it.is_draining);
+    machine.target_nodes(partition).into_iter().find(stays).filter(|node| *node != cluster.me)
+}
+
+/// The same, once it has been alive for a while and lacks little.
 fn better_leader(
     cluster: &Cluster,
     replica: &Replica,
     settled: impl Fn(&NodeId) -> bool,
 ) -> Option<NodeId> {
-    let now = replica.leadership().filter(|now| now.role == Role::Leader && now.ready)?;
-    debug_assert!(now.leader.is_none_or(|leader| leader == cluster.me));
-    let machine = cluster.machine();
-    let partition = machine.partition(replica.group)?;
-    let stays = |node: &NodeId| machine.broker(node.broker).is_some_and(|it| !it.is_draining);
-    let preferred = machine.target_nodes(partition).into_iter().find(stays)?;
-    if preferred == cluster.me || !settled(&preferred) {
-        return None;
-    }
+    let preferred = preferred_leader(cluster, replica).filter(settled)?;
+    replica.leadership().filter(|now| now.ready)?;
     if cluster.node.unfit_to_lead().contains(&preferred) {
         return None;
     }

@@ -47,9 +47,13 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
         on_the_way = step(&cluster, on_the_way).await;
         if on_the_way {
             sleep(STEP_PAUSE).await;
-        } else if let Ok(Err(_)) = timeout(LOOK_EVERY, changes.changed()).await {
-            // The replica of the metadata has stopped.
-            return;
+            continue;
+        }
+        tokio::select! {
+            biased;
+            // An error says that the replica of the metadata has stopped.
+            changed = changes.changed() => if changed.is_err() { return },
+            () = cluster.node.cadence().tick(LOOK_EVERY) => {}
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tidelog_log as log;
 use tidelog_types::NodeId;
 
+use crate::bulk::BulkLimits;
 use crate::clock::Clock;
 use crate::executor::Executor;
 use crate::link::connector::Connector;
@@ -86,6 +87,8 @@ pub struct NodeConfig {
     /// Bytes a second that are read from files for consumers, all together; 0: as fast as it goes. Smaller than what is
     /// produced for them: they never catch up.
     pub read_rate_max: u64,
+    /// How replays and hot partitions give way to light writes.
+    pub bulk: BulkLimits,
     /// Free bytes on the disk below which no records are taken; 0: take them until it is full. Smaller
     /// than what is written within a second or two: the disk fills up all the same.
     pub free_min: u64,
@@ -114,6 +117,7 @@ impl NodeConfig {
             compacting: Compacting::default(),
             learn_rate_max: 100 * 1024 * 1024,
             read_rate_max: 0,
+            bulk: BulkLimits::default(),
             free_min: 0,
         }
     }

@@ -14,6 +14,8 @@
 //! - A node never comes back under its id with less than it had: a damaged or half missing replica
 //!   stays out ([`Error::Quarantined`]) until all that its leader holds is back ([`Node::refill`]).
 
+mod bulk;
+mod cadence;
 mod clock;
 mod commands;
 mod config;
@@ -43,6 +45,8 @@ mod space;
 mod store;
 mod throttle;
 
+pub use bulk::{BulkLimits, ReadPause};
+pub use cadence::Cadence;
 pub use clock::{Clock, SystemClock};
 pub use commands::CommandError;
 pub use coordinator::Coordinator;

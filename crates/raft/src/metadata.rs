@@ -44,6 +44,15 @@ impl Metadata {
         self.replica.leadership.clone()
     }
 
+    /// Whether this replica leads with a quorum behind it, or has heard from its leader within the last seconds. Asks nobody,
+    /// so it wakes no group that sleeps.
+    #[must_use]
+    pub fn is_led(&self) -> bool {
+        let (quiescence, leads) =
+            (&self.replica.quiescence, self.replica.leadership.borrow().ready);
+        leads || quiescence.dozes() || quiescence.is_led()
+    }
+
     /// Proposes a command and waits until it is applied here. Leader only. Cancelling forgets the
     /// outcome, not the command.
     ///

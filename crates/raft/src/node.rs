@@ -30,10 +30,12 @@ use tidelog_proto::v1::raft_response::Body as Answer;
 use tidelog_types::{GroupId, NodeId, Term, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::Status;
 use tracing::warn;
 
+use crate::bulk::Bulk;
+use crate::cadence::Cadence;
 use crate::coordinator::Coordinator;
 use crate::environment::{Environment, NodeConfig};
 use crate::executor::{self, Executor};
@@ -131,16 +133,18 @@ struct Shared {
     config: NodeConfig,
     env: Environment,
     run: u64,
+    cadence: Cadence,
     votes: Arc<VotesLog>,
     /// Who is lost for good.
     fence: Arc<Fence>,
     recovery: recover::Recovery,
     cache: Arc<CacheBudget>,
     reads: Option<Arc<Throttle>>,
+    bulk: Arc<Bulk>,
     peers: Arc<Peers>,
     pulse: Arc<Pulse>,
     configs: OnceLock<Arc<dyn Configs>>,
-    groups: RwLock<BTreeMap<GroupId, Hosted>>,
+    groups: RwLock<BTreeMap<GroupId, Arc<Hosted>>>,
     scrubber: scrub::Scrubber,
     compacted: compact::Counters,
     /// Groups that are being filled up: two at work in one directory would ruin it.
@@ -169,7 +173,7 @@ impl fmt::Debug for Shared {
 }
 
 /// A group that is open here.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Hosted {
     port: Arc<dyn Port>,
     member: Arc<dyn Member>,
@@ -177,7 +181,7 @@ struct Hosted {
 }
 
 /// What a group is for, with the handle that is given out for it.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 enum Kind {
     Metadata,
     Partition(Partition),
@@ -190,7 +194,8 @@ impl Node {
     /// # Errors
     /// The journal is damaged or belongs to another node.
     pub async fn open(config: NodeConfig, mut env: Environment) -> Result<Self, Error> {
-        let probing = Probing { every: config.probe, missed: config.probe_missed };
+        let cadence = Cadence::from_now();
+        let probing = Probing { every: config.probe, missed: config.probe_missed, cadence };
         let connector = Arc::clone(&env.connector);
         let (disk, executor) = (Arc::clone(&env.disk), Arc::clone(&env.executor));
         let fence = Arc::new(Fence::open(disk, config.data_dir.clone(), executor).await?);
@@ -218,8 +223,10 @@ impl Node {
             refilling: Mutex::default(),
             behind: behind::Behind::default(),
             run: (env.entropy)(),
+            cadence,
             cache: Arc::new(CacheBudget::new(config.tail_cache_bytes as u64)),
             reads: Throttle::new(config.read_rate_max).map(Arc::new),
+            bulk: Bulk::new(config.bulk),
             config,
             env,
             votes,
@@ -266,6 +273,12 @@ impl Node {
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.shared.env.clock.now()
+    }
+
+    /// When this node looks after things. Whatever does so often, though nothing happens, should keep to it.
+    #[must_use]
+    pub fn cadence(&self) -> Cadence {
+        self.shared.cadence
     }
 
     /// The gRPC service for the internal listener.
@@ -388,7 +401,7 @@ impl Node {
             if let Some(reason) = of_node.or_else(|| self.shared.peers.panicked()) {
                 return reason;
             }
-            sleep(LOOK_FOR_PANICS_EVERY).await;
+            self.shared.cadence.tick(LOOK_FOR_PANICS_EVERY).await;
         }
     }
 
@@ -470,10 +483,11 @@ impl Shared {
             votes: Arc::clone(&self.votes),
             flusher: Arc::clone(&self.env.flusher),
             free: self.free.clone(),
+            cadence: self.cadence,
         }
     }
 
-    fn groups(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<GroupId, Hosted>> {
+    fn groups(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<GroupId, Arc<Hosted>>> {
         self.groups.read().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -1,5 +1,7 @@
 //! A partition's replica on this node, as the broker uses it.
 
+mod read;
+
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -17,7 +19,9 @@ use tidelog_types::{GroupId, NodeId, Offset, Term, Timestamp};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::executor::{self, Executor};
+pub use self::read::ReadError;
+use crate::bulk::Bulk;
+use crate::executor::Executor;
 use crate::leadership::{Leadership, Role};
 use crate::members::{MemberError, MemberStep, Target};
 use crate::node::Suspect;
@@ -29,9 +33,6 @@ use crate::throttle::ReadShare;
 
 /// Requests that may wait for a partition's sequencer; beyond, it is overloaded.
 pub(crate) const QUEUE_REQUESTS_MAX: usize = 1024;
-
-/// Bytes that are read out of memory by the one who asks, on threads that serve others, too: they are copied.
-const READ_HERE_BYTES_MAX: usize = 1 << 20;
 
 /// What a partition is told by its topic's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,36 +134,13 @@ impl View {
     }
 }
 
-/// Why a read gave nothing.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum ReadError {
-    /// The offset lies outside what the partition holds.
-    #[error("offset {offset} is out of range {log_start}..{high_watermark}")]
-    OutOfRange {
-        /// What was asked for.
-        offset: Offset,
-        /// The first offset that may be read.
-        log_start: Offset,
-        /// The first offset that may not.
-        high_watermark: Offset,
-    },
-    /// Bytes on disk are not what was written; they are not served.
-    #[error("{0}")]
-    Corrupt(String),
-    /// The log moved while it was read; the same may succeed at once.
-    #[error("{0}")]
-    Retry(String),
-    /// The disk failed.
-    #[error("{0}")]
-    Storage(String),
-}
-
 /// A partition's replica. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Partition {
     pub(crate) replica: Replica<PartitionMachine>,
     pub(crate) requests: mpsc::Sender<Request>,
+    /// For all but batches: it must not wait behind those of a partition that gives way.
+    pub(crate) errands: mpsc::Sender<Request>,
     /// For waking up; what is true now is in `progress` and in the log.
     pub(crate) view: watch::Receiver<View>,
     pub(crate) progress: watch::Receiver<Progress>,
@@ -178,6 +156,7 @@ pub struct Partition {
     pub(crate) cache: Arc<CacheBudget>,
     /// `None` where reads have no rate.
     pub(crate) reads: Option<Arc<ReadShare>>,
+    pub(crate) bulk: Arc<Bulk>,
 }
 
 /// A batch on its way. Its place is fixed; dropping this only forgets the outcome.
@@ -262,111 +241,6 @@ impl Partition {
         self.enqueue(batch, info, ())?.await
     }
 
-    /// Whole batches from `from` on, up to what is readable; at least one if there is any, though
-    /// it be larger than `bytes_max`. The first may begin below `from`. Every checksum was verified.
-    ///
-    /// Serves whatever is committed here: only a ready leader knows that nothing newer is. Where reads have a rate
-    /// it may give less, and it is for the caller to wait: see [`Partition::read_due`].
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn read(&self, from: Offset, bytes_max: usize) -> Result<log::Read, ReadError> {
-        let view = self.now();
-        let Progress { log_start, high_watermark, .. } = view.progress;
-        if from < log_start || from > high_watermark {
-            return Err(ReadError::OutOfRange { offset: from, log_start, high_watermark });
-        }
-        if from >= view.readable {
-            return Ok(log::Read { batches: Vec::new(), next: from });
-        }
-        let log = Arc::clone(&self.replica.log);
-        // Whoever reads what has just come must not queue behind those who wait for a disk.
-        let bytes_here = bytes_max.min(READ_HERE_BYTES_MAX);
-        if let Some(read) = log.read_in_memory(from, view.readable, bytes_here) {
-            return Ok(read);
-        }
-        let bytes_max = self.reads.as_ref().map_or(bytes_max, |it| it.bytes_max().min(bytes_max));
-        let (began, read) = (Instant::now(), move || log.read(from, view.readable, bytes_max));
-        let read = executor::read(&*self.executor, read).await.map_err(storage)?;
-        let read = read.map_err(|err| self.read_error(from, &err))?;
-        if let Some(reads) = &self.reads {
-            reads.count(read.bytes(), began);
-        }
-        Ok(read)
-    }
-
-    /// Until when a consumer must wait before it reads at `from`, to keep to
-    /// [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max); `None` when it need not, as for all that is in memory.
-    #[must_use]
-    pub fn read_due(&self, from: Offset) -> Option<Instant> {
-        let due = self.reads.as_ref()?.due()?;
-        (from < self.now().readable && !self.replica.log.is_in_memory(from)).then_some(due)
-    }
-
-    /// Where the records end that were written under `term` or before it, at the latest; `None` in a log that never had any.
-    ///
-    /// # Errors
-    /// The replica has stopped.
-    pub async fn term_end(&self, term: Term) -> Result<Option<Offset>, ReadError> {
-        let end = self.replica.raft.with_state_machine(move |applier| {
-            let state = &applier.machine.state;
-            let end = state.epoch_end(term).map(|(_, end)| end);
-            Box::pin(std::future::ready(end.or_else(|| state.first_epoch_start())))
-        });
-        end.await.map_err(|err| ReadError::Retry(err.to_string()))
-    }
-
-    /// The first record at or after `at`, if there is one: its offset and timestamp.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn offset_at(&self, at: Timestamp) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        let view = self.now();
-        let log = Arc::clone(&self.replica.log);
-        let find = move || log.offset_at(at, view.progress.log_start..view.readable);
-        let found = executor::read(&*self.executor, find).await.map_err(storage)?;
-        // No offset was asked for that could be out of range.
-        found.map_err(|err| self.read_error(Offset(u64::MAX), &err))
-    }
-
-    /// When the leader appended the record at `offset`; `None` at the end of what can be read.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn append_time_at(&self, offset: Offset) -> Result<Option<Timestamp>, ReadError> {
-        let view = self.now();
-        let Progress { log_start, high_watermark, .. } = view.progress;
-        if offset < log_start || offset > high_watermark {
-            return Err(ReadError::OutOfRange { offset, log_start, high_watermark });
-        }
-        let log = Arc::clone(&self.replica.log);
-        let find = move || log.append_time_at(offset, view.readable);
-        let found = executor::read(&*self.executor, find).await.map_err(storage)?;
-        found.map_err(|err| self.read_error(offset, &err))
-    }
-
-    fn read_error(&self, offset: Offset, err: &log::Error) -> ReadError {
-        match err.kind() {
-            log::ErrorKind::Corrupt => {
-                Suspect::tell(&self.suspects, self.replica.group, err);
-                ReadError::Corrupt(err.to_string())
-            }
-            // Retention passed by between the look and the read.
-            log::ErrorKind::Invalid | log::ErrorKind::Retry => {
-                let Progress { log_start, high_watermark, .. } = *self.progress.borrow();
-                if offset < log_start {
-                    ReadError::OutOfRange { offset, log_start, high_watermark }
-                } else {
-                    ReadError::Retry(err.to_string())
-                }
-            }
-            log::ErrorKind::Fatal => {
-                self.replica.log.close_unreadable(err);
-                ReadError::Storage(err.to_string())
-            }
-        }
-    }
-
     /// Waits until everything committed before the call is applied here. Leader only.
     ///
     /// # Errors
@@ -393,7 +267,7 @@ impl Partition {
     pub(crate) async fn command(&self, command: Command) -> Result<(), ProposeError> {
         let (reply, outcome) = oneshot::channel();
         let request = Request::Command { command, reply };
-        self.requests.send(request).await.map_err(|_| ProposeError::NotLeader { hint: None })?;
+        self.errands.send(request).await.map_err(|_| ProposeError::NotLeader { hint: None })?;
         outcome.await.unwrap_or(Err(ProposeError::Unknown))
     }
 
@@ -477,7 +351,7 @@ impl Partition {
         }
         let (reply, admitted) = oneshot::channel();
         let earlier = self.earlier();
-        self.requests.send(Request::Retain { earlier, reply }).await.ok()?;
+        self.errands.send(Request::Retain { earlier, reply }).await.ok()?;
         admitted.await.ok().flatten()
     }
 
@@ -545,8 +419,4 @@ fn refused(refused: Refused) -> ProposeError {
         Refused::NotLeader(hint) => ProposeError::NotLeader { hint },
         Refused::Other(_) => ProposeError::Retry,
     }
-}
-
-fn storage(err: std::io::Error) -> ReadError {
-    ReadError::Storage(err.to_string())
 }

@@ -124,7 +124,7 @@ impl Peers {
     /// Whether a node that was `heard` to lead, if it was at all, does so no more: it has died since, or is so silent that others take it
     /// for dead already.
     pub(crate) fn has_lost(self: &Arc<Self>, leader: NodeId, heard: Option<Instant>) -> bool {
-        let Probing { every, missed } = self.probing;
+        let Probing { every, missed, .. } = self.probing;
         self.get(leader).is_gone(heard, (missed / 2).max(every * 2))
     }
 

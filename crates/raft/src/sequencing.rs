@@ -3,6 +3,8 @@
 //! It owns the [`Sequencer`], which decides; the task only moves: requests in, entries to the
 //! engine, outcomes back. On a replica that does not lead it answers so.
 
+mod steady;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -17,14 +19,16 @@ use openraft::impls::ProgressResponder;
 use smallvec::SmallVec;
 use tidelog_log as log;
 use tidelog_state::partition::{
-    Answer, BatchAnswer, Command, Decision, PRODUCER_KEPT_MS_MIN, Sequencer, Settlement, State,
+    Answer, BatchAnswer, Command, Decision, Sequencer, Settlement, State,
 };
 use tidelog_types::batch::Info;
 use tidelog_types::{ErrorCode, NodeId, Offset, Term, Timestamp};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tracing::{debug, error};
 
+use self::steady::Steady;
+use crate::bulk::Bulk;
 use crate::clock::Clock;
 use crate::config::{LeaderId, Outcome, Proposal, Records};
 use crate::leadership::{Leadership, Role};
@@ -48,9 +52,6 @@ const ENTRY_BATCHES_MAX: usize = 256;
 /// Pause before a drained sequencer tries again: the engine refused a write, most likely because
 /// its quorum is silent.
 const RESTART_PAUSE: Duration = Duration::from_millis(20);
-
-/// A clock that is so much further ahead than before has leapt again; one that is less so only runs fast.
-const LEAP_MS_MIN: i64 = 1_000;
 
 /// Where an appended batch lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,68 +145,26 @@ pub(crate) enum Request {
     },
 }
 
-type Settled = BoxFuture<'static, (u64, Settlement)>;
+/// An entry's ordinal, the bytes of its batches, and what has become of it.
+type Settled = BoxFuture<'static, (u64, usize, Settlement)>;
 
 /// The task's state.
 pub(crate) struct Sequencing {
     replica: Replica<PartitionMachine>,
     clock: Arc<dyn Clock>,
+    bulk: Arc<Bulk>,
     requests: mpsc::Receiver<Request>,
+    /// Requests that are no batches, and overtake those.
+    errands: mpsc::Receiver<Request>,
     leadership: watch::Receiver<Leadership>,
     sequencer: Option<Sequencer>,
     steady: Steady,
     /// Batches that were let in and not sealed.
     open: Open,
     in_flight: FuturesUnordered<Settled>,
+    bytes_in_flight: usize,
     /// Who waits for which ticket; a resend joins the first send.
     waiting: BTreeMap<u64, SmallVec<[(Reply, bool); 1]>>,
-}
-
-/// A clock that follows another one, but its leaps only once they have lasted for so long that who was silent before them
-/// may be forgotten.
-#[derive(Debug, Default)]
-struct Steady {
-    /// All looks are measured from there, for what is rounded off between two would add up.
-    since: Option<Look>,
-    /// The first look after the last leap.
-    leapt: Option<Look>,
-}
-
-/// What a clock showed, and when.
-#[derive(Clone, Copy, Debug)]
-struct Look {
-    time: Timestamp,
-    at: Instant,
-}
-
-impl Look {
-    fn at_once(time: Timestamp) -> Self {
-        Self { time, at: Instant::now() }
-    }
-
-    /// What the clock shows now, if it has not leapt.
-    fn now(self) -> Timestamp {
-        let passed = i64::try_from(self.at.elapsed().as_millis()).unwrap_or(i64::MAX);
-        Timestamp(self.time.0.saturating_add(passed))
-    }
-}
-
-impl Steady {
-    /// The time when the clock shows `now`.
-    fn look(&mut self, now: Timestamp) -> Timestamp {
-        let since = *self.since.get_or_insert_with(|| Look::at_once(now));
-        if now <= since.now() {
-            self.leapt = None;
-            return now;
-        }
-        let same = self.leapt.filter(|leapt| now.0 <= leapt.now().0.saturating_add(LEAP_MS_MIN));
-        let leapt = *self.leapt.insert(same.unwrap_or_else(|| Look::at_once(now)));
-        if leapt.at.elapsed() < Duration::from_millis(PRODUCER_KEPT_MS_MIN as u64) {
-            return since.now();
-        }
-        (self.since, self.leapt) = (Some(leapt), None);
-        now.min(leapt.now())
-    }
 }
 
 #[derive(Debug, Default)]
@@ -228,18 +187,23 @@ impl Sequencing {
     pub(crate) fn new(
         replica: Replica<PartitionMachine>,
         clock: Arc<dyn Clock>,
+        bulk: Arc<Bulk>,
         requests: mpsc::Receiver<Request>,
+        errands: mpsc::Receiver<Request>,
     ) -> Self {
         let leadership = replica.leadership.clone();
         Self {
             replica,
             clock,
+            bulk,
             requests,
+            errands,
             leadership,
             sequencer: None,
             steady: Steady::default(),
             open: Open::default(),
             in_flight: FuturesUnordered::new(),
+            bytes_in_flight: 0,
             waiting: BTreeMap::new(),
         }
     }
@@ -254,28 +218,44 @@ impl Sequencing {
                 Some(State::Running) => self.in_flight.len() < ENTRIES_IN_FLIGHT_MAX,
                 Some(State::Draining | State::Drained) => false,
             };
-            let stalled = state.is_some() && !takes && !self.leadership.borrow().ready;
+            let takes_batches =
+                takes && !self.bulk.holds_back(self.replica.group, self.bytes_in_flight);
+            let stalled = state.is_some() && !takes_batches && !self.leadership.borrow().ready;
             tokio::select! {
                 biased;
                 changed = self.leadership.changed() => {
                     if changed.is_err() {
-                        // The engine is gone; requests are answered until the handles are, too.
-                        self.end();
-                        while let Some(request) = self.requests.recv().await {
-                            self.refuse(request);
-                        }
-                        return;
+                        return self.refuse_all().await;
                     }
                     self.follow().await;
                 }
-                Some((ordinal, settlement)) = self.in_flight.next() => self.settle(ordinal, settlement),
+                Some((ordinal, bytes, settlement)) = self.in_flight.next() => {
+                    self.bytes_in_flight -= bytes;
+                    self.settle(ordinal, settlement);
+                }
                 () = sleep(RESTART_PAUSE), if state == Some(State::Drained) => self.restart().await,
-                request = self.requests.recv(), if takes || stalled => {
+                Some(request) = self.errands.recv(), if takes || stalled => {
+                    if stalled { self.refuse(request) } else { self.take(request).await }
+                }
+                request = self.requests.recv(), if takes_batches || stalled => {
                     let Some(request) = request else { return };
                     // What waits behind entries that no quorum writes would wait for its deadline,
                     // with room in the node's budget; its sender had better look elsewhere.
                     if stalled { self.refuse(request) } else { self.take(request).await }
                 }
+            }
+        }
+    }
+
+    /// The engine is gone: requests are answered until the handles are, too.
+    async fn refuse_all(mut self) {
+        self.end();
+        loop {
+            tokio::select! {
+                biased;
+                Some(request) = self.errands.recv() => self.refuse(request),
+                Some(request) = self.requests.recv() => self.refuse(request),
+                else => return,
             }
         }
     }
@@ -308,7 +288,7 @@ impl Sequencing {
             self.answer(answers);
         }
         // Late outcomes of an ended sequencer have no one to go to.
-        self.in_flight = FuturesUnordered::new();
+        (self.in_flight, self.bytes_in_flight) = (FuturesUnordered::new(), 0);
         for (reply, _) in std::mem::take(&mut self.waiting).into_values().flatten() {
             reply.send(Err(ProposeError::Unknown));
         }
@@ -423,8 +403,9 @@ impl Sequencing {
         });
         let term = sequencer.term();
         let outcome = propose(self.replica.clone(), proposal, term).await;
-        let ordinal = sealed.ordinal;
-        self.in_flight.push(Box::pin(async move { (ordinal, settlement(outcome.await)) }));
+        let (ordinal, bytes) = (sealed.ordinal, open.bytes);
+        self.bytes_in_flight += bytes;
+        self.in_flight.push(Box::pin(async move { (ordinal, bytes, settlement(outcome.await)) }));
     }
 
     async fn command(
@@ -525,49 +506,5 @@ fn settlement(proposed: Proposed) -> Settlement {
         Proposed::Applied(other) => unreachable!("a partition answered {other}"),
         Proposed::Refused => Settlement::Refused,
         Proposed::Lost => Settlement::Lost,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_steady_clock_leaves_leaps_out_and_takes_them_back() {
-        let mut steady = Steady::default();
-        assert_eq!(steady.look(Timestamp(1_000)), Timestamp(1_000));
-        tokio::time::advance(Duration::from_millis(50)).await;
-        assert_eq!(steady.look(Timestamp(1_050)), Timestamp(1_050));
-        tokio::time::advance(Duration::from_millis(50)).await;
-        assert_eq!(steady.look(Timestamp(700_100)), Timestamp(1_100), "it has leapt");
-        tokio::time::advance(Duration::from_millis(50)).await;
-        assert_eq!(steady.look(Timestamp(1_150)), Timestamp(1_150), "and is right again");
-        assert_eq!(steady.look(Timestamp(150)), Timestamp(150), "or behind");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_steady_clock_believes_a_leap_that_lasts() {
-        const KEPT: Duration = Duration::from_millis(PRODUCER_KEPT_MS_MIN as u64);
-        const HOUR: i64 = 60 * 60 * 1_000;
-        let (mut steady, begun) = (Steady::default(), Instant::now());
-        let passed = || begun.elapsed().as_millis() as i64;
-        let mut look = |ahead: i64| steady.look(Timestamp(passed() + ahead)).0 - passed();
-        assert_eq!((look(0), look(HOUR)), (0, 0));
-        tokio::time::advance(KEPT / 2).await;
-        assert_eq!(look(2 * HOUR), 0, "it has leapt again");
-        tokio::time::advance(KEPT / 2).await;
-        assert_eq!(look(2 * HOUR), 0);
-        tokio::time::advance(KEPT / 2).await;
-        assert_eq!((look(2 * HOUR), look(3 * HOUR)), (2 * HOUR, 2 * HOUR));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_steady_clock_keeps_up_however_often_it_is_looked_at() {
-        let (mut steady, begun) = (Steady::default(), Instant::now());
-        for _ in 0..10_000 {
-            let now = Timestamp(begun.elapsed().as_millis() as i64);
-            assert_eq!(steady.look(now), now);
-            tokio::time::advance(Duration::from_micros(700)).await;
-        }
     }
 }

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
+use crate::cadence::Cadence;
 use crate::executor::{self, Executor};
 
 /// How often the disk is asked. Longer: more is written below the floor before it is noticed, and what
@@ -83,16 +84,18 @@ pub(crate) struct Watched {
     pub(crate) flusher: Arc<dyn Flusher>,
     /// Where the free bytes are told.
     pub(crate) free: watch::Sender<Option<u64>>,
+    pub(crate) cadence: Cadence,
 }
 
 /// Follows the room on the disk until the node stops.
 pub(crate) async fn follow(watched: Watched, space: watch::Sender<DiskSpace>) {
-    let Watched { disk, executor, dir, free_min, votes, flusher, free: told } = watched;
+    let Watched { disk, executor, dir, free_min, votes, flusher, free: told, cadence } = watched;
     let (mut was_told, mut free) = (false, u64::MAX);
     let mut oldest = Oldest { number: None, since: Instant::now() };
     let mut asked = None;
     loop {
-        let (looked, written) = (Instant::now(), votes.stats().synced_bytes());
+        let idle_until = cadence.after(Instant::now(), IDLE_ASK_EVERY);
+        let written = votes.stats().synced_bytes();
         let ask = || {
             let (disk, path) = (Arc::clone(&disk), dir.clone());
             Box::pin(executor::run(&*executor, move || disk.free_bytes(&path)))
@@ -134,9 +137,9 @@ pub(crate) async fn follow(watched: Watched, space: watch::Sender<DiskSpace>) {
                 && votes.underway().oldest().is_none()
                 && votes.room().awaited_by() == 0
         };
-        sleep(LOOK_EVERY).await;
-        while is_idle() && looked.elapsed() < IDLE_ASK_EVERY {
-            sleep(LOOK_EVERY).await;
+        cadence.tick(LOOK_EVERY).await;
+        while is_idle() && Instant::now() < idle_until {
+            cadence.tick(LOOK_EVERY).await;
         }
     }
 }

@@ -111,6 +111,8 @@ keys! {
     "The same for one partition, so that one without a quorum does not use up the whole. Too small: a busy partition is slowed down."
     "limits.partition_rate_max": ByteSize = limits.partition_rate_max in "0B" to "10GiB";
     "Bytes per second that one partition takes at most; beyond, acks come up to a second later, then producers are told to slow down. 0: as fast as it goes. Too small: producers wait. Too large: a hot partition keeps the acks of others waiting."
+    "limits.bulk_write_bytes": ByteSize = limits.bulk_write_bytes in "0B" to "64GiB";
+    "With so many bytes on their way to its replicas a partition sends no more while other partitions of the broker take small writes; 0: it does not give way. Too small: a busy partition is slow, the more so the further its replicas are apart. Too large: it keeps the acks of others waiting."
     "limits.fetch_bytes": ByteSize = limits.fetch_bytes in "1MiB" to "64GiB";
     "Batches read for consumers that have not taken them yet. Too small: smaller answers. Too large: memory."
     "limits.receive_bytes": ByteSize = limits.receive_bytes in "1MiB" to "64GiB";
@@ -139,6 +141,8 @@ keys! {
     "Threads that read what is not in memory. Too few: consumers that lag wait for each other."
     "storage.read_rate_max": ByteSize = storage.read_rate_max in "0B" to "10GiB";
     "Bytes per second that consumers get at most of what is not in `storage.tail_cache`, all together; 0: as fast as it goes. Too small: who lags stays behind, below what is produced for ever. Too large: a replay keeps acks waiting."
+    "storage.read_percent": u32 = storage.read_percent in "1" to "100";
+    "Of the time, in percent, that such reads of fetch streams take all together while the broker takes small writes; 100: they do not give way. Each may still read twice as fast as its partition grows. Too small: a replay takes long. Too large: it keeps acks waiting."
     "storage.tail_cache": ByteSize = storage.tail_cache in "1MiB" to "64GiB";
     "Recent entries kept in memory, over all partitions. Too small: consumers and followers read the disk. Too large: memory."
     "storage.commands_segment": ByteSize = storage.commands_segment in "4KiB" to "1GiB";

@@ -85,6 +85,8 @@ pub struct LimitsConfig {
     pub in_flight_bytes_per_partition: ByteSize,
     /// Bytes per second that one partition takes from producers; zero: as fast as it goes.
     pub partition_rate_max: ByteSize,
+    /// Bytes that one partition replicates at a time beside light writes to others; zero: it does not give way.
+    pub bulk_write_bytes: ByteSize,
     /// Bytes of batches read for consumers and not yet taken by them.
     pub fetch_bytes: ByteSize,
     /// Bytes of messages that have not arrived whole.
@@ -123,6 +125,8 @@ pub struct StorageConfig {
     pub read_threads: u32,
     /// Bytes per second that they read for consumers; zero: as fast as it goes.
     pub read_rate_max: ByteSize,
+    /// Of the time, in percent, that those reads take beside light writes; 100: they do not give way.
+    pub read_percent: u32,
     /// Recent entries kept in memory, over all partitions.
     pub tail_cache: ByteSize,
     /// Size at which the logs of the metadata and of the coordinators begin a new segment, with a snapshot.
@@ -191,6 +195,7 @@ impl Default for Config {
                 in_flight_bytes: ByteSize::mib(64),
                 in_flight_bytes_per_partition: ByteSize::mib(16),
                 partition_rate_max: ByteSize(0),
+                bulk_write_bytes: ByteSize(512 << 10),
                 fetch_bytes: ByteSize::mib(64),
                 receive_bytes: ByteSize::mib(64),
                 calls: 4096,
@@ -209,6 +214,7 @@ impl Default for Config {
                 flush_threads: 8,
                 read_threads: 4,
                 read_rate_max: ByteSize(0),
+                read_percent: 10,
                 tail_cache: ByteSize::mib(64),
                 commands_segment: ByteSize::mib(4),
                 free_min: ByteSize::mib(512),

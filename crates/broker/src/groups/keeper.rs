@@ -10,7 +10,7 @@ use tidelog_raft::{CommandError, Coordinator};
 use tidelog_state::group::{Command, Group, Member};
 use tidelog_state::metadata::{Machine, TopicState};
 use tidelog_types::{GroupId, GroupName, MemberId, TopicId};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
 use super::{Led, coordinators, resolve};
@@ -43,7 +43,7 @@ pub(crate) async fn keep(core: Arc<Core>, cluster: Arc<Cluster>) {
     let mut resolved: BTreeMap<GroupId, Seen> = BTreeMap::new();
     loop {
         let slept = Instant::now();
-        sleep(LOOK_EVERY).await;
+        cluster.node.cadence().tick(LOOK_EVERY).await;
         if slept.elapsed() > STOOD_STILL {
             core.sessions.begin_anew();
         }

@@ -11,7 +11,7 @@ use tidelog_proto::v1::fetch_request::Request as Asked;
 use tidelog_proto::v1::fetch_until::Until;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, FetchOpen, FetchRequest, FetchResponse, OffsetBound};
-use tidelog_raft::{Leadership, Partition, Read, ReadError, Role, View};
+use tidelog_raft::{Leadership, Partition, Read, ReadError, ReadPause, Role, View};
 use tidelog_types::batch::Info;
 use tidelog_types::{ErrorCode, GroupId, Offset, Term, Timestamp};
 use tokio::sync::watch;
@@ -51,6 +51,7 @@ struct Fetch {
     bytes_max: usize,
     /// Below zero after a response that was larger than what was left.
     credit: i64,
+    pause: ReadPause,
     /// What the partition held when the stream opened; taken by the first response.
     opening: Option<View>,
     ended: bool,
@@ -129,6 +130,7 @@ async fn prepare(api: Api, requests: Requests, open: FetchOpen) -> Result<Fetch,
         bytes_max,
         credit: i64::try_from(open.credit_bytes.min(limits::FETCH_CREDIT_BYTES_MAX))
             .unwrap_or(i64::MAX),
+        pause: ReadPause::default(),
         opening: Some(view),
         ended: false,
         loan: None,
@@ -293,7 +295,8 @@ impl Fetch {
             return Ok(Step::Answer(self.response(view, leadership, Vec::new())));
         }
         let due = Instant::now() >= deadline;
-        let held = self.partition.read_due(self.next);
+        let paused = self.partition.pause_until(self.pause, self.next);
+        let held = self.partition.read_due(self.next).max(paused);
         if self.credit > 0 && self.next < view.readable && held.is_none() {
             let read = self.read().await?;
             let bytes = read.bytes();
@@ -328,7 +331,7 @@ impl Fetch {
         let wanted = self.bytes_max.min(credit);
         let mut loan = self.api.core.fetched.take_some(wanted, RESPONSE_BYTES_LEAST);
         let began = Instant::now();
-        let read = self.partition.read(self.next, loan.bytes()).await;
+        let read = self.partition.read_giving_way(&mut self.pause, self.next, loan.bytes()).await;
         self.api.core.counters.fetch_read_times.record(began.elapsed());
         let mut read = read.map_err(|err| read_error(&err))?;
         if let Some(until) = self.until {

@@ -52,6 +52,9 @@ pub(crate) struct PressureArgs {
     /// The brokers' `limits.partition_rate_max`; 0: none
     #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = clap::value_parser!(u32).range(..=10_240))]
     partition_rate_max: u32,
+    /// Turn the brokers' `storage.read_percent` and `limits.bulk_write_bytes` off, to see what they gain
+    #[arg(long)]
+    no_giving_way: bool,
     /// Brokers of the cluster that is started for it
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]
     nodes: u32,
@@ -65,9 +68,12 @@ impl PressureArgs {
     /// What the brokers are told.
     fn settings(&self) -> toml::Table {
         let (read, partition) = (self.read_rate_max, self.partition_rate_max);
-        let text = format!(
+        let mut text = format!(
             "storage.read_rate_max = '{read}MiB'\nlimits.partition_rate_max = '{partition}MiB'"
         );
+        if self.no_giving_way {
+            text.push_str("\nstorage.read_percent = 100\nlimits.bulk_write_bytes = '0B'");
+        }
         text.parse().expect("it is TOML")
     }
 }
@@ -85,6 +91,7 @@ struct Report {
     seconds: u64,
     read_rate_max_mib: u32,
     partition_rate_max_mib: u32,
+    gives_way: bool,
     /// The first is the quiet load alone.
     beside: Vec<Beside>,
 }
@@ -166,6 +173,7 @@ async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<R
         seconds: args.seconds,
         read_rate_max_mib: args.read_rate_max,
         partition_rate_max_mib: args.partition_rate_max,
+        gives_way: !args.no_giving_way,
         beside: beside.collect(),
     })
 }

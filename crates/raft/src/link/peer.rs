@@ -14,7 +14,7 @@ use tidelog_proto::v1::raft_response::Body as Answer;
 use tidelog_proto::v1::{Probe, RaftResponse, StreamHello};
 use tidelog_types::{NodeId, Timestamp};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
 use tracing::{debug, info};
@@ -22,6 +22,7 @@ use tracing::{debug, info};
 use super::connector::{self, Connector};
 use super::server;
 use super::session::Session;
+use crate::cadence::Cadence;
 
 /// Whether a peer answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +45,8 @@ pub(crate) struct Probing {
     pub(crate) every: Duration,
     /// Silence after which a connected peer counts as dead.
     pub(crate) missed: Duration,
+    /// All peers are probed at the same moments.
+    pub(crate) cadence: Cadence,
 }
 
 /// The shortest pause between two dials.
@@ -292,7 +295,7 @@ impl Peer {
                         }
                     }
                 }
-                sleep(probing.every.saturating_sub(asked.elapsed())).await;
+                sleep_until(probing.cadence.after(asked, probing.every)).await;
             }
         };
         tokio::select! {

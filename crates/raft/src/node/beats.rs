@@ -9,7 +9,7 @@ use tidelog_proto::v1::raft_request::Body as Ask;
 use tidelog_proto::v1::raft_response::Body as Answer;
 use tidelog_types::{GroupId, NodeId, Term};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Shared;
 use crate::quiescence::Led;
@@ -90,8 +90,7 @@ impl Lists {
 
 /// Sends beats for as long as the node runs.
 pub(super) async fn beat(shared: Arc<Shared>) {
-    let mut ticks = interval(BEAT_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut due = Instant::now();
     let mut sent: JoinSet<Sent> = JoinSet::new();
     let mut waiting = BTreeSet::new();
     // Another run of this node must not seem to repeat what this one has said.
@@ -108,7 +107,8 @@ pub(super) async fn beat(shared: Arc<Shared>) {
                     lists.asleep.insert(node, asleep);
                 }
             }
-            _ = ticks.tick() => {
+            () = sleep_until(due) => {
+                due = shared.cadence.after(Instant::now(), BEAT_EVERY);
                 for (node, groups) in lists.next(&shared) {
                     lists.asleep.insert(node, false);
                     if waiting.insert(node) {

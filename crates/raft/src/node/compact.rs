@@ -17,7 +17,7 @@ use tidelog_types::{LogIndex, NodeId, Offset, Timestamp};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::{Hosted, Kind, Shared};
+use super::{Kind, Shared};
 use crate::executor;
 use crate::link::reading::LogReading;
 use crate::partition::{Newest, Partition};
@@ -75,7 +75,7 @@ pub(super) async fn compact(shared: Arc<Shared>) {
     }
     loop {
         sleep(shared.config.clean_every).await;
-        let hosted: Vec<Hosted> = shared.groups().values().cloned().collect();
+        let hosted: Vec<_> = shared.groups().values().cloned().collect();
         let newest = shared.newest_configs();
         for group in hosted {
             let Kind::Partition(partition) = &group.kind else { continue };

@@ -85,8 +85,10 @@ impl Node {
             self.open_group(group, log_config, machine, applied.clone(), founding, voters).await?;
 
         let (requests, queue) = mpsc::channel(QUEUE_REQUESTS_MAX);
-        let clock = Arc::clone(&self.shared.env.clock);
-        let sequencing = tokio::spawn(Sequencing::new(replica.clone(), clock, queue).run());
+        let (errands, sent) = mpsc::channel(QUEUE_REQUESTS_MAX);
+        let (clock, bulk) = (Arc::clone(&self.shared.env.clock), Arc::clone(&self.shared.bulk));
+        let sequencing = Sequencing::new(replica.clone(), clock, bulk, queue, sent);
+        let sequencing = tokio::spawn(sequencing.run());
         let (member, shared) = (replica.clone(), Arc::clone(&self.shared));
         tokio::spawn(async move {
             // A partition without its sequencer must not look alive: the engine goes with it.
@@ -106,6 +108,7 @@ impl Node {
             progress: applied,
             replica,
             requests,
+            errands,
             executor: Arc::clone(&self.shared.env.executor),
             config: Arc::new(Mutex::new(config)),
             cleaned_at: Arc::default(),
@@ -114,6 +117,7 @@ impl Node {
             space: self.shared.space.subscribe(),
             cache: Arc::clone(&self.shared.cache),
             reads: self.shared.reads.clone().map(ReadShare::of).map(Arc::new),
+            bulk: Arc::clone(&self.shared.bulk),
         };
         self.host(&partition.replica, Kind::Partition(partition.clone()), founding);
         Ok(partition)
@@ -255,7 +259,7 @@ impl Node {
         let hosted =
             Hosted { port: Arc::new(replica.clone()), member: Arc::new(replica.clone()), kind };
         let mut groups = self.shared.groups.write().unwrap_or_else(PoisonError::into_inner);
-        groups.insert(replica.group, hosted);
+        groups.insert(replica.group, Arc::new(hosted));
         drop(groups);
         // No timeout is near, and as a rule a leader is there before the timers are needed.
         replica.quiescence.doze(founding != Founding::Over);
@@ -296,6 +300,7 @@ impl Node {
             Arc::clone(&shared.votes),
             Arc::clone(&shared.env.executor),
             shared.scrubber.suspects(),
+            Arc::clone(&shared.bulk),
             closing,
         );
         let opening = store.clone();

@@ -10,7 +10,7 @@ use tidelog_log as log;
 use tidelog_log::{Damage, DamagedFile, Log, Scrub, Scrubbed};
 use tidelog_types::{GroupId, LogIndex, NodeId};
 use tokio::sync::{Mutex, mpsc};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
 
 use super::Shared;
@@ -177,8 +177,7 @@ pub(super) async fn scrub(shared: Arc<Shared>, suspects: mpsc::Receiver<Suspect>
 }
 
 async fn follow(shared: &Shared, mut suspects: mpsc::Receiver<Suspect>) {
-    let mut again = interval(AGAIN_MIN);
-    again.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut again = Instant::now();
     loop {
         tokio::select! {
             suspect = suspects.recv() => {
@@ -188,8 +187,9 @@ async fn follow(shared: &Shared, mut suspects: mpsc::Receiver<Suspect>) {
                     shared.look_at(group, segment).await;
                 }
             }
-            _ = again.tick() => {
+            () = sleep_until(again) => {
                 let now = Instant::now();
+                again = shared.cadence.after(now, AGAIN_MIN);
                 let due: Vec<_> = {
                     let left = shared.scrubber.left();
                     left.iter().filter(|(_, left)| left.at <= now).map(|(segment, _)| *segment).collect()

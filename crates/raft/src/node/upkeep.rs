@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use super::{Hosted, Kind, Shared};
+use super::{Kind, Shared};
 use crate::link::peer::PeerStatus;
 use crate::partition::View;
 use crate::replica::Member;
@@ -114,7 +114,7 @@ pub(super) async fn clean(shared: Arc<Shared>) {
 }
 
 pub(super) async fn clean_once(shared: &Shared) {
-    let hosted: Vec<Hosted> = shared.groups().values().cloned().collect();
+    let hosted: Vec<_> = shared.groups().values().cloned().collect();
     let newest = shared.newest_configs();
     shared.watch_clock();
     for group in hosted {
@@ -156,7 +156,7 @@ pub(super) async fn hand_over_when_full(shared: Arc<Shared>) {
 
 pub(super) async fn save_votes(shared: Arc<Shared>) {
     loop {
-        sleep(VOTES_EVERY).await;
+        shared.cadence.tick(VOTES_EVERY).await;
         shared.votes.tick();
     }
 }

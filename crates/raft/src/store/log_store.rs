@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
 use super::entry;
+use crate::bulk::Bulk;
 use crate::config::{Entry, LogId, TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
 use crate::executor::{self, Executor};
 use crate::node::Suspect;
@@ -38,6 +39,7 @@ pub(crate) struct LogStore {
     votes: Arc<VotesLog>,
     executor: Arc<dyn Executor>,
     suspects: mpsc::Sender<Suspect>,
+    bulk: Arc<Bulk>,
     damage: Arc<OnceLock<String>>,
     /// True once the replica is to end, whatever it waits for.
     closing: watch::Receiver<bool>,
@@ -58,10 +60,11 @@ impl LogStore {
         votes: Arc<VotesLog>,
         executor: Arc<dyn Executor>,
         suspects: mpsc::Sender<Suspect>,
+        bulk: Arc<Bulk>,
         closing: watch::Receiver<bool>,
     ) -> Self {
         let (damage, timers) = (Arc::default(), Arc::default());
-        Self { group, log, votes, executor, suspects, damage, closing, timers }
+        Self { group, log, votes, executor, suspects, bulk, damage, closing, timers }
     }
 
     /// The log, and what reads it.
@@ -272,6 +275,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: Send,
     {
         let entries = entries.into_iter().map(entry::into_new).collect::<io::Result<Vec<_>>>()?;
+        self.bulk.note_write(self.group, bytes_of_records(&entries));
         let done: log::Done = Box::new(move |result| {
             failpoint!("replica", "append", After);
             callback.io_completed(result.map_err(|err| io::Error::new(err.kind(), err)));
@@ -300,6 +304,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         failpoint!("replica", "purge", After);
         Ok(())
     }
+}
+
+fn bytes_of_records(entries: &[log::NewEntry]) -> usize {
+    let records = entries.iter().filter(|entry| entry.kind == log::Kind::Records);
+    records.flat_map(|entry| &entry.body).map(|batch| batch.len()).sum()
 }
 
 /// Does `work`, for which the engine waits, while its timers stand still.

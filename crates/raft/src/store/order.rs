@@ -13,6 +13,7 @@ use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
 use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term};
 
 use super::log_store::LogStore;
+use crate::bulk::{Bulk, BulkLimits};
 use crate::config::{Entry, Payload, Vote, log_id};
 use crate::executor::InlineExecutor;
 
@@ -48,6 +49,7 @@ impl Fixture {
             Arc::clone(&votes),
             Arc::new(InlineExecutor),
             tokio::sync::mpsc::channel(1).0,
+            Bulk::new(BulkLimits::default()),
             tokio::sync::watch::channel(false).1,
         );
         steps.run();

@@ -28,6 +28,7 @@ use tokio::sync::watch;
 use super::applier::{Applier, as_snapshot};
 use super::log_store::LogStore;
 use super::machines::{MetadataMachine, Progress};
+use crate::bulk::{Bulk, BulkLimits};
 use crate::config::{
     Entry, LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, Vote, log_id,
 };
@@ -201,6 +202,7 @@ impl StoreBuilder<TypeConfig, Padded, Pointed, ()> for Builder {
             votes,
             executor,
             tokio::sync::mpsc::channel(1).0,
+            Bulk::new(BulkLimits::default()),
             tokio::sync::watch::channel(false).1,
         );
         let machine = MetadataMachine::new(

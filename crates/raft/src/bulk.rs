@@ -1,0 +1,257 @@
+//! Bulk work gives way to light writes, whose acks would wait behind it on the disk and on the wire (decision record 0035).
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tidelog_types::{GroupId, Offset};
+use tokio::time::Instant;
+
+/// A write of fewer bytes is light: its producers wait for acks rather than for room.
+const LIGHT_BYTES: usize = 32 * 1024;
+
+/// For so long after a light write another one is expected.
+const EXPECTED_FOR: Duration = Duration::from_secs(1);
+
+/// Bytes of a read that gives way. Fewer: an entry is read whole, and so several times. More: syncs wait behind it.
+const READ_BYTES_MAX: usize = 512 * 1024;
+
+/// The longest that a read gives way. Shorter: fewer partitions that are read at once take all of the disk. Longer: a
+/// consumer that is a little behind waits so long for those that replay.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// What a partition has grown by frees its reader of pauses for so many reads at most. Fewer: one that grows in large steps
+/// outruns its reader. More: a reader that has rested takes all of the disk for long.
+const FREED_READS_MAX: u64 = 32;
+
+/// How much of a node its bulk work may take beside light writes.
+#[derive(Clone, Copy, Debug)]
+pub struct BulkLimits {
+    /// Of the time, in percent, that reads from files for consumers take all together; 100: they do not give way.
+    pub read_percent: u32,
+    /// With so many bytes on their way to its replicas a partition proposes no more; 0: it does not give way.
+    pub write_bytes: usize,
+}
+
+impl Default for BulkLimits {
+    fn default() -> Self {
+        Self { read_percent: 10, write_bytes: 512 * 1024 }
+    }
+}
+
+/// What the bulk work of one node goes by.
+#[derive(Debug)]
+pub(crate) struct Bulk {
+    limits: BulkLimits,
+    /// The last two partitions with light writes, the last one first, and when those were.
+    light: Mutex<[Option<(GroupId, Instant)>; 2]>,
+    /// When all reads that gave way have had their pauses.
+    paused_until: Mutex<Instant>,
+}
+
+impl Bulk {
+    pub(crate) fn new(limits: BulkLimits) -> Arc<Self> {
+        Arc::new(Self { limits, light: Mutex::default(), paused_until: Mutex::new(Instant::now()) })
+    }
+
+    /// A replica here, whether it leads or not, appends so many bytes of records.
+    pub(crate) fn note_write(&self, group: GroupId, bytes: usize) {
+        if !(1..LIGHT_BYTES).contains(&bytes) {
+            return;
+        }
+        let mut light = lock(&self.light);
+        if light[0].is_some_and(|(last, _)| last != group) {
+            light[1] = light[0];
+        }
+        light[0] = Some((group, Instant::now()));
+    }
+
+    /// Whether a partition with so many bytes on their way to its replicas is to propose no more. Never without any.
+    pub(crate) fn holds_back(&self, group: GroupId, bytes_in_flight: usize) -> bool {
+        (1..=bytes_in_flight).contains(&self.limits.write_bytes)
+            && self.expects_light(|other| other != group)
+    }
+
+    /// Bytes that one read from files should give at most.
+    pub(crate) fn read_bytes_max(&self) -> usize {
+        if self.reads_give_way() { READ_BYTES_MAX } else { usize::MAX }
+    }
+
+    /// Has a reader pay for `read` by a pause before its next one: so what it costs is known, whoever waits holds nothing,
+    /// and whoever gives up has taken nothing.
+    pub(crate) fn charge(&self, reader: &mut ReadPause, read: FileRead) {
+        let FileRead { began, took, from, next, readable } = read;
+        // Who has caught up is no bulk.
+        if next >= readable || !self.reads_give_way() {
+            reader.0 = None;
+            return;
+        }
+        let half = (next.0 - from.0).div_ceil(2);
+        let earliest = readable.0.saturating_sub(FREED_READS_MAX * half);
+        let since = reader.0.map_or(readable.0, |last| last.grown_to.0.clamp(earliest, readable.0));
+        // What only keeps up with producers must not use up the time of other readers.
+        let running = reader.0.map(|last| last.until).filter(|until| *until > began);
+        let until = running.unwrap_or_else(|| self.pause_for(took));
+        reader.0 = Some(Pause { until, grown_to: Offset(since + half) });
+    }
+
+    fn expects_light(&self, to: impl Fn(GroupId) -> bool) -> bool {
+        let light = *lock(&self.light);
+        light.into_iter().flatten().any(|(group, at)| to(group) && at.elapsed() < EXPECTED_FOR)
+    }
+
+    fn reads_give_way(&self) -> bool {
+        self.limits.read_percent < 100 && self.expects_light(|_| true)
+    }
+
+    /// Queues the pause for a read that took so long behind those of all others; gives when it is over.
+    fn pause_for(&self, took: Duration) -> Instant {
+        let (now, percent) = (Instant::now(), self.limits.read_percent.max(1));
+        let mut until = lock(&self.paused_until);
+        *until = (now.max(*until) + took * (100 - percent) / percent).min(now + PAUSE_MAX);
+        *until
+    }
+}
+
+/// A read from files, as far as it counts for the next one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FileRead {
+    /// When it was asked for.
+    pub(crate) began: Instant,
+    /// How long a thread was at it.
+    pub(crate) took: Duration,
+    /// Its first offset, and the one behind its last.
+    pub(crate) from: Offset,
+    pub(crate) next: Offset,
+    /// How far the partition could be read as it began.
+    pub(crate) readable: Offset,
+}
+
+/// The pause of one reader of a partition before its next read from files; none at first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReadPause(Option<Pause>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Pause {
+    until: Instant,
+    /// It is over once the partition has grown to here, by half of what was read: so who lags catches up.
+    grown_to: Offset,
+}
+
+impl ReadPause {
+    /// When it is over, unless it is now that the partition is `readable` so far.
+    pub(crate) fn until(self, readable: Offset) -> Option<Instant> {
+        let Pause { until, grown_to } = self.0?;
+        (readable < grown_to && Instant::now() < until).then_some(until)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use tidelog_types::{PartitionId, TopicId};
+    use tokio::time::advance;
+
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+    const END: Offset = Offset(1_000);
+
+    fn group(partition: u32) -> GroupId {
+        GroupId::new(TopicId(1), PartitionId(partition))
+    }
+
+    fn beside_light_writes() -> Arc<Bulk> {
+        let bulk = Bulk::new(BulkLimits::default());
+        bulk.note_write(group(9), 100);
+        bulk
+    }
+
+    /// Of 100 records, far from the end.
+    fn read(took_ms: u32) -> FileRead {
+        let (began, took) = (Instant::now(), took_ms * MS);
+        FileRead { began, took, from: Offset(0), next: Offset(100), readable: END }
+    }
+
+    /// How long a new reader waits after `read`.
+    fn pause_ms(bulk: &Bulk, read: FileRead) -> Option<u128> {
+        let mut reader = ReadPause::default();
+        bulk.charge(&mut reader, read);
+        reader.until(END).map(|until| until.duration_since(Instant::now()).as_millis())
+    }
+
+    /// How often a reader reads without a pause, now that the partition has grown to `readable`.
+    fn reads_at_once(bulk: &Bulk, reader: &mut ReadPause, readable: u64) -> u64 {
+        let mut reads = 0;
+        while reader.until(Offset(readable)).is_none() {
+            bulk.charge(reader, FileRead { readable: Offset(readable), ..read(2) });
+            reads += 1;
+        }
+        reads
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_give_way_only_while_light_writes_are_expected() {
+        let bulk = Bulk::new(BulkLimits::default());
+        let next = |took_ms| (pause_ms(&bulk, read(took_ms)), bulk.read_bytes_max());
+        bulk.note_write(group(9), 0);
+        bulk.note_write(group(9), LIGHT_BYTES);
+        assert_eq!(next(2), (None, usize::MAX));
+        bulk.note_write(group(9), 100);
+        assert_eq!(next(2), (Some(18), READ_BYTES_MAX));
+        assert_eq!(next(3), (Some(45), READ_BYTES_MAX), "all readers share the time");
+        advance(EXPECTED_FOR).await;
+        assert_eq!(next(2), (None, usize::MAX));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_read_gives_way_for_long_and_none_that_has_caught_up() {
+        let bulk = beside_light_writes();
+        let reads = [read(5_000), read(1), FileRead { next: END, ..read(1) }];
+        assert_eq!(reads.map(|read| pause_ms(&bulk, read)), [Some(250), Some(250), None]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_stays_twice_as_fast_as_producers_at_nobodys_cost() {
+        let (bulk, mut reader) = (beside_light_writes(), ReadPause::default());
+        let ends = [1_000, 1_049, 1_050, 1_450, 1_475, 1_500];
+        assert_eq!(ends.map(|end| reads_at_once(&bulk, &mut reader, end)), [1, 0, 1, 8, 0, 1]);
+        assert_eq!(pause_ms(&bulk, read(1)), Some(27));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_saves_up_little_and_owes_nothing() {
+        let (bulk, mut reader) = (beside_light_writes(), ReadPause::default());
+        for _ in 0..10 {
+            assert_eq!(reads_at_once(&bulk, &mut reader, 1_000), 1);
+            advance(18 * MS).await;
+        }
+        assert_eq!(reads_at_once(&bulk, &mut reader, 1_050), 1);
+        assert_eq!(reads_at_once(&bulk, &mut reader, 1_100), 1);
+        assert_eq!(reads_at_once(&bulk, &mut reader, 9_000_000), 1 + FREED_READS_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_partition_gives_way_to_the_light_writes_of_others_and_not_to_its_own() {
+        let limits = BulkLimits::default();
+        let (bulk, hot, much) = (Bulk::new(limits), group(0), limits.write_bytes);
+        bulk.note_write(hot, 100);
+        assert!(!bulk.holds_back(hot, much));
+        bulk.note_write(group(1), 100);
+        bulk.note_write(hot, 100);
+        bulk.note_write(hot, 100);
+        assert!(bulk.holds_back(hot, much) && !bulk.holds_back(hot, much - 1));
+        advance(EXPECTED_FOR).await;
+        assert!(!bulk.holds_back(hot, much));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn giving_way_can_be_turned_off() {
+        let bulk = Bulk::new(BulkLimits { read_percent: 100, write_bytes: 0 });
+        bulk.note_write(group(9), 100);
+        assert_eq!((pause_ms(&bulk, read(2)), bulk.read_bytes_max()), (None, usize::MAX));
+        assert!(!bulk.holds_back(group(0), 0) && !bulk.holds_back(group(0), usize::MAX));
+    }
+}

@@ -1,0 +1,55 @@
+//! The moments at which a node looks after things by itself (decision record 0034).
+
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// Multiples of periods since one origin: tasks whose periods divide each other wake together. To wake a process costs
+/// more than most of them do.
+#[derive(Clone, Copy, Debug)]
+pub struct Cadence {
+    origin: Instant,
+}
+
+impl Cadence {
+    pub(crate) fn from_now() -> Self {
+        Self { origin: Instant::now() }
+    }
+
+    /// The first multiple of `period` that is later than `at`.
+    pub(crate) fn after(self, at: Instant, period: Duration) -> Instant {
+        let over = at.duration_since(self.origin).as_nanos().checked_rem(period.as_nanos());
+        at + period - Duration::from_nanos(over.unwrap_or_default() as u64)
+    }
+
+    /// Completes at the next multiple of `period`: within so long, and maybe much sooner.
+    pub fn tick(self, period: Duration) -> Sleep {
+        sleep_until(self.after(Instant::now(), period))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn tasks_that_begin_apart_wake_together() {
+        let (cadence, origin) = (Cadence::from_now(), Instant::now());
+        advance(70 * MS).await;
+        let slow = cadence.tick(1_000 * MS);
+        advance(60 * MS).await;
+        let mut woke = Vec::new();
+        for _ in 0..5 {
+            cadence.tick(200 * MS).await;
+            woke.push(origin.elapsed().as_millis());
+            // Its work.
+            advance(13 * MS).await;
+        }
+        assert_eq!(woke, [200, 400, 600, 800, 1_000]);
+        assert_eq!(slow.deadline(), origin + 1_000 * MS);
+    }
+}

@@ -1,0 +1,116 @@
+//! Bulk work gives way to light writes.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use tidelog_raft::{Founding, Partition, PartitionConfig, PendingAppend, ReadPause};
+use tidelog_types::batch::Info;
+use tidelog_types::{GroupId, NodeId, Offset, PartitionId};
+use tokio::time::{Instant, timeout};
+
+use crate::cluster::{Cluster, PATIENCE, Timings, batch, until};
+
+const NODE: NodeId = NodeId::new(1, 1);
+
+/// For so long a light write counts. A machine that stands still for longer shows nothing of what gives way to it.
+const LIGHT_FOR: Duration = Duration::from_secs(1);
+
+/// Two of them fill an entry, and are as much as a partition that gives way has on its way.
+fn heavy() -> [String; 1] {
+    ["x".repeat(300 * 1024)]
+}
+
+fn enqueue(partition: &Partition, sequence: i32, records: &[String]) -> PendingAppend {
+    let batch = batch(sequence, records);
+    partition.enqueue(batch.clone(), Info::read(&batch).unwrap(), ()).unwrap()
+}
+
+fn entries(partition: &Partition) -> u64 {
+    partition.raft_status().last.unwrap().index.0
+}
+
+/// Another partition of the node, which it leads.
+async fn neighbour(cluster: &Cluster) -> Partition {
+    let (node, group) =
+        (&cluster.running[&NODE].node, GroupId::new(cluster.group.topic, PartitionId(1)));
+    let opened = node.open_partition(group, &[NODE], PartitionConfig::default(), Founding::Leads);
+    let partition = opened.await.unwrap();
+    until("it leads", || partition.leadership().borrow().ready).await;
+    partition
+}
+
+/// Returns once a light write is in the log, whatever the disk does.
+async fn write_lightly(partition: &Partition, sequence: i32) {
+    let before = entries(partition);
+    drop(enqueue(partition, sequence, &["light".to_owned()]));
+    until("it is in the log", || entries(partition) > before).await;
+}
+
+#[tokio::test]
+async fn a_hot_partition_has_one_full_entry_on_its_way_beside_light_writes_and_loses_nothing() {
+    let cluster = Cluster::simulated(1, Timings::Patient).await;
+    cluster.produce(0, &heavy()).await;
+    let (hot, quiet) = (cluster.partition(NODE), neighbour(&cluster).await);
+    let before = entries(hot);
+    cluster.valve(NODE).hold();
+    let alone: Vec<_> = (1..9).map(|sequence| enqueue(hot, sequence, &heavy())).collect();
+    until("all are on their way", || entries(hot) == before + 4).await;
+    cluster.valve(NODE).release();
+    timeout(PATIENCE, try_join_all(alone)).await.unwrap().unwrap();
+
+    cluster.valve(NODE).hold();
+    let began = Instant::now();
+    write_lightly(&quiet, 0).await;
+    let beside: Vec<_> = (9..17).map(|sequence| enqueue(hot, sequence, &heavy())).collect();
+    until("the first is on its way", || entries(hot) > before + 4).await;
+    // On one thread, the others would have come before this.
+    write_lightly(&quiet, 1).await;
+    assert!(entries(hot) == before + 5 || began.elapsed() >= LIGHT_FOR);
+    cluster.valve(NODE).release();
+    let appended = timeout(PATIENCE, try_join_all(beside)).await.unwrap().unwrap();
+    assert!(appended.iter().map(|it| it.base_offset.0).eq(9..17));
+}
+
+#[tokio::test]
+async fn reads_from_files_are_small_and_paid_for_beside_light_writes() {
+    let mut cluster = Cluster::simulated(1, Timings::Usual).await;
+    for sequence in 0..4 {
+        cluster.produce(sequence, &heavy()).await;
+    }
+    // Nothing is in memory after that.
+    cluster.kill(NODE).await;
+    cluster.restart(NODE).await;
+    let stored = cluster.partition(cluster.leader().await);
+    let read = async || {
+        let mut pause = ReadPause::default();
+        let read = stored.read_giving_way(&mut pause, Offset::ZERO, 1 << 20).await.unwrap();
+        (read.batches.len(), pause != ReadPause::default())
+    };
+    assert_eq!(read().await, (3, false));
+
+    let (quiet, began) = (neighbour(&cluster).await, Instant::now());
+    write_lightly(&quiet, 0).await;
+    assert!(read().await == (1, true) || began.elapsed() >= LIGHT_FOR);
+}
+
+/// Or a hot partition on slow disks would never be trimmed.
+#[tokio::test]
+async fn a_trim_overtakes_the_batches_that_are_held_back() {
+    let cluster = Cluster::simulated(1, Timings::Patient).await;
+    cluster.produce(0, &heavy()).await;
+    let (hot, quiet) = (cluster.partition(NODE), neighbour(&cluster).await);
+    let before = entries(hot);
+    cluster.valve(NODE).hold();
+    write_lightly(&quiet, 0).await;
+    let held: Vec<_> = (1..9).map(|sequence| enqueue(hot, sequence, &heavy())).collect();
+    until("the first is on its way", || entries(hot) > before).await;
+    let trim = tokio::spawn({
+        let hot = hot.clone();
+        async move { hot.trim(Offset(1)).await }
+    });
+    until("the trim is on its way", || entries(hot) > before + 1).await;
+    cluster.valve(NODE).release();
+    timeout(PATIENCE, trim).await.unwrap().unwrap().unwrap();
+    timeout(PATIENCE, try_join_all(held)).await.unwrap().unwrap();
+    assert_eq!(hot.now().progress.log_start, Offset(1));
+}
