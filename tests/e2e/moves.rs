@@ -34,9 +34,15 @@ async fn replicas(client: &Client) -> Vec<[Vec<BrokerId>; 3]> {
     partitions(client).await.into_iter().map(replicas).collect()
 }
 
-async fn all_are_settled(client: &Client) {
+/// Waits until each partition is at rest on the brokers that `wanted` names for it. To be at rest is not enough: a broker
+/// that has not heard of the last move yet shows it at rest where it was.
+async fn all_have_arrived(client: &Client, wanted: &[BTreeSet<u32>]) {
+    let has_arrived = |(partition, wanted): (&PartitionFacts, &BTreeSet<u32>)| {
+        let replicas: BTreeSet<u32> = partition.replicas.iter().map(|broker| broker.0).collect();
+        partition.is_settled() && replicas == *wanted
+    };
     until("all replicas are where they should be", async || {
-        partitions(client).await.iter().all(PartitionFacts::is_settled)
+        partitions(client).await.iter().zip(wanted).all(has_arrived)
     })
     .await;
 }
@@ -62,12 +68,14 @@ async fn replicas_move_while_brokers_die_and_nothing_is_lost() {
     let witness = Witness::start(&stage.cluster.bootstrap()).await;
     acks_go_on(&load, 20).await;
 
+    let mut wanted = vec![BTreeSet::new(); PARTITIONS as usize];
     for round in 0..rounds(6) {
         let mut brokers: Vec<u32> = (1..=BROKERS).collect();
         let mut moves = Vec::new();
-        for partition in 0..PARTITIONS {
+        for (partition, wanted) in wanted.iter_mut().enumerate() {
             brokers.shuffle(&mut stage.rng);
             let count = stage.rng.random_range(1..=4);
+            *wanted = brokers[..count].iter().copied().collect();
             let ids: Vec<String> = brokers[..count].iter().map(ToString::to_string).collect();
             moves.push(format!("{TOPIC}/{partition}:{}", ids.join(",")));
         }
@@ -85,15 +93,13 @@ async fn replicas_move_while_brokers_die_and_nothing_is_lost() {
         move_to(&stage, &moves, &["-y", "--wait", "60s"]).succeeded();
         acks_go_on(&load, 20).await;
     }
-    all_are_settled(&client).await;
+    all_have_arrived(&client, &wanted).await;
 
     let topic =
         client.admin().describe_topic(&TOPIC.parse().unwrap()).await.unwrap().id.to_string();
-    let partitions = partitions(&client).await;
     for id in 1..=BROKERS {
-        let expected = partitions.iter().filter(|p| p.replicas.iter().any(|broker| broker.0 == id));
-        let expected: BTreeSet<u32> = expected.map(|partition| partition.partition.0).collect();
-        assert_eq!(on_disk(&stage, id, &topic), expected, "on broker {id}: {partitions:?}");
+        let expected = (0..PARTITIONS).filter(|number| wanted[*number as usize].contains(&id));
+        assert_eq!(on_disk(&stage, id, &topic), expected.collect(), "on broker {id}: {wanted:?}");
     }
     acks_go_on(&load, 20).await;
     stage.audit_with(load, &acks, witness).await;

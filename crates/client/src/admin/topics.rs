@@ -215,6 +215,9 @@ impl Admin {
 
     /// Describes topics, with partitions and configs; each once, however often it is named.
     ///
+    /// Any broker answers, from what it has heard: a change may show a moment late, and one answer may be older than the
+    /// one before. To wait for a change, wait for what it leads to, not for all to be at rest.
+    ///
     /// # Errors
     /// When no broker answers.
     pub async fn describe_topics(
