@@ -419,6 +419,8 @@ async fn live(
     tasks.spawn(cast_out(cluster.node.cast_out()));
     let node = cluster.node.clone();
     tasks.spawn(async move { Err(node.panicked().await) });
+    let away = Arc::clone(&cluster);
+    tasks.spawn(endless(async move { away.catch_up_with_the_past().await }));
     tasks.spawn(endless(reconcile::follow(Arc::clone(&cluster), core.config.clone())));
     tasks.spawn(endless(repair::take_out(Arc::clone(&cluster))));
     tasks.spawn(endless(leaders::report(Arc::clone(&core), Arc::clone(&cluster))));

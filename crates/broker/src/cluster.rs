@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use tidelog_state::metadata::{Broker, Command, Machine, Outcome, Software, decod
 use tidelog_types::{BrokerId, ErrorCode, GroupId, LogIndex, NodeId, PartitionId, TopicId};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
+use tracing::debug;
 
 use crate::config::Config;
 use crate::controller::{self, CommandRequest, CommandResponse};
@@ -50,6 +52,8 @@ pub(crate) struct Cluster {
     machine: watch::Receiver<Arc<Machine>>,
     /// When the last successful catch-up began.
     caught_up: Mutex<Option<Instant>>,
+    /// Whether all shows here that was changed before the broker started.
+    knows_the_past: AtomicBool,
     /// What this broker registers as.
     software: Software,
     /// Where the initial brokers are, until they have registered.
@@ -80,6 +84,7 @@ impl Cluster {
             others,
             producer_ids: ProducerIds::default(),
             caught_up: Mutex::default(),
+            knows_the_past: AtomicBool::new(false),
             software,
             initial: initial.map(|one| (one.id, one.address.to_string())).collect(),
         })
@@ -113,6 +118,10 @@ impl Cluster {
         }
         if self.controller().is_none() {
             return Some("the metadata group has no leader".to_owned());
+        }
+        // Until then the leader is only the one that it remembers, which may be long gone.
+        if !self.knows_the_past.load(Ordering::Acquire) {
+            return Some("the broker has not caught up with the metadata yet".to_owned());
         }
         None
     }
@@ -305,20 +314,38 @@ impl Cluster {
             return Ok(());
         }
         let began = Instant::now();
-        let request = CommandRequest { command: Bytes::new(), forward: false };
-        let response = self.ask_controller(&request, deadline).await?;
-        self.reach(LogIndex(response.applied), deadline).await?;
+        self.reach(self.newest(deadline).await?, deadline).await?;
         *caught_up = Some(began);
         Ok(())
     }
 
+    /// Learns what was changed while this broker was away, however long that takes; it is not ready before.
+    pub(crate) async fn catch_up_with_the_past(&self) {
+        if self.machine_changes().wait_for(|machine| machine.cluster().is_some()).await.is_err() {
+            return;
+        }
+        // Not by `catch_up`: whoever else asks would wait in line behind tries that find no majority.
+        let attempt =
+            |deadline| async move { self.reach(self.newest(deadline).await?, deadline).await };
+        while let Err(error) = attempt(Instant::now() + CATCH_UP_TIMEOUT).await {
+            debug!(error.message, "the broker has not caught up with the metadata yet");
+            sleep(AGAIN_AFTER).await;
+        }
+        self.knows_the_past.store(true, Ordering::Release);
+    }
+
     /// As [`Cluster::catch_up`], for who looks at the machine alone: the view on disk may wait for room.
     pub(crate) async fn hear_news(&self, deadline: Instant) -> Result<(), Error> {
-        let request = CommandRequest { command: Bytes::new(), forward: false };
-        let response = self.ask_controller(&request, deadline).await?;
+        let newest = self.newest(deadline).await?;
         let late = || Error::new(ErrorCode::RequestTimedOut, "no news of the metadata in time");
-        let applied = timeout_at(deadline, self.applied(LogIndex(response.applied))).await;
+        let applied = timeout_at(deadline, self.applied(newest)).await;
         applied.unwrap_or(false).then_some(()).ok_or_else(late)
+    }
+
+    /// An entry that is behind all changes that were committed before the call, by the word of a majority.
+    async fn newest(&self, deadline: Instant) -> Result<LogIndex, Error> {
+        let request = CommandRequest { command: Bytes::new(), forward: false };
+        Ok(LogIndex(self.ask_controller(&request, deadline).await?.applied))
     }
 
     /// Waits until the entry at `index` is applied; `false` when that will never be.

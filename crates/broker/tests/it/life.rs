@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use tidelog_broker::config::HostPort;
 use tidelog_broker::{Broker, Environment};
-use tidelog_proto::v1::{ClusterHealthRequest, DescribeClusterRequest, HealthStatus};
+use tidelog_proto::v1::{
+    ClusterHealthRequest, DescribeClusterRequest, HealthStatus, ListTopicsRequest,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, PATIENCE, start, until};
+use crate::cluster::{Cluster, PATIENCE, create_topic, start, until};
 
 async fn get(address: &HostPort, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address.to_string()).await.unwrap();
@@ -75,6 +77,32 @@ async fn a_cluster_forms_once_all_are_there_and_survives_a_restart() {
         assert!(metrics.contains(name), "{name} in {metrics}");
     }
     assert_eq!(get(&http, "/nothing").await.0, 404);
+    cluster.stop_all().await;
+}
+
+/// Whoever restarts brokers in turn goes on to the next when this one is ready.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_that_was_away_is_ready_only_once_it_shows_what_it_has_missed() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.stop(3).await;
+    create_topic(&mut cluster.admin(1).await, "missed", 1, 1).await.unwrap();
+    cluster.stop_all().await;
+
+    cluster.start_broker(3).await;
+    let http = cluster.seat(3).config.listener.http.bind.clone();
+    let listed = async |cluster: &Cluster| {
+        let listed = cluster.metadata(3).await.list_topics(ListTopicsRequest::default()).await;
+        listed.map(|listed| listed.into_inner().topics.len())
+    };
+    let begun = std::time::Instant::now();
+    while listed(&cluster).await.is_err() {
+        assert!(begun.elapsed() < PATIENCE, "it does not open what it has");
+    }
+    assert_eq!(get(&http, "/readyz").await.0, 503, "it is alone");
+    cluster.start_broker(1).await;
+    cluster.start_broker(2).await;
+    cluster.ready().await;
+    assert_eq!(listed(&cluster).await.unwrap(), 1);
     cluster.stop_all().await;
 }
 
