@@ -26,7 +26,7 @@ use crate::leadership::{Leadership, Role};
 use crate::members::{MemberError, MemberStep, Target};
 use crate::node::Suspect;
 use crate::replica::{Campaigner, RaftStatus, Refused, Replica};
-use crate::sequencing::{Appended, ProposeError, Reply, Request};
+use crate::sequencing::{Append, Appended, Errand, ProposeError, Reply};
 use crate::space::DiskSpace;
 use crate::store::machines::{PartitionMachine, Progress};
 use crate::throttle::ReadShare;
@@ -138,9 +138,9 @@ impl View {
 #[derive(Clone, Debug)]
 pub struct Partition {
     pub(crate) replica: Replica<PartitionMachine>,
-    pub(crate) requests: mpsc::Sender<Request>,
+    pub(crate) appends: mpsc::Sender<Append>,
     /// For all but batches: it must not wait behind those of a partition that gives way.
-    pub(crate) errands: mpsc::Sender<Request>,
+    pub(crate) errands: mpsc::Sender<Errand>,
     /// For waking up; what is true now is in `progress` and in the log.
     pub(crate) view: watch::Receiver<View>,
     pub(crate) progress: watch::Receiver<Progress>,
@@ -224,12 +224,10 @@ impl Partition {
         }
         let (reply, outcome) = oneshot::channel();
         let reply = Reply::new(reply, room);
-        self.requests.try_send(Request::Append { batch, info, reply }).map_err(
-            |err| match err {
-                mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
-                mpsc::error::TrySendError::Closed(_) => ProposeError::NotLeader { hint: None },
-            },
-        )?;
+        self.appends.try_send(Append { batch, info, reply }).map_err(|err| match err {
+            mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
+            mpsc::error::TrySendError::Closed(_) => ProposeError::NotLeader { hint: None },
+        })?;
         Ok(PendingAppend(outcome))
     }
 
@@ -266,8 +264,8 @@ impl Partition {
     /// See [`ProposeError`].
     pub(crate) async fn command(&self, command: Command) -> Result<(), ProposeError> {
         let (reply, outcome) = oneshot::channel();
-        let request = Request::Command { command, reply };
-        self.errands.send(request).await.map_err(|_| ProposeError::NotLeader { hint: None })?;
+        let errand = Errand::Command { command, reply };
+        self.errands.send(errand).await.map_err(|_| ProposeError::NotLeader { hint: None })?;
         outcome.await.unwrap_or(Err(ProposeError::Unknown))
     }
 
@@ -351,7 +349,7 @@ impl Partition {
         }
         let (reply, admitted) = oneshot::channel();
         let earlier = self.earlier();
-        self.errands.send(Request::Retain { earlier, reply }).await.ok()?;
+        self.errands.send(Errand::Retain { earlier, reply }).await.ok()?;
         admitted.await.ok().flatten()
     }
 

@@ -3,10 +3,10 @@
 //! It owns the [`Sequencer`], which decides; the task only moves: requests in, entries to the
 //! engine, outcomes back. On a replica that does not lead it answers so.
 
+mod requests;
 mod steady;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,11 +22,13 @@ use tidelog_state::partition::{
     Answer, BatchAnswer, Command, Decision, Sequencer, Settlement, State,
 };
 use tidelog_types::batch::Info;
-use tidelog_types::{ErrorCode, NodeId, Offset, Term, Timestamp};
+use tidelog_types::{Term, Timestamp};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 use tracing::{debug, error};
 
+pub(crate) use self::requests::{Append, Errand, Reply};
+pub use self::requests::{Appended, ProposeError};
 use self::steady::Steady;
 use crate::bulk::Bulk;
 use crate::clock::Clock;
@@ -53,98 +55,6 @@ const ENTRY_BATCHES_MAX: usize = 256;
 /// its quorum is silent.
 const RESTART_PAUSE: Duration = Duration::from_millis(20);
 
-/// Where an appended batch lies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
-    /// The offset of its first record.
-    pub base_offset: Offset,
-    /// The leader's clock when it was appended.
-    pub append_time: Timestamp,
-    /// It had been appended before; this is a resend.
-    pub duplicate: bool,
-}
-
-/// Why a batch or command was not taken, or what is not known of it.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum ProposeError {
-    /// Another node leads; nothing was written.
-    #[error("not the leader")]
-    NotLeader {
-        /// Who does, when known.
-        hint: Option<NodeId>,
-    },
-    /// The batch breaks a rule; nothing was written.
-    #[error("{0}")]
-    Rejected(ErrorCode),
-    /// Nothing was written; the same may succeed in a moment.
-    #[error("the leader cannot write now")]
-    Retry,
-    /// It may have been written; a resend tells.
-    #[error("the outcome is unknown")]
-    Unknown,
-    /// The partition's queue is full, or too much waits for the leader's disk; nothing was written.
-    #[error("the partition's queue is full")]
-    Overloaded,
-    /// The disk of the leader is nearly full; nothing was written.
-    #[error("the leader's disk is nearly full")]
-    StorageFull,
-    /// The disk of the leader does not answer; nothing was written.
-    #[error("the leader's disk does not answer")]
-    DiskHangs,
-}
-
-/// Whoever waits for the outcome of a batch.
-#[derive(Debug)]
-pub(crate) struct Reply {
-    outcome: oneshot::Sender<Result<Appended, ProposeError>>,
-    /// The room that the batch takes.
-    room: Box<dyn fmt::Debug + Send>,
-}
-
-impl Reply {
-    pub(crate) fn new(
-        outcome: oneshot::Sender<Result<Appended, ProposeError>>,
-        room: impl fmt::Debug + Send + 'static,
-    ) -> Self {
-        Self { outcome, room: Box::new(room) }
-    }
-
-    fn send(self, outcome: Result<Appended, ProposeError>) {
-        drop(self.room);
-        // Nobody may wait any more.
-        let _ = self.outcome.send(outcome);
-    }
-}
-
-/// What the task is asked for.
-#[derive(Debug)]
-pub(crate) enum Request {
-    /// Append a batch that was checked.
-    Append {
-        /// The whole batch.
-        batch: Bytes,
-        /// Its head.
-        info: Info,
-        /// Where the outcome goes.
-        reply: Reply,
-    },
-    /// Have all replicas do something.
-    Command {
-        /// What.
-        command: Command,
-        /// Where the outcome goes.
-        reply: oneshot::Sender<Result<(), ProposeError>>,
-    },
-    /// Ask whether retention may trigger at the present time.
-    Retain {
-        /// What has passed by any clock that is right.
-        earlier: Timestamp,
-        /// The time to trim by; `None` when this replica may not.
-        reply: oneshot::Sender<Option<Timestamp>>,
-    },
-}
-
 /// An entry's ordinal, the bytes of its batches, and what has become of it.
 type Settled = BoxFuture<'static, (u64, usize, Settlement)>;
 
@@ -153,9 +63,8 @@ pub(crate) struct Sequencing {
     replica: Replica<PartitionMachine>,
     clock: Arc<dyn Clock>,
     bulk: Arc<Bulk>,
-    requests: mpsc::Receiver<Request>,
-    /// Requests that are no batches, and overtake those.
-    errands: mpsc::Receiver<Request>,
+    appends: mpsc::Receiver<Append>,
+    errands: mpsc::Receiver<Errand>,
     leadership: watch::Receiver<Leadership>,
     sequencer: Option<Sequencer>,
     steady: Steady,
@@ -188,15 +97,15 @@ impl Sequencing {
         replica: Replica<PartitionMachine>,
         clock: Arc<dyn Clock>,
         bulk: Arc<Bulk>,
-        requests: mpsc::Receiver<Request>,
-        errands: mpsc::Receiver<Request>,
+        appends: mpsc::Receiver<Append>,
+        errands: mpsc::Receiver<Errand>,
     ) -> Self {
         let leadership = replica.leadership.clone();
         Self {
             replica,
             clock,
             bulk,
-            requests,
+            appends,
             errands,
             leadership,
             sequencer: None,
@@ -234,14 +143,14 @@ impl Sequencing {
                     self.settle(ordinal, settlement);
                 }
                 () = sleep(RESTART_PAUSE), if state == Some(State::Drained) => self.restart().await,
-                Some(request) = self.errands.recv(), if takes || stalled => {
-                    if stalled { self.refuse(request) } else { self.take(request).await }
+                Some(errand) = self.errands.recv(), if takes || stalled => {
+                    if stalled { errand.refuse(self.refusal()) } else { self.carry_out(errand).await }
                 }
-                request = self.requests.recv(), if takes_batches || stalled => {
-                    let Some(request) = request else { return };
+                append = self.appends.recv(), if takes_batches || stalled => {
+                    let Some(append) = append else { return };
                     // What waits behind entries that no quorum writes would wait for its deadline,
                     // with room in the node's budget; its sender had better look elsewhere.
-                    if stalled { self.refuse(request) } else { self.take(request).await }
+                    if stalled { append.reply.send(Err(self.refusal())) } else { self.take(append).await }
                 }
             }
         }
@@ -253,8 +162,8 @@ impl Sequencing {
         loop {
             tokio::select! {
                 biased;
-                Some(request) = self.errands.recv() => self.refuse(request),
-                Some(request) = self.requests.recv() => self.refuse(request),
+                Some(errand) = self.errands.recv() => errand.refuse(self.refusal()),
+                Some(append) = self.appends.recv() => append.reply.send(Err(self.refusal())),
                 else => return,
             }
         }
@@ -308,58 +217,60 @@ impl Sequencing {
         }
     }
 
-    fn refuse(&self, request: Request) {
+    /// Why nothing is taken now.
+    fn refusal(&self) -> ProposeError {
         let now = *self.leadership.borrow();
-        // A leader that is not ready yet is not another one's hint.
-        let hint = now.leader.filter(|leader| *leader != self.replica.me);
-        let refusal = if now.role == Role::Leader {
-            ProposeError::Retry
-        } else {
-            ProposeError::NotLeader { hint }
-        };
-        match request {
-            // Askers may have given up, in all three.
-            Request::Append { reply, .. } => reply.send(Err(refusal)),
-            Request::Command { reply, .. } => drop(reply.send(Err(refusal))),
-            Request::Retain { reply, .. } => drop(reply.send(None)),
+        if now.role == Role::Leader {
+            return ProposeError::Retry;
         }
+        // A leader that is not ready yet is not another one's hint.
+        ProposeError::NotLeader { hint: now.leader.filter(|leader| *leader != self.replica.me) }
     }
 
-    /// Takes a request and those behind it that fit in the same entry, then proposes the entry.
-    async fn take(&mut self, first: Request) {
+    fn has_sequencer(&self) -> bool {
+        self.sequencer.as_ref().is_some_and(|sequencer| sequencer.state() != State::Ended)
+    }
+
+    /// Takes a batch and those behind it that fit in the same entry, then proposes the entry.
+    async fn take(&mut self, first: Append) {
         let mut next = Some(first);
-        while let Some(request) = next {
-            if self.sequencer.as_ref().is_none_or(|sequencer| sequencer.state() == State::Ended) {
-                self.refuse(request);
-            } else {
-                match request {
-                    Request::Append { batch, info, reply } => {
-                        if !self.open.has_room(&batch, &info) {
-                            self.seal().await;
-                        }
-                        self.offer(batch, info, reply);
-                    }
-                    Request::Command { command, reply } => {
-                        self.seal().await;
-                        self.command(command, reply).await;
-                    }
-                    Request::Retain { earlier, reply } => {
-                        let now = self.clock.now();
-                        let sequencer = self.sequencer.as_mut();
-                        let admitted = sequencer.map(|it| it.admit_retention(now, earlier));
-                        if let Some(Err(jump)) = &admitted {
-                            debug!(group = %self.replica.group, %jump, "nothing is cleaned by time yet");
-                        }
-                        // The asker may have given up.
-                        let _ = reply.send(admitted.and_then(Result::ok).map(|()| now));
-                    }
+        while let Some(Append { batch, info, reply }) = next {
+            if self.has_sequencer() {
+                if !self.open.has_room(&batch, &info) {
+                    self.seal().await;
                 }
+                self.offer(batch, info, reply);
+            } else {
+                reply.send(Err(self.refusal()));
             }
             let full =
                 self.open.bytes >= ENTRY_BYTES_SOON || self.open.body.len() >= ENTRY_BATCHES_MAX;
-            next = if full { None } else { self.requests.try_recv().ok() };
+            next = if full { None } else { self.appends.try_recv().ok() };
         }
         self.seal().await;
+    }
+
+    /// No entry is open here: [`Sequencing::take`] has sealed its last.
+    async fn carry_out(&mut self, errand: Errand) {
+        if !self.has_sequencer() {
+            return errand.refuse(self.refusal());
+        }
+        match errand {
+            Errand::Command { command, reply } => self.command(command, reply).await,
+            // The asker may have given up.
+            Errand::Retain { earlier, reply } => drop(reply.send(self.time_to_clean(earlier))),
+        }
+    }
+
+    fn time_to_clean(&mut self, earlier: Timestamp) -> Option<Timestamp> {
+        let now = self.clock.now();
+        match self.sequencer.as_mut()?.admit_retention(now, earlier) {
+            Ok(()) => Some(now),
+            Err(jump) => {
+                debug!(group = %self.replica.group, %jump, "nothing is cleaned by time yet");
+                None
+            }
+        }
     }
 
     fn offer(&mut self, batch: Bytes, info: Info, reply: Reply) {

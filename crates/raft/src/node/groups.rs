@@ -84,7 +84,7 @@ impl Node {
         let replica =
             self.open_group(group, log_config, machine, applied.clone(), founding, voters).await?;
 
-        let (requests, queue) = mpsc::channel(QUEUE_REQUESTS_MAX);
+        let (appends, queue) = mpsc::channel(QUEUE_REQUESTS_MAX);
         let (errands, sent) = mpsc::channel(QUEUE_REQUESTS_MAX);
         let (clock, bulk) = (Arc::clone(&self.shared.env.clock), Arc::clone(&self.shared.bulk));
         let sequencing = Sequencing::new(replica.clone(), clock, bulk, queue, sent);
@@ -107,7 +107,7 @@ impl Node {
             view: upkeep::follow_view(&replica.log, applied.clone()),
             progress: applied,
             replica,
-            requests,
+            appends,
             errands,
             executor: Arc::clone(&self.shared.env.executor),
             config: Arc::new(Mutex::new(config)),

@@ -101,6 +101,7 @@ async fn a_trim_overtakes_the_batches_that_are_held_back() {
     let (hot, quiet) = (cluster.partition(NODE), neighbour(&cluster).await);
     let before = entries(hot);
     cluster.valve(NODE).hold();
+    let began = Instant::now();
     write_lightly(&quiet, 0).await;
     let held: Vec<_> = (1..9).map(|sequence| enqueue(hot, sequence, &heavy())).collect();
     until("the first is on its way", || entries(hot) > before).await;
@@ -109,6 +110,9 @@ async fn a_trim_overtakes_the_batches_that_are_held_back() {
         async move { hot.trim(Offset(1)).await }
     });
     until("the trim is on its way", || entries(hot) > before + 1).await;
+    write_lightly(&quiet, 1).await;
+    let is_alone = entries(hot) == before + 2;
+    assert!(is_alone || began.elapsed() >= LIGHT_FOR, "batches have slipped in behind the trim");
     cluster.valve(NODE).release();
     timeout(PATIENCE, trim).await.unwrap().unwrap().unwrap();
     timeout(PATIENCE, try_join_all(held)).await.unwrap().unwrap();
