@@ -14,6 +14,7 @@ mod values;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use tidelog_raft::BulkLimits;
 use tidelog_types::BrokerId;
 
 use crate::environment::ListenerName;
@@ -180,6 +181,7 @@ impl Default for Config {
             bind: HostPort { host: "127.0.0.1".to_owned(), port },
             advertised: None,
         };
+        let bulk = BulkLimits::default();
         Self {
             broker_id: None,
             data_dir: PathBuf::new(),
@@ -195,7 +197,7 @@ impl Default for Config {
                 in_flight_bytes: ByteSize::mib(64),
                 in_flight_bytes_per_partition: ByteSize::mib(16),
                 partition_rate_max: ByteSize(0),
-                bulk_write_bytes: ByteSize(512 << 10),
+                bulk_write_bytes: ByteSize(bulk.write_bytes as u64),
                 fetch_bytes: ByteSize::mib(64),
                 receive_bytes: ByteSize::mib(64),
                 calls: 4096,
@@ -214,7 +216,7 @@ impl Default for Config {
                 flush_threads: 8,
                 read_threads: 4,
                 read_rate_max: ByteSize(0),
-                read_percent: 10,
+                read_percent: bulk.read_percent,
                 tail_cache: ByteSize::mib(64),
                 commands_segment: ByteSize::mib(4),
                 free_min: ByteSize::mib(512),

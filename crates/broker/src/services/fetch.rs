@@ -295,8 +295,7 @@ impl Fetch {
             return Ok(Step::Answer(self.response(view, leadership, Vec::new())));
         }
         let due = Instant::now() >= deadline;
-        let paused = self.partition.pause_until(self.pause, self.next);
-        let held = self.partition.read_due(self.next).max(paused);
+        let held = self.partition.read_due(self.pause, self.next);
         if self.credit > 0 && self.next < view.readable && held.is_none() {
             let read = self.read().await?;
             let bytes = read.bytes();

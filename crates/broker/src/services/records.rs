@@ -14,6 +14,7 @@ use tidelog_proto::v1::{
     Error, FetchRecordsRequest, FetchRecordsResponse, FetchedRecord, ProduceRecordsRequest,
     ProduceRecordsResponse, ProduceRecordsResult, Record, RecordHeader,
 };
+use tidelog_raft::ReadPause;
 use tidelog_types::batch::{self, Builder, Codec, NewRecord};
 use tidelog_types::{ErrorCode, GroupId, Kind, Offset, Timestamp};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -357,7 +358,7 @@ async fn read_here(
     let wait = Instant::now() + wanted.wait;
     // Nothing in time is no error: the answer is empty.
     let _ = timeout_at(wait, changes.wait_for(|view| view.readable > start)).await;
-    if let Some(due) = partition.read_due(start) {
+    if let Some(due) = partition.read_due(ReadPause::default(), start) {
         sleep_until(due).await;
     }
     // Only now: whoever just waits takes nobody's place.

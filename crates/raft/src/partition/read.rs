@@ -53,7 +53,8 @@ impl Partition {
         self.read_for(None, from, bytes_max).await
     }
 
-    /// As [`Partition::read`], for a reader that goes on and gives way to light writes: see [`Partition::pause_until`].
+    /// As [`Partition::read`], for a reader that goes on and gives way to light writes: it takes `pause` to
+    /// [`Partition::read_due`].
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -113,22 +114,15 @@ impl Partition {
         Ok(read)
     }
 
-    /// Until when a consumer must wait before it reads at `from`, to keep to
-    /// [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max); `None` when it need not, as for all that is in memory.
+    /// Until when a consumer must wait before it reads at `from`; `None` when it need not, as for all that is in memory.
+    ///
+    /// That keeps to [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max), and by the `pause` of its last read to
+    /// [`BulkLimits::read_percent`](crate::BulkLimits::read_percent). A pause may be over sooner, when more can be read.
     #[must_use]
-    pub fn read_due(&self, from: Offset) -> Option<Instant> {
-        self.reads.as_ref()?.due().filter(|_| self.is_in_files_only(from))
-    }
-
-    /// The same, to keep to [`BulkLimits::read_percent`](crate::BulkLimits::read_percent). It may be over sooner, when more
-    /// can be read.
-    #[must_use]
-    pub fn pause_until(&self, pause: ReadPause, from: Offset) -> Option<Instant> {
-        pause.until(self.now().readable).filter(|_| self.is_in_files_only(from))
-    }
-
-    fn is_in_files_only(&self, offset: Offset) -> bool {
-        offset < self.now().readable && !self.replica.log.is_in_memory(offset)
+    pub fn read_due(&self, pause: ReadPause, from: Offset) -> Option<Instant> {
+        let readable = self.now().readable;
+        let due = self.reads.as_ref().and_then(|reads| reads.due()).max(pause.until(readable));
+        due.filter(|_| from < readable && !self.replica.log.is_in_memory(from))
     }
 
     /// Where the records end that were written under `term` or before it, at the latest; `None` in a log that never had any.
