@@ -140,7 +140,8 @@ fn pressure_tells_the_latency_beside_each_kind() {
     ]);
     let beside = item["beside"].as_array().unwrap();
     let kinds: Vec<_> = beside.iter().map(|beside| beside["pressure"].as_str().unwrap()).collect();
-    assert_eq!(kinds, ["nothing", "a slow consumer", "cold reads", "a hot partition"]);
+    let other = "as much written by another program";
+    assert_eq!(kinds, ["nothing", "a slow consumer", "cold reads", "a hot partition", other]);
     beside.iter().for_each(are_sane);
     assert!((number(&beside[0], "p99_ratio") - 1.0).abs() < 1e-9, "{item}");
 }

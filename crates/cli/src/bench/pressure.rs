@@ -4,6 +4,7 @@
 //! then beside each kind of pressure in turn, over and over, so that what changes in the course of the
 //! measurement hits all. Brokers, loads and readers share one machine: where that is busy, so is everybody.
 
+mod bystander;
 mod press;
 
 use std::path::{Path, PathBuf};
@@ -81,6 +82,9 @@ impl PressureArgs {
 /// Bytes of each value.
 const VALUE_BYTES: u32 = 1_024;
 
+/// Of each partition.
+const REPLICAS: u32 = 3;
+
 /// What was measured.
 #[derive(Debug, Serialize)]
 struct Report {
@@ -144,7 +148,7 @@ async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<R
     let cluster = nodes::start_with(dir, args.nodes, args.settings()).await?;
     let client = nodes::connect(globals, &cluster).await?;
     let quiet = create(&client, "quiet", args.partitions).await?;
-    let pressures = Pressure::all(globals, &cluster, &client, args.stored).await?;
+    let pressures = Pressure::all(globals, args, dir, &cluster, &client).await?;
     let load = Quiet { globals, cluster: &cluster, topic: quiet, args };
     load.run().await?;
 
@@ -180,7 +184,7 @@ async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<R
 
 async fn create(client: &Client, name: &str, partitions: u32) -> Result<Topic, Failure> {
     let name = TopicName::new(name).expect("it is a topic name");
-    let new = NewTopic::new(name.clone()).partitions(partitions).replication_factor(3);
+    let new = NewTopic::new(name.clone()).partitions(partitions).replication_factor(REPLICAS);
     let partitions = topic::create(client, new).await?;
     Ok(Topic { name, partitions })
 }

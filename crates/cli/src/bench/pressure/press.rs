@@ -23,7 +23,8 @@ use super::super::source::Plan;
 use super::super::topic::Topic;
 use super::super::verify::{bytes_of, next_batch};
 use super::super::watched::Counter;
-use super::{VALUE_BYTES, create};
+use super::bystander::Bystander;
+use super::{PressureArgs, VALUE_BYTES, create};
 use crate::Failure;
 use crate::args::Globals;
 use crate::local::LocalCluster;
@@ -55,6 +56,8 @@ enum Kind {
     ColdReads(Stored),
     /// One partition of another topic takes records as fast as acks come.
     HotPartition(Topic),
+    /// Not the brokers but another program writes as much, to compare with.
+    Bystander(Bystander),
 }
 
 /// A topic that holds something.
@@ -65,14 +68,14 @@ struct Stored {
     replicas: Vec<PathBuf>,
 }
 
-impl Pressure {
-    /// One of each kind, on a cluster that is given so many megabytes to read.
-    pub(super) async fn all(
+impl Stored {
+    /// Creates the topic, and writes so many megabytes to it.
+    async fn fill(
         globals: &Globals,
         cluster: &LocalCluster,
         client: &Client,
         megabytes: u64,
-    ) -> Result<[Self; 3], Failure> {
+    ) -> Result<Self, Failure> {
         let topic = create(client, "stored", STORED_PARTITIONS).await?;
         let plan = Plan {
             records: Some(megabytes * 1_000_000 / u64::from(VALUE_BYTES)),
@@ -89,17 +92,35 @@ impl Pressure {
             brokers.map(move |broker| broker.data_dir().join(group.to_string()))
         };
         let replicas = groups.flat_map(on_all).collect();
-        let stored = Stored { topic, replicas };
-        let hot = create(client, "hot", 1).await?;
-        let kinds =
-            [Kind::SlowConsumer(stored.clone()), Kind::ColdReads(stored), Kind::HotPartition(hot)];
+        Ok(Self { topic, replicas })
+    }
+}
+
+impl Pressure {
+    /// One of each kind, in the order of their turns, on the cluster in `dir`.
+    pub(super) async fn all(
+        globals: &Globals,
+        args: &PressureArgs,
+        dir: &Path,
+        cluster: &LocalCluster,
+        client: &Client,
+    ) -> Result<[Self; 4], Failure> {
         let pressure = |kind| Self {
             kind,
             globals: globals.clone(),
             brokers: cluster.bootstrap(),
             counter: Arc::default(),
         };
-        Ok(kinds.map(pressure))
+        let stored = Stored::fill(globals, cluster, client, args.stored).await?;
+        let hot = pressure(Kind::HotPartition(create(client, "hot", 1).await?));
+        let bystander =
+            Bystander::new(dir, Arc::clone(&hot.counter), Duration::from_secs(args.seconds));
+        Ok([
+            pressure(Kind::SlowConsumer(stored.clone())),
+            pressure(Kind::ColdReads(stored)),
+            hot,
+            pressure(Kind::Bystander(bystander)),
+        ])
     }
 
     pub(super) const fn name(&self) -> &'static str {
@@ -107,6 +128,7 @@ impl Pressure {
             Kind::SlowConsumer(_) => "a slow consumer",
             Kind::ColdReads(_) => "cold reads",
             Kind::HotPartition(_) => "a hot partition",
+            Kind::Bystander(_) => "as much written by another program",
         }
     }
 
@@ -165,6 +187,10 @@ impl Pressure {
                 let payloads = Payloads::random(VALUE_BYTES);
                 let sources = plan.start(&[client], |_, _| Acks::new(payloads.clone())).await?;
                 sources.join().await.map(drop)
+            }
+            Kind::Bystander(bystander) => {
+                let written = bystander.write(&self.counter).await;
+                written.map_err(|err| Failure::because("write beside the brokers", &err))
             }
         }
     }
