@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tidelog_log::OpenError;
 use tidelog_log::disk::{DataLock, LockError};
 use tidelog_raft::{
@@ -136,7 +137,14 @@ impl Broker {
     ///
     /// # Errors
     /// See [`StartError`].
-    pub async fn start(mut config: Config, env: Environment) -> Result<Self, StartError> {
+    // The body of an `async fn` is compiled in the crate that polls it. Boxing keeps the whole
+    // broker from being compiled again in every crate that starts one.
+    #[inline(never)]
+    pub fn start(config: Config, env: Environment) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::bind_and_serve(config, env))
+    }
+
+    async fn bind_and_serve(mut config: Config, env: Environment) -> Result<Self, StartError> {
         config.check()?;
         let (lock, mut identity) = open_data_dir(&config, &env).await?;
         let mut bound = BTreeMap::new();
