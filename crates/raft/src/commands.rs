@@ -8,7 +8,6 @@ use tidelog_types::{ErrorCode, NodeId};
 use crate::clock::Clock;
 use crate::config::{Outcome, Proposal};
 use crate::replica::{Refused, Replica};
-use crate::store::applier::Machine;
 
 /// The largest command. The log refuses an entry that is too large, and an engine whose log refuses an
 /// entry stops; so it is refused before anybody has seen it.
@@ -38,8 +37,8 @@ pub enum CommandError {
 
 /// Proposes a command and waits until it is applied here. Leader only. Cancelling forgets the
 /// outcome, not the command.
-pub(crate) async fn propose<M: Machine>(
-    replica: &Replica<M>,
+pub(crate) async fn propose(
+    replica: &Replica,
     clock: &dyn Clock,
     body: Bytes,
 ) -> Result<Outcome, CommandError> {
@@ -65,7 +64,7 @@ pub(crate) async fn propose<M: Machine>(
 }
 
 /// Waits until everything committed before the call is applied here. Leader only.
-pub(crate) async fn linearize<M: Machine>(replica: &Replica<M>) -> Result<(), CommandError> {
+pub(crate) async fn linearize(replica: &Replica) -> Result<(), CommandError> {
     replica.linearize().await.map_err(|refused| match refused {
         Refused::NotLeader(hint) => CommandError::NotLeader { hint },
         Refused::Other(_) => CommandError::Unknown,

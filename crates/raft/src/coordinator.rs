@@ -13,12 +13,11 @@ use crate::leadership::Leadership;
 use crate::members::{MemberError, MemberStep, Target};
 use crate::partition::{TransferError, transferred};
 use crate::replica::{Campaigner, RaftStatus, Replica};
-use crate::store::machines::CoordinatorMachine;
 
 /// A coordinator's replica. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Coordinator {
-    pub(crate) replica: Replica<CoordinatorMachine>,
+    pub(crate) replica: Replica,
     pub(crate) machine: Arc<RwLock<Machine>>,
     pub(crate) changes: watch::Receiver<u64>,
     pub(crate) clock: Arc<dyn Clock>,

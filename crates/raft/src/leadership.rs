@@ -16,7 +16,7 @@ use tracing::{error, info};
 use crate::config::TypeConfig;
 use crate::latest::latest;
 use crate::quiescence::Quiescence;
-use crate::store::applier::{Applier, Machine};
+use crate::store::applier::Applier;
 use crate::store::machines::Progress;
 
 /// What a replica is in its group now.
@@ -58,10 +58,10 @@ const READY_CHECK: Duration = Duration::from_millis(10);
 
 /// Tells who leads, as it changes, until the engine stops. Gives the other voters if they are without a leader then, for it
 /// has failed while it led: those first that had most of the log.
-pub(crate) async fn follow_leadership<M: Machine>(
+pub(crate) async fn follow_leadership(
     log: Weak<Log>,
     group: GroupId,
-    raft: Raft<TypeConfig, Applier<M>>,
+    raft: Raft<TypeConfig, Applier>,
     mut progress: watch::Receiver<Progress>,
     quiescence: Arc<Quiescence>,
     sender: watch::Sender<Leadership>,
@@ -126,7 +126,7 @@ pub(crate) async fn follow_leadership<M: Machine>(
 }
 
 /// Why an engine that has ended did so, unless it was told to.
-pub(crate) fn failure<M: Machine>(raft: &Raft<TypeConfig, Applier<M>>) -> Option<String> {
+pub(crate) fn failure(raft: &Raft<TypeConfig, Applier>) -> Option<String> {
     match latest(&raft.metrics(), |metrics| metrics.running_state.clone()) {
         Err(Fatal::Stopped) => None,
         Err(fatal) => Some(fatal.to_string()),
@@ -143,8 +143,8 @@ pub(crate) fn heirs(metrics: &RaftMetrics<TypeConfig>, me: NodeId) -> Vec<NodeId
     heirs
 }
 
-fn look<M: Machine>(
-    raft: &Raft<TypeConfig, Applier<M>>,
+fn look(
+    raft: &Raft<TypeConfig, Applier>,
     server: &openraft::metrics::RaftServerMetrics<TypeConfig>,
     progress: &watch::Receiver<Progress>,
     quiescence: &Quiescence,

@@ -15,7 +15,6 @@ use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
 use crate::config::{LeaderId, Members, StoredMembership, position};
 use crate::leadership::Role;
 use crate::replica::{Campaigner, Refused, Replica};
-use crate::store::applier::Machine;
 
 /// Entries that a learner may lack when it is given its vote. More: a majority may wait for it longer.
 /// Fewer: under load it comes close enough later.
@@ -87,7 +86,7 @@ impl Next {
     }
 }
 
-impl<M: Machine> Replica<M> {
+impl Replica {
     /// Takes one step towards `target`, which must have been asked for after this node was elected in
     /// `term`. Leader only. Cancelling may leave the change half done; the next step finishes it.
     pub(crate) async fn step_towards(

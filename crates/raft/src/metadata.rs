@@ -13,12 +13,12 @@ use crate::leadership::Leadership;
 use crate::members::{MemberError, MemberStep, Target};
 use crate::partition::{TransferError, transferred};
 use crate::replica::{Campaigner, RaftStatus, Replica};
-use crate::store::machines::{MetadataMachine, Progress};
+use crate::store::machines::Progress;
 
 /// The metadata group. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Metadata {
-    pub(crate) replica: Replica<MetadataMachine>,
+    pub(crate) replica: Replica,
     pub(crate) machine: watch::Receiver<Arc<Machine>>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) clock: Arc<dyn Clock>,

@@ -28,7 +28,7 @@ use crate::node::Suspect;
 use crate::replica::{Campaigner, RaftStatus, Refused, Replica};
 use crate::sequencing::{Append, Appended, Errand, ProposeError, Reply};
 use crate::space::DiskSpace;
-use crate::store::machines::{PartitionMachine, Progress};
+use crate::store::machines::Progress;
 use crate::throttle::ReadShare;
 
 /// Requests that may wait for a partition's sequencer; beyond, it is overloaded.
@@ -137,7 +137,7 @@ impl View {
 /// A partition's replica. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Partition {
-    pub(crate) replica: Replica<PartitionMachine>,
+    pub(crate) replica: Replica,
     pub(crate) appends: mpsc::Sender<Append>,
     /// For all but batches: it must not wait behind those of a partition that gives way.
     pub(crate) errands: mpsc::Sender<Errand>,

@@ -38,7 +38,7 @@ use crate::link::server::Port;
 use crate::peers::Peers;
 use crate::pulse::Pulse;
 use crate::quiescence::{Led, Quiescence};
-use crate::store::applier::{Applier, Machine, as_snapshot};
+use crate::store::applier::{Applier, as_snapshot};
 use crate::store::machines::Progress;
 
 /// Where a replica's Raft stands, for people.
@@ -78,10 +78,11 @@ pub(crate) struct Others {
 }
 
 /// A group's engine. Clones share it.
-pub(crate) struct Replica<M: Machine> {
+#[derive(Clone)]
+pub(crate) struct Replica {
     pub(crate) group: GroupId,
     pub(crate) me: NodeId,
-    pub(crate) raft: Raft<TypeConfig, Applier<M>>,
+    pub(crate) raft: Raft<TypeConfig, Applier>,
     pub(crate) log: Arc<Log>,
     /// Takes part in elections once its log goes so far: it did before.
     owed: Arc<Owed>,
@@ -95,25 +96,7 @@ pub(crate) struct Replica<M: Machine> {
     closing: Arc<watch::Sender<bool>>,
 }
 
-impl<M: Machine> Clone for Replica<M> {
-    fn clone(&self) -> Self {
-        Self {
-            group: self.group,
-            me: self.me,
-            raft: self.raft.clone(),
-            log: Arc::clone(&self.log),
-            owed: Arc::clone(&self.owed),
-            leadership: self.leadership.clone(),
-            quiescence: Arc::clone(&self.quiescence),
-            refusals: Arc::clone(&self.refusals),
-            succession: Arc::clone(&self.succession),
-            rounds: Arc::clone(&self.rounds),
-            closing: Arc::clone(&self.closing),
-        }
-    }
-}
-
-impl<M: Machine> fmt::Debug for Replica<M> {
+impl fmt::Debug for Replica {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replica").field("group", &self.group).finish_non_exhaustive()
     }
@@ -128,10 +111,10 @@ pub(crate) enum Refused {
     Other(String),
 }
 
-impl<M: Machine> Replica<M> {
+impl Replica {
     /// Wraps an engine and follows its leadership until the engine stops.
     pub(crate) fn new(
-        raft: Raft<TypeConfig, Applier<M>>,
+        raft: Raft<TypeConfig, Applier>,
         log: Arc<Log>,
         owed: LogIndex,
         progress: watch::Receiver<Progress>,
@@ -289,7 +272,7 @@ pub(crate) trait Member: Send + Sync + fmt::Debug {
     fn stop(&self) -> BoxFuture<'static, ()>;
 }
 
-impl<M: Machine> Member for Replica<M> {
+impl Member for Replica {
     fn misses_leader(&self) -> bool {
         Self::misses_leader(self)
     }
@@ -427,7 +410,7 @@ impl<M: Machine> Member for Replica<M> {
     }
 }
 
-impl<M: Machine> Port for Replica<M> {
+impl Port for Replica {
     fn append(
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,

@@ -35,7 +35,6 @@ use crate::clock::Clock;
 use crate::config::{LeaderId, Outcome, Proposal, Records};
 use crate::leadership::{Leadership, Role};
 use crate::replica::Replica;
-use crate::store::machines::PartitionMachine;
 
 /// Entries of one partition that may be on their way. Fewer: a slow disk is not kept busy. More:
 /// small batches travel one by one where they could share an entry.
@@ -60,7 +59,7 @@ type Settled = BoxFuture<'static, (u64, usize, Settlement)>;
 
 /// The task's state.
 pub(crate) struct Sequencing {
-    replica: Replica<PartitionMachine>,
+    replica: Replica,
     clock: Arc<dyn Clock>,
     bulk: Arc<Bulk>,
     appends: mpsc::Receiver<Append>,
@@ -94,7 +93,7 @@ impl Open {
 
 impl Sequencing {
     pub(crate) fn new(
-        replica: Replica<PartitionMachine>,
+        replica: Replica,
         clock: Arc<dyn Clock>,
         bulk: Arc<Bulk>,
         appends: mpsc::Receiver<Append>,
@@ -373,20 +372,16 @@ impl Sequencing {
 }
 
 /// A copy of the applied machine; `None` when the engine has stopped.
-async fn machine(replica: Replica<PartitionMachine>) -> Option<tidelog_state::partition::Machine> {
-    let copy = replica
-        .raft
-        .with_state_machine(|applier| Box::pin(std::future::ready(applier.machine.state.clone())));
-    copy.await.ok()
+async fn machine(replica: Replica) -> Option<tidelog_state::partition::Machine> {
+    let copy = replica.raft.with_state_machine(|applier| {
+        Box::pin(std::future::ready(applier.machine.partition().cloned()))
+    });
+    copy.await.ok()?
 }
 
 /// Proposes, fenced by the term: a leader of a later term, this node included, refuses it. Resolves
 /// once the engine has taken the proposal; the inner future is its outcome.
-async fn propose(
-    replica: Replica<PartitionMachine>,
-    proposal: Proposal,
-    term: Term,
-) -> BoxFuture<'static, Proposed> {
+async fn propose(replica: Replica, proposal: Proposal, term: Term) -> BoxFuture<'static, Proposed> {
     replica.rouse().await;
     let (responder, outcome) = ProgressResponder::complete_only();
     let write = replica.raft.write(proposal).with_leader(LeaderId::new(term.0));

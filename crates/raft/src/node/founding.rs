@@ -19,7 +19,6 @@ use tracing::debug;
 
 use crate::config::Entry;
 use crate::replica::{Member, Replica};
-use crate::store::applier::Machine;
 use crate::store::entry;
 
 /// What a node does for a group as it opens its replica.
@@ -72,7 +71,7 @@ pub(super) async fn write_if_missing(log: &Arc<Log>, first: NewEntry) -> io::Res
 
 /// Stands for the first election until somebody leads, by asking first: no vote is spent on voters that are
 /// not there yet.
-pub(super) async fn stand_first<M: Machine>(replica: Replica<M>) {
+pub(super) async fn stand_first(replica: Replica) {
     stand(&replica, iter::once(Duration::ZERO), || true).await;
     let pauses = (1..FIRST_ELECTION_TRIES).map(|tried| FIRST_ELECTION_PAUSE * (1 << (tried - 1)));
     // Where many groups are founded answers take longer than this, and a new try ends an election that is only slow.
@@ -83,7 +82,7 @@ pub(super) async fn stand_first<M: Machine>(replica: Replica<M>) {
 
 /// Stands for election until somebody leads: where all voters come back at once nobody has died that others
 /// could stand in for, and election timeouts are long.
-pub(super) async fn stand_without_a_leader<M: Machine>(replica: Replica<M>) {
+pub(super) async fn stand_without_a_leader(replica: Replica) {
     let before = replica.voters().iter().take_while(|voter| **voter != replica.me).count();
     let first = LEADERLESS_FIRST + LEADERLESS_STEP * before as u32;
     let pauses = iter::successors(Some(first), |pause| Some((*pause * 2).min(LEADERLESS_MAX)));
@@ -91,8 +90,8 @@ pub(super) async fn stand_without_a_leader<M: Machine>(replica: Replica<M>) {
 }
 
 /// Stands for election, by asking first, after each of the pauses in which nobody was heard to lead, if it `wants` to then.
-async fn stand<M: Machine>(
-    replica: &Replica<M>,
+async fn stand(
+    replica: &Replica,
     pauses: impl Iterator<Item = Duration>,
     wants: impl Fn() -> bool,
 ) {

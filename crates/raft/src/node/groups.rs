@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use futures_util::future::BoxFuture;
 use openraft::Raft;
 use tidelog_log as log;
 use tidelog_log::{Log, NewEntry, NewLog};
@@ -43,7 +44,7 @@ impl Node {
         let _opening = self.shared.opening.lock(group).await;
         let (machine, published) = watch::channel(Arc::default());
         let (progress, applied) = watch::channel(Progress::default());
-        let machine = MetadataMachine::new(machine, progress);
+        let machine = Box::new(MetadataMachine::new(machine, progress));
         let config = self.commands_log_config();
         let founding = if founders.is_some() { Founding::Leads } else { Founding::Over };
         let founders = founders.unwrap_or_default();
@@ -78,7 +79,7 @@ impl Node {
             return Ok(open);
         }
         let (progress, applied) = watch::channel(Progress::default());
-        let machine = PartitionMachine::new(progress);
+        let machine = Box::new(PartitionMachine::new(progress));
         let log_config = self.log_config(config.segment_bytes);
         let voters = voters.iter().copied().collect();
         let replica =
@@ -151,7 +152,7 @@ impl Node {
         let machine = Arc::new(RwLock::new(group::Machine::new()));
         let (tell, changes) = watch::channel(0);
         let (progress, applied) = watch::channel(Progress::default());
-        let driven = CoordinatorMachine::new(Arc::clone(&machine), tell, progress);
+        let driven = Box::new(CoordinatorMachine::new(Arc::clone(&machine), tell, progress));
         let config = self.commands_log_config();
         let voters = voters.iter().copied().collect();
         let replica = self.open_group(group, config, driven, applied, founding, voters).await?;
@@ -255,7 +256,7 @@ impl Node {
     }
 
     /// Lets the other nodes reach a replica, and has it stand for the group's first election.
-    fn host<M: Machine>(&self, replica: &Replica<M>, kind: Kind, founding: Founding) {
+    fn host(&self, replica: &Replica, kind: Kind, founding: Founding) {
         let hosted =
             Hosted { port: Arc::new(replica.clone()), member: Arc::new(replica.clone()), kind };
         let mut groups = self.shared.groups.write().unwrap_or_else(PoisonError::into_inner);
@@ -273,15 +274,30 @@ impl Node {
         }
     }
 
-    async fn open_group<M: Machine>(
+    /// The body of an `async fn` is compiled in the crate that polls it. This box keeps openraft
+    /// from being compiled again in every crate that opens a Raft group.
+    #[inline(never)]
+    fn open_group(
         &self,
         group: GroupId,
         config: log::Config,
-        machine: M,
+        machine: Box<dyn Machine>,
         progress: watch::Receiver<Progress>,
         founding: Founding,
         voters: BTreeSet<NodeId>,
-    ) -> Result<Replica<M>, Error> {
+    ) -> BoxFuture<'_, Result<Replica, Error>> {
+        Box::pin(self.start_replica(group, config, machine, progress, founding, voters))
+    }
+
+    async fn start_replica(
+        &self,
+        group: GroupId,
+        config: log::Config,
+        machine: Box<dyn Machine>,
+        progress: watch::Receiver<Progress>,
+        founding: Founding,
+        voters: BTreeSet<NodeId>,
+    ) -> Result<Replica, Error> {
         let shared = &self.shared;
         // Who had a replica once and gave it up is no founder, whatever old news says.
         let was_here = shared.votes.get(group).is_some_and(|record| {
@@ -322,7 +338,7 @@ impl Node {
             log.has_reached(owed) || canary!(ForgottenLogVotes),
         );
         let (damage, timers) = (store.damage(), Arc::clone(&store.timers));
-        let raft: Raft<TypeConfig, Applier<M>> =
+        let raft: Raft<TypeConfig, Applier> =
             Raft::new(me, settings, network, store, applier).await.map_err(|err| {
                 // The engine looks at entries which recovery has not read, for it needs none of them.
                 match damage.get().cloned() {

@@ -131,7 +131,7 @@ impl Partition {
     /// The replica has stopped.
     pub async fn term_end(&self, term: Term) -> Result<Option<Offset>, ReadError> {
         let end = self.replica.raft.with_state_machine(move |applier| {
-            let state = &applier.machine.state;
+            let state = applier.machine.partition().expect("a partition has a partition machine");
             let end = state.epoch_end(term).map(|(_, end)| end);
             Box::pin(std::future::ready(end.or_else(|| state.first_epoch_start())))
         });

@@ -18,7 +18,6 @@ use tokio::time::timeout;
 use super::{Member, Replica};
 use crate::config::Vote;
 use crate::link::wire;
-use crate::store::applier::Machine;
 
 /// How long a voter may take to say that it follows, its next connection included.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -60,7 +59,7 @@ impl Rounds {
     }
 }
 
-impl<M: Machine> Replica<M> {
+impl Replica {
     /// Whether a majority follows this leader after the call began.
     pub(super) async fn is_followed(&self) -> Result<bool, String> {
         let ask = || {

@@ -11,7 +11,7 @@ use tracing::{info, warn};
 
 use super::Replica;
 use crate::config::{TypeConfig, Vote, position};
-use crate::store::applier::{Applier, Machine};
+use crate::store::applier::Applier;
 
 /// How often a replica that lacks something is looked at: whether it has all that it had.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -76,7 +76,7 @@ impl Owed {
     }
 }
 
-impl<M: Machine> Replica<M> {
+impl Replica {
     /// Refuses to stand for election with less than was held when the replica was given up, or than it has acked to
     /// the present leader.
     ///
@@ -122,11 +122,7 @@ impl<M: Machine> Replica<M> {
     }
 }
 
-async fn stand_when_whole<M: Machine>(
-    raft: Raft<TypeConfig, Applier<M>>,
-    log: Weak<Log>,
-    owed: Arc<Owed>,
-) {
+async fn stand_when_whole(raft: Raft<TypeConfig, Applier>, log: Weak<Log>, owed: Arc<Owed>) {
     while let Some(log) = log.upgrade() {
         {
             // Held until it is told, so that nothing is lost in between.

@@ -14,7 +14,6 @@ use crate::config::{LogId, position};
 use crate::latest::latest;
 use crate::leadership::Role;
 use crate::quiescence::Led;
-use crate::store::applier::Machine;
 
 /// How old the last answer of a member may be to a leader that offers it to sleep.
 const HEARD_MAX: Duration = Duration::from_secs(1);
@@ -33,7 +32,7 @@ pub(crate) struct SleepAfter {
     pub(crate) unused: Duration,
 }
 
-impl<M: Machine> Replica<M> {
+impl Replica {
     pub(super) fn has_idled(&self, after: SleepAfter) -> bool {
         let is_founded = self.log.last().is_some_and(|last| last.index == FOUNDED);
         let is_unused = is_founded && self.quiescence.has_never_slept();

@@ -22,7 +22,6 @@ use crate::config::{Entry, Members, Payload, TypeConfig, Vote, log_id, position}
 use crate::leadership::Role;
 use crate::link::wire;
 use crate::peers::Peers;
-use crate::store::applier::Machine;
 
 /// How long a transfer of leadership may take before another voter is made to campaign (H14).
 const TRANSFER_PATIENCE: Duration = Duration::from_millis(500);
@@ -174,7 +173,7 @@ impl Succession {
     }
 }
 
-impl<M: Machine> Replica<M> {
+impl Replica {
     /// Whether nobody leads that this node hears of. A leader that has restarted leads no more, and `asker` says of itself
     /// that it does not lead.
     fn lacks_leader(&self, asker: NodeId) -> bool {
@@ -407,7 +406,7 @@ impl<M: Machine> Replica<M> {
 const ALONE_TRIES: u32 = 20;
 const ALONE_PATIENCE: Duration = Duration::from_millis(500);
 
-impl<M: Machine> Replica<M> {
+impl Replica {
     /// See [`Member::go_on_alone`].
     pub(super) async fn lead_alone(
         &self,

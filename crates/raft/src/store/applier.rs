@@ -15,6 +15,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use tidelog_log::{Error, Frontier, Log, StartPoint};
+use tidelog_state::partition;
 use tidelog_types::{LogIndex, LogPosition, Offset, canary, failpoint};
 use tokio::sync::oneshot;
 use tracing::debug;
@@ -42,15 +43,22 @@ pub(crate) trait Machine: Send + Sync + 'static {
     fn publish(&mut self);
     /// Offset below which nothing need be kept; `None` keeps only what follows the newest start.
     fn retained_from(&self) -> Option<Offset>;
+    /// The partition state, if this is the machine of a partition.
+    fn partition(&self) -> Option<&partition::Machine> {
+        None
+    }
 }
 
-/// One group's state machine. `M` is the machine; the applier keeps its place in the log.
-pub(crate) struct Applier<M> {
+/// A Raft group's state machine and its position in the log.
+///
+/// The machine is boxed because openraft is generic over this type: a type parameter would compile
+/// all of openraft once for each kind of machine.
+pub(crate) struct Applier {
     log: Arc<Log>,
     executor: Arc<dyn Executor>,
     /// Reads start points.
     store: LogStore,
-    pub(crate) machine: M,
+    pub(crate) machine: Box<dyn Machine>,
     pub(crate) applied: Option<LogPosition>,
     /// The log's frontier right after `applied`.
     frontier: Frontier,
@@ -74,15 +82,15 @@ impl Current {
     }
 }
 
-impl<M> fmt::Debug for Applier<M> {
+impl fmt::Debug for Applier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Applier").field("applied", &self.applied).finish_non_exhaustive()
     }
 }
 
-impl<M: Machine> Applier<M> {
+impl Applier {
     /// The machine as the newest start point of the log has it; the engine applies what follows.
-    pub(crate) fn open(store: LogStore, machine: M) -> io::Result<Self> {
+    pub(crate) fn open(store: LogStore, machine: Box<dyn Machine>) -> io::Result<Self> {
         let (log, executor) = store.parts();
         let start = log.newest_start().map_err(io::Error::other)?;
         let mut applier = Self {
@@ -152,9 +160,7 @@ impl<M: Machine> Applier<M> {
         let oldest = needed.find(|segment| segment.started)?;
         (oldest.first_index > LogIndex::ZERO).then_some(oldest.first_index)
     }
-}
 
-impl<M: Machine> Applier<M> {
     /// Whether segments at the log's beginning could go.
     pub(crate) fn purge_due(&self) -> bool {
         let first = self.log.first_index();
@@ -171,7 +177,7 @@ pub(crate) fn as_snapshot(start: StartPoint) -> io::Result<Option<Snapshot>> {
     Ok(Some(Snapshot { meta, snapshot: start }))
 }
 
-impl<M: Machine> RaftStateMachine<TypeConfig> for Applier<M> {
+impl RaftStateMachine<TypeConfig> for Applier {
     type SnapshotData = StartPoint;
     type SnapshotBuilder = Builder;
 

@@ -35,7 +35,7 @@ impl Progress {
 /// A partition's machine, with its progress made visible.
 #[derive(Debug)]
 pub(crate) struct PartitionMachine {
-    pub(crate) state: partition::Machine,
+    state: partition::Machine,
     progress: watch::Sender<Progress>,
 }
 
@@ -46,6 +46,10 @@ impl PartitionMachine {
 }
 
 impl Machine for PartitionMachine {
+    fn partition(&self) -> Option<&partition::Machine> {
+        Some(&self.state)
+    }
+
     fn apply(&mut self, entry: &Entry) -> io::Result<Outcome> {
         let event = match &entry.payload {
             EntryPayload::Blank => partition::Event::Blank,

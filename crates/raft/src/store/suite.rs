@@ -116,7 +116,7 @@ impl RaftLogStorage<TypeConfig> for Padded {
 /// The suite wants a snapshot of whatever is applied; ours are where segments begin. This takes one
 /// of the state as it is, and leaves everything else to the applier.
 struct Pointed {
-    applier: Applier<MetadataMachine>,
+    applier: Applier,
     built: Arc<Mutex<Option<StartPoint>>>,
 }
 
@@ -209,7 +209,7 @@ impl StoreBuilder<TypeConfig, Padded, Pointed, ()> for Builder {
             watch::Sender::new(Arc::default()),
             watch::Sender::new(Progress::default()),
         );
-        let applier = Applier::open(store.clone(), machine).unwrap();
+        let applier = Applier::open(store.clone(), Box::new(machine)).unwrap();
         let store = Padded { store, padded: Arc::default() };
         Ok(((), store, Pointed { applier, built: Arc::default() }))
     }
