@@ -1,4 +1,4 @@
-//! Small filesystems that fill up, mounted for the test: for root only, elsewhere skipped with a line.
+//! Small filesystems that fill up, mounted for the test.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -17,14 +17,15 @@ use crate::stage::{PARTITIONS, Stage, TOPIC, acks_go_on, rounds, until};
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts `mib` MiB at `path`; `None` where that is not allowed.
-    fn mount(path: &Path, mib: u32) -> Option<Self> {
+    /// Mounts `mib` MiB at `path`.
+    fn mount(path: &Path, mib: u32) -> Self {
         fs::create_dir_all(path).unwrap();
         let options = format!("size={mib}m,mode=0755");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &options, "tidelog-e2e"]).arg(path);
-        let mounted = mount.output().is_ok_and(|output| output.status.success());
-        mounted.then(|| Self(path.to_owned()))
+        let mounted = mount.output().unwrap();
+        assert!(mounted.status.success(), "{mounted:?}");
+        Self(path.to_owned())
     }
 
     /// Takes space until so many bytes are left.
@@ -61,18 +62,14 @@ impl Drop for SmallDisk {
 
 /// A cluster whose brokers `small` have a small filesystem each, and take no records when less than
 /// `free_min` of it is left.
-async fn stage(small: &[u32], free_min: &str) -> Option<(Stage, Vec<SmallDisk>)> {
+async fn stage(small: &[u32], free_min: &str) -> (Stage, Vec<SmallDisk>) {
     let storage = format!("[storage]\nfree_min = \"{free_min}\"\n");
-    let stage = Stage::with(3, |setup| setup.settings = storage.parse().unwrap()).await;
+    let mut stage = Stage::with(3, |setup| setup.settings = storage.parse().unwrap()).await;
     let disks = small.iter().map(|id| SmallDisk::mount(stage.cluster.broker(*id).data_dir(), 48));
-    let disks: Option<Vec<SmallDisk>> = disks.collect();
-    if disks.is_none() {
-        println!("skipped: mounting a tmpfs is not allowed here");
-    }
-    let mut stage = Some(stage).filter(|_| disks.is_some())?;
+    let disks = disks.collect();
     stage.start_all().await;
     stage.create_topic().await;
-    Some((stage, disks?))
+    (stage, disks)
 }
 
 /// The processes of the brokers: the same ones as long as nobody was restarted, or gave up.
@@ -81,8 +78,9 @@ fn processes(stage: &Stage) -> Vec<Option<u32>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "mounts a tmpfs, which takes root"]
 async fn one_full_disk_stops_no_partition_and_comes_back_by_itself() {
-    let Some((mut stage, disks)) = stage(&[3], "0B").await else { return };
+    let (mut stage, disks) = stage(&[3], "0B").await;
     let (load, acks) = stage.load().await;
     acks_go_on(&load, 50).await;
     // It starts on a full disk, too, and goes on with it.
@@ -111,10 +109,11 @@ async fn one_full_disk_stops_no_partition_and_comes_back_by_itself() {
 
 /// Disks that are full to the last byte, by another program: with a floor and without one.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "mounts a tmpfs, which takes root"]
 async fn full_disks_everywhere_stop_acks_and_nobody_is_restarted() {
     let mut longest = Duration::ZERO;
     for free_min in ["0B", "4MiB"] {
-        let Some((mut stage, disks)) = stage(&[1, 2, 3], free_min).await else { return };
+        let (mut stage, disks) = stage(&[1, 2, 3], free_min).await;
         let before = processes(&stage);
         let (load, acks) = stage.load_at((20, Duration::from_millis(2))).await;
         for _ in 0..rounds(4) {
@@ -167,8 +166,9 @@ fn leaders(stage: &Stage) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "mounts a tmpfs, which takes root"]
 async fn a_nearly_full_disk_leads_nothing_and_stops_nobody() {
-    let Some((mut stage, disks)) = stage(&[3], "24MiB").await else { return };
+    let (mut stage, disks) = stage(&[3], "24MiB").await;
     let (load, acks) = stage.load_at((40, Duration::from_millis(1))).await;
     acks_go_on(&load, 50).await;
     // No followers' records either.
@@ -184,8 +184,9 @@ async fn a_nearly_full_disk_leads_nothing_and_stops_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "mounts a tmpfs, which takes root"]
 async fn nearly_full_disks_stop_records_alone_and_go_on_without_a_restart() {
-    let Some((mut stage, disks)) = stage(&[1, 2, 3], "16MiB").await else { return };
+    let (mut stage, disks) = stage(&[1, 2, 3], "16MiB").await;
     let before = processes(&stage);
     let (load, acks) = stage.load_at((20, Duration::from_millis(2))).await;
     let list = stage.cluster.bootstrap().join(",");

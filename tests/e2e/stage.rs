@@ -67,7 +67,7 @@ impl Stage {
         println!("seed {seed}: replay with TIDELOG_E2E_SEED={seed}");
         let dir = tempfile::Builder::new().prefix("tidelog-e2e-").tempdir().unwrap();
         let mut setup = Setup::new(dir.path(), nodes).unwrap();
-        setup.binary = PathBuf::from(BINARY);
+        setup.binary = std::env::var_os("TIDELOG_E2E_BROKER").unwrap_or(BINARY.into()).into();
         change(&mut setup);
         let cluster = LocalCluster::create(&setup).unwrap();
         let rng = StdRng::seed_from_u64(seed);
