@@ -1,5 +1,4 @@
 //! Brokers that cannot reach each other, or clients: symmetric, one-way, the leader alone, clients alone.
-//! Needs network namespaces, which take root; elsewhere it says so and tests nothing.
 
 use std::time::Duration;
 
@@ -7,8 +6,9 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 use tokio::time::sleep;
 
+use crate::command::run;
 use crate::network::{CLIENTS, Network};
-use crate::stage::{PARTITIONS, PATIENCE, Stage, acks_go_on, leader, rounds};
+use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, acks_go_on, leader, rounds, until};
 use crate::witness::Witness;
 
 const BROKERS: u32 = 3;
@@ -60,15 +60,8 @@ fn both_ways(network: &Network, one: u32, other: u32) {
     network.cut(other, one);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn brokers_that_cannot_reach_each_other_lose_nothing() {
-    let network = match Network::new(BROKERS) {
-        Ok(network) => network,
-        Err(why) => {
-            println!("skipped: no network namespaces here: {why}");
-            return;
-        }
-    };
+/// A cluster with the topic, each broker in a network namespace of its own.
+async fn cluster_in(network: &Network) -> Stage {
     let mut stage = Stage::with(BROKERS, |setup| {
         for (id, ports) in (1..).zip(&mut setup.ports) {
             ports.host = network.address(id);
@@ -78,6 +71,51 @@ async fn brokers_that_cannot_reach_each_other_lose_nothing() {
     .await;
     stage.start_all().await;
     stage.create_topic().await;
+    stage
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs network namespaces, which take root"]
+async fn a_one_way_firewall_causes_one_failover_and_shows_in_health() {
+    let network = Network::new(BROKERS).unwrap();
+    let mut stage = cluster_in(&network).await;
+    let (load, acks) = stage.load_at(PACE).await;
+    let client = stage.client().await;
+    acks_go_on(&load, 100).await;
+
+    let isolated = leader(&client, 0).await;
+    let others: Vec<u32> = (1..=BROKERS).filter(|id| *id != isolated).collect();
+    load.tide().watch(0);
+    for other in &others {
+        network.block_port(isolated, *other, stage.cluster.broker(*other).ports().internal);
+    }
+    until("another broker leads", async || leader(&client, 0).await != isolated).await;
+    acks_go_on(&load, 100).await;
+    println!("figure longest pause: {:?}", load.tide().longest_pause(0));
+
+    let address = stage.cluster.broker(others[0]).ports().client_address();
+    let (partition, to) = (format!("{TOPIC}/0"), isolated.to_string());
+    let transfer = ["partition", "transfer-leader", &partition, "--to", &to, "-b", &address];
+    run(&transfer).refused(1, &["cannot connect to a majority"]);
+    until("health names both broken directions", async || {
+        let health = run(&["cluster", "health", "-o", "table", "-b", &address]);
+        let names = |to| format!("broker {isolated} cannot connect to broker {to}");
+        health.code == 10 && others.iter().all(|to| health.stdout.contains(&names(to)))
+    })
+    .await;
+
+    network.unblock_ports(isolated);
+    until("leadership can return", async || run(&transfer).code == 0).await;
+    acks_go_on(&load, 100).await;
+    stage.audit(load, &acks).await;
+    stage.cluster.kill_all().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs network namespaces, which take root"]
+async fn brokers_that_cannot_reach_each_other_lose_nothing() {
+    let network = Network::new(BROKERS).unwrap();
+    let mut stage = cluster_in(&network).await;
     let (load, acks) = stage.load_at(PACE).await;
     let witness = Witness::start(&stage.cluster.bootstrap()).await;
     let client = stage.client().await;

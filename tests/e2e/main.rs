@@ -5,6 +5,9 @@
 //!   each kind of kill instead of 10.
 //! - `cd tests/sim && cargo test -p tidelog --test e2e failpoints`: brokers that end themselves at every
 //!   step they take, in a build with faults; see `docs/faults.md`.
+//! - `cargo test -p tidelog --test e2e -- --ignored cuts::`: tests that need root or another
+//!   toolchain are ignored by default. Each says what it needs.
+//! - `TIDELOG_E2E_BROKER=PATH`: another binary for the brokers, to see a test fail on old code.
 //! - `TIDELOG_E2E_SEED=N`: the random choices of a failed run, which printed its seed, once more.
 //!
 //! What a failed test leaves behind (data, logs, acks) is kept, and named at the end of its output.
@@ -56,5 +59,6 @@ mod rolling;
 mod rot;
 mod stage;
 mod stops;
+mod torn_tails;
 mod trims;
 mod witness;

@@ -4,12 +4,16 @@
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Where clients are, beside the brokers by their ids.
 pub(crate) const CLIENTS: u32 = 254;
 
 /// A hardware address that nobody has.
 const NOBODY: &str = "02:74:6c:ff:ff:ff";
+
+/// A host number that no machine has: packets that are routed through it are lost.
+const DEAD_GATEWAY: u32 = 253;
 
 /// A bridge, and a network namespace for each broker. They go when it is dropped.
 #[derive(Debug)]
@@ -23,9 +27,10 @@ pub(crate) struct Network {
 impl Network {
     /// Makes it; or why this machine does not let us.
     pub(crate) fn new(brokers: u32) -> Result<Self, String> {
-        let process = std::process::id();
-        let name = format!("tl{process}");
-        let network = Self { name, number: (process % 250) as u8, brokers };
+        static CREATED: AtomicU32 = AtomicU32::new(0);
+        let (process, nth) = (std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
+        let name = format!("tl{process}n{nth}");
+        let network = Self { name, number: ((process + nth) % 250) as u8, brokers };
         network.make()?;
         Ok(network)
     }
@@ -65,6 +70,25 @@ impl Network {
     /// From now on nothing arrives that `from` sends to `to`.
     pub(crate) fn cut(&self, from: u32, to: u32) {
         self.aim(from, to, NOBODY);
+    }
+
+    /// Silently drops what broker `from` sends to one port of `to`, as a firewall rule would.
+    /// Connections that `to` opens still work.
+    pub(crate) fn block_port(&self, from: u32, to: u32, port: u16) {
+        let (space, to) = (self.space(from), self.address(to));
+        let gateway = self.address(DEAD_GATEWAY);
+        for command in [
+            format!("neighbour replace {gateway} lladdr {NOBODY} nud permanent dev eth0"),
+            format!("route replace default via {gateway} table 100"),
+            format!("rule add to {to} ipproto tcp dport {port} table 100"),
+        ] {
+            ip(&["-n", &space].into_iter().chain(command.split(' ')).collect::<Vec<_>>()).unwrap();
+        }
+    }
+
+    /// Undoes [`Network::block_port`] for a broker.
+    pub(crate) fn unblock_ports(&self, from: u32) {
+        ip(&["-n", &self.space(from), "route", "flush", "table", "100"]).unwrap();
     }
 
     /// From now on everything arrives.

@@ -56,6 +56,7 @@ pub use formation::{Introduction, introduce};
 pub use leadership::{Leadership, Role};
 pub use link::connector::{BoxedIo, Connector, Dial, Io, TcpConnector};
 pub use link::peer::PeerStatus;
+pub use link::reachability::OneWayLink;
 pub use link::server::{Introduce, RaftServer};
 pub use members::{MemberError, MemberStep, Target};
 pub use metadata::Metadata;

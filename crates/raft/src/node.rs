@@ -41,6 +41,7 @@ use crate::environment::{Environment, NodeConfig};
 use crate::executor::{self, Executor};
 use crate::fence::Fence;
 use crate::link::peer::{PeerStatus, Probing};
+use crate::link::reachability::{OneWayLink, Reachability};
 use crate::link::server::{Groups, Introduce, Port, RaftServer};
 use crate::pace::Pace;
 use crate::partition::{Configs, Newest, Partition};
@@ -313,6 +314,18 @@ impl Node {
         self.shared.peers.live()
     }
 
+    /// The pairs of brokers that can connect in only one direction.
+    #[must_use]
+    pub fn one_way_links(&self) -> Vec<OneWayLink> {
+        self.shared.peers.reachability.one_way_links()
+    }
+
+    /// Whether `node` can connect to a majority of `voters`, as a leader must.
+    #[must_use]
+    pub fn reaches_quorum(&self, node: NodeId, voters: &[NodeId]) -> bool {
+        self.shared.peers.reachability.reaches_quorum(node, voters)
+    }
+
     /// Completes when some node's liveness may have changed since the last call on this receiver.
     #[must_use]
     pub fn liveness_changes(&self) -> watch::Receiver<BTreeMap<NodeId, PeerStatus>> {
@@ -503,6 +516,10 @@ impl Shared {
 impl Groups for Shared {
     fn pulse(&self) -> &Pulse {
         &self.pulse
+    }
+
+    fn reachability(&self) -> &Reachability {
+        &self.peers.reachability
     }
 
     fn port(&self, group: GroupId) -> Option<Arc<dyn Port>> {

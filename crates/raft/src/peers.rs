@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::fence::Fence;
 use crate::link::connector::Connector;
 use crate::link::peer::{Peer, PeerStatus, Probing};
+use crate::link::reachability::Reachability;
 use crate::pace::Pace;
 
 /// Callers that are remembered though nobody has named them.
@@ -32,6 +33,7 @@ pub(crate) struct Peers {
     probing: Probing,
     /// How fast nodes that learn are sent what they lack.
     pub(crate) pace: Pace,
+    pub(crate) reachability: Arc<Reachability>,
     known: Mutex<Known>,
     liveness: watch::Sender<Liveness>,
     deaths: mpsc::UnboundedSender<NodeId>,
@@ -80,6 +82,8 @@ impl Peers {
             connector,
             probing,
             pace,
+            // A live node reports with every probe, so this spans several reports.
+            reachability: Arc::new(Reachability::new(me, probing.every + probing.missed)),
             known,
             liveness,
             deaths,
@@ -108,6 +112,7 @@ impl Peers {
             self.deaths.clone(),
             self.cast_out.clone(),
             Arc::clone(&self.clock_news),
+            Arc::clone(&self.reachability),
         );
         peer.set_address(self.address(&known, node));
         known.peers.insert(node, Arc::clone(&peer));

@@ -4,6 +4,7 @@ mod following;
 mod owed;
 mod sleep;
 mod succession;
+mod torn_tail;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -26,7 +27,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use self::following::Rounds;
-use self::owed::Owed;
+pub(crate) use self::owed::Owed;
 pub(crate) use self::sleep::SleepAfter;
 use self::succession::Succession;
 pub(crate) use self::succession::{Campaigner, call_heir};
@@ -116,7 +117,7 @@ impl Replica {
     pub(crate) fn new(
         raft: Raft<TypeConfig, Applier>,
         log: Arc<Log>,
-        owed: LogIndex,
+        owed: Owed,
         progress: watch::Receiver<Progress>,
         others: Others,
         closing: watch::Sender<bool>,
@@ -141,7 +142,7 @@ impl Replica {
             let orphans = following.await;
             call_heir(group, orphans, &*campaigner).await;
         });
-        let (is_whole, owed) = (log.has_reached(owed), Arc::new(Owed::new(owed)));
+        let (is_whole, owed) = (owed.may_stand(&log), Arc::new(owed));
         let (succession, closing) = (Arc::new(Succession::new(peers)), Arc::new(closing));
         let replica = Self {
             group,
@@ -300,8 +301,12 @@ impl Member for Replica {
     }
 
     fn heirs(&self) -> Vec<NodeId> {
-        let leads = self.leadership.borrow().role == Role::Leader;
-        if leads { heirs(&self.metrics(), self.me) } else { Vec::new() }
+        if self.leadership.borrow().role != Role::Leader {
+            return Vec::new();
+        }
+        let (mut heirs, voters) = (heirs(&self.metrics(), self.me), Vec::from_iter(self.voters()));
+        heirs.retain(|heir| self.succession.peers.reachability.reaches_quorum(*heir, &voters));
+        heirs
     }
 
     fn peer_returned(&self, node: NodeId) -> BoxFuture<'static, ()> {
@@ -457,10 +462,15 @@ impl Port for Replica {
         &self,
         request: VoteRequest<TypeConfig>,
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>> {
+        // Read before the log, so that a leader's last entry is never older than its leadership.
+        let now = *self.leadership.borrow();
         let (last, backs) = (self.log.last().map(log_id), self.backs(&request));
         if request.leadership_transfer {
             // Of `Replica::succeed`, which does not wait for an engine that waits for its disk.
-            let answer = VoteResponse::new(request.vote, last, backs);
+            // A replica with a torn tail needs to know whether `last` is a leader's.
+            let leads =
+                (now.role == Role::Leader).then(|| Vote::new_committed(now.term.0, self.me));
+            let answer = VoteResponse::new(leads.unwrap_or(request.vote), last, backs);
             return Box::pin(std::future::ready(Ok(answer)));
         }
         let allowed = self.may_elect(request.last_log_id.as_ref().map(position));

@@ -80,8 +80,8 @@ impl Config {
 pub struct Opened {
     /// The log.
     pub log: Arc<Log>,
-    /// Bytes of a torn tail that were cut: written before a crash, never acknowledged. Of a recycled file all that
-    /// lay behind them is counted, too.
+    /// Bytes of a torn tail that were discarded; see [`Log::has_torn_marker`]. In a recycled file
+    /// this includes everything behind the tail.
     pub torn_bytes: u64,
     /// Start points that were damaged, and are removed: their segments count as such without one.
     pub damaged_starts: Vec<LogIndex>,

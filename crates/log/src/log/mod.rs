@@ -20,6 +20,7 @@ mod salvage;
 mod scrub;
 mod starts;
 mod state;
+mod torn;
 mod uncache;
 
 use std::fmt;

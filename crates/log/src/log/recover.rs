@@ -12,7 +12,8 @@
 //! Otherwise it is torn. That valid entries merely *lie* behind it proves nothing: one flush writes
 //! many entries with one fsync, and a power cut may keep the last sectors and lose the first.
 //! Damage to what the very last flush wrote, before the mark was raised over it, is taken for torn:
-//! nothing on this disk can tell the two apart.
+//! nothing on this disk can tell the two apart. So recovery leaves a marker (see [`super::torn`]),
+//! and the replica asks the other replicas before it votes.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -28,7 +29,7 @@ use super::env::{Config, Env, Opened};
 use super::rewrite::REWRITTEN;
 use super::salvage::UNFINISHED;
 use super::state::State;
-use super::{Log, directory, file_name};
+use super::{Log, directory, file_name, torn};
 use crate::disk::{self, Open};
 use crate::entry::Kind;
 use crate::envelope::Flaw;
@@ -52,7 +53,7 @@ impl Log {
             return Err(OpenError::Unfinished { group });
         }
         let mark = env.votes.get(group).map_or(LogIndex::ZERO, |record| record.mark);
-        Self::recover(env, group, config, mark)
+        Self::recover(env, group, config, mark, Purpose::Open)
     }
 
     /// Opens the log; entries below `mark` were on stable storage.
@@ -61,6 +62,7 @@ impl Log {
         group: GroupId,
         config: Config,
         mark: LogIndex,
+        purpose: Purpose,
     ) -> Result<Opened, OpenError> {
         let dir = directory(&env.data, group);
         if env.votes.get(group).is_none_or(|record| record.deleted) {
@@ -78,6 +80,7 @@ impl Log {
             config: &config,
             dir,
             mark,
+            purpose,
             torn_bytes: 0,
             damaged_starts: Vec::new(),
         };
@@ -88,12 +91,22 @@ impl Log {
     }
 }
 
+/// Why a log is recovered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The replica rejoins its Raft group with what is left.
+    Open,
+    /// The replica first fetches what it lacks, so a torn tail needs no marker.
+    Salvage,
+}
+
 struct Recovery<'a> {
     env: &'a Env,
     group: GroupId,
     config: &'a Config,
     dir: PathBuf,
     mark: LogIndex,
+    purpose: Purpose,
     torn_bytes: u64,
     damaged_starts: Vec<LogIndex>,
 }
@@ -363,8 +376,12 @@ impl Recovery<'_> {
                 let reason = format!("{flaw}, though entry {witness} says it was safe");
                 return Err(self.corrupt(segment, position, Some(bad), reason));
             }
-            let torn = segment::torn_bytes(&*file, generation, position, end).map_err(unread)?;
-            self.torn_bytes += torn;
+            let bytes = segment::torn_bytes(&*file, generation, position, end).map_err(unread)?;
+            if bytes > 0 && self.purpose == Purpose::Open {
+                let marked = torn::write_marker(&*self.env.disk, &self.dir);
+                marked.map_err(self.io("mark the torn tail of", &self.dir))?;
+            }
+            self.torn_bytes += bytes;
             segment.cut(position);
             break;
         }

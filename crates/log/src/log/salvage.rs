@@ -16,6 +16,7 @@ use tidelog_types::{GroupId, LogIndex};
 use super::compacted::Compacted;
 use super::env::{Config, Env};
 use super::mend::{ROTTEN, keep_aside};
+use super::recover::Purpose;
 use super::state::State;
 use super::{Log, directory, file_name, lock};
 use crate::disk::{self, Open};
@@ -94,7 +95,7 @@ impl Log {
         }
         let mut mark = env.votes.get(group).map_or(LogIndex::ZERO, |record| record.mark);
         loop {
-            let opened = Self::recover(env.clone(), group, config.clone(), mark);
+            let opened = Self::recover(env.clone(), group, config.clone(), mark, Purpose::Salvage);
             let (path, position) = match opened {
                 Ok(opened) => return Ok(Salvaged::Prefix(opened.log)),
                 Err(OpenError::Corrupt { path, position, .. }) => (path, position),

@@ -2,10 +2,10 @@
 
 use std::io::IoSlice;
 
-use tidelog_log::OpenError;
 use tidelog_log::disk::{Disk, Open};
 use tidelog_log::flusher::FlushJob;
 use tidelog_log::sim::{Action, CrashPlan, Fault, SimDisk};
+use tidelog_log::{Log, OpenError};
 use tidelog_types::LogIndex;
 
 use crate::support::*;
@@ -305,4 +305,21 @@ fn a_cut_whose_sync_failed_is_made_again() {
     drop(Node::start(&disk).open());
     disk.crash(CrashPlan::LoseAll);
     assert_eq!(disk.file_len(&name).unwrap(), end);
+}
+
+#[test]
+fn a_discarded_tail_leaves_a_marker_that_survives_a_power_loss() {
+    let disk = written(4);
+    let bytes = entry_bytes(&disk, 4);
+    assert!(!Log::has_torn_marker(&Node::start(&disk).env, group()).unwrap());
+    disk.flip(&path(0, "log"), (HEAD_BYTES + 3 * bytes + 100) * 8).unwrap();
+    assert_eq!(Node::start(&disk).open().torn_bytes, bytes);
+
+    disk.crash(CrashPlan::LoseAll);
+    let node = Node::start(&disk);
+    let opened = node.open();
+    assert_eq!(opened.torn_bytes, 0);
+    assert!(Log::has_torn_marker(&node.env, group()).unwrap());
+    opened.log.clear_torn_marker().unwrap();
+    assert!(!Log::has_torn_marker(&node.env, group()).unwrap());
 }

@@ -236,10 +236,21 @@ pub struct TransferRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndStream {}
 /// Probe asks for a sign of life.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Probe {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Probe {
+    /// The caller's report; absent from older versions.
+    #[prost(message, optional, tag = "1")]
+    pub reachability: ::core::option::Option<Reachability>,
+}
+/// Reachability is a node's report on the connections that it opens to other nodes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reachability {
+    /// The nodes that it cannot connect to.
+    #[prost(uint64, repeated, tag = "1")]
+    pub unreachable: ::prost::alloc::vec::Vec<u64>,
+}
 /// ProbeReply is a sign of life.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProbeReply {
     /// Drawn anew each time the process starts: a restart within two probes shows as another run.
     #[prost(uint64, tag = "1")]
@@ -256,6 +267,9 @@ pub struct ProbeReply {
     /// Whether it should lead no partition since its clock is far ahead, and nobody can tell whose is right.
     #[prost(bool, tag = "5")]
     pub clock_in_doubt: bool,
+    /// The responding node's report; absent from older versions.
+    #[prost(message, optional, tag = "6")]
+    pub reachability: ::core::option::Option<Reachability>,
 }
 /// Beat is one heartbeat for all groups that the caller leads, the called node follows in, and in which
 /// nothing happens.
@@ -345,7 +359,8 @@ pub struct AppendSuccess {
 /// VoteReply answers a vote.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteReply {
-    /// The voter's vote after the request.
+    /// The voter's vote after the request. For a pre-vote with leadership_transfer, only a leader
+    /// sends its vote; other voters echo the vote of the request.
     #[prost(message, optional, tag = "1")]
     pub vote: ::core::option::Option<RaftVote>,
     /// Whether it was granted.

@@ -133,7 +133,7 @@ fn entries_keep_their_order_and_large_parts_stay_where_they_lie() {
         acked: Some(v1::RaftLogId { term: 1, index: 2 }),
         ..AppendRequest::default()
     };
-    let asks = [Ask::Append(append), Ask::Probe(v1::Probe {}), Ask::Append(<_>::default())];
+    let asks = [Ask::Append(append), Ask::Probe(v1::Probe::default()), Ask::Append(<_>::default())];
     let request = |body| RaftRequest { group: batch(20), stream: 5, body };
     let requests = asks.map(Some).into_iter().chain([None]).map(request).collect();
     let sent = vec![ExchangeRequest { hello: Some(<_>::default()), requests }, <_>::default()];

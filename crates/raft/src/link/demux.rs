@@ -66,13 +66,16 @@ impl Demux {
             return Err("request without a body".to_owned());
         };
         match ask {
-            Ask::Probe(_) => {
+            Ask::Probe(probe) => {
+                let reachability = self.groups.reachability();
+                reachability.record(self.from, probe.reachability.as_ref());
                 let reply = v1::ProbeReply {
                     run: self.run,
                     low_on_space: self.groups.is_low_on_space(),
                     clock_ms: self.groups.clock().0,
                     clock_in_doubt: self.groups.is_clock_in_doubt(),
                     beats: true,
+                    reachability: Some(reachability.own_report()),
                 };
                 self.answer(stream, Answer::Probe(reply));
                 return Ok(());

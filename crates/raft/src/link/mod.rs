@@ -9,6 +9,7 @@ pub(crate) mod connector;
 mod demux;
 pub(crate) mod network;
 pub(crate) mod peer;
+pub(crate) mod reachability;
 pub(crate) mod reading;
 pub(crate) mod refusals;
 #[cfg(tidelog_faults)]

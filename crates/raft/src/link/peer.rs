@@ -20,6 +20,7 @@ use tonic::transport::Channel;
 use tracing::{debug, info};
 
 use super::connector::{self, Connector};
+use super::reachability::Reachability;
 use super::server;
 use super::session::Session;
 use crate::cadence::Cadence;
@@ -116,6 +117,9 @@ pub(crate) struct Peer {
     cast_out: watch::Sender<Option<String>>,
     /// Told of each death, which a watch could swallow when the peer is back at once.
     deaths: mpsc::UnboundedSender<NodeId>,
+    reachability: Arc<Reachability>,
+    /// Whether its last probe reply said that it cannot connect to this node.
+    cannot_reach_us: AtomicBool,
 }
 
 impl Peer {
@@ -126,6 +130,7 @@ impl Peer {
         deaths: mpsc::UnboundedSender<NodeId>,
         cast_out: watch::Sender<Option<String>>,
         clock_news: Arc<AtomicU64>,
+        reachability: Arc<Reachability>,
     ) -> Arc<Self> {
         Arc::new(Self {
             hello,
@@ -142,6 +147,8 @@ impl Peer {
             takes_beats: Mutex::default(),
             cast_out,
             deaths,
+            reachability,
+            cannot_reach_us: AtomicBool::new(false),
         })
     }
 
@@ -218,6 +225,7 @@ impl Peer {
                     // It was shut out.
                     self.mark(PeerStatus::Dead);
                 }
+                self.reachability.set_unreachable(self.node, false);
                 // The sender lives in `self`, so this ends only with a new address.
                 if addresses.changed().await.is_err() {
                     return;
@@ -281,7 +289,8 @@ impl Peer {
         let silence = async {
             loop {
                 let asked = Instant::now();
-                let probe = control.call(Vec::new(), Ask::Probe(Probe {}));
+                let probe = Probe { reachability: Some(self.reachability.own_report()) };
+                let probe = control.call(Vec::new(), Ask::Probe(probe));
                 match timeout(probing.missed, probe).await {
                     Ok(Ok(answer)) => self.note(&answer, run),
                     // The stream has ended, which the other arms see.
@@ -352,9 +361,17 @@ impl Peer {
             info!(node = %self.node, "peer restarted");
             self.tell_death();
         }
+        self.reachability.record(self.node, reply.reachability.as_ref());
+        let cannot_reach_us = self.reachability.reported_us_unreachable(self.node).is_some();
+        // A leader that cannot connect to its followers is as good as dead to them.
+        if !self.cannot_reach_us.swap(cannot_reach_us, Ordering::Relaxed) && cannot_reach_us {
+            debug!(node = %self.node, "peer cannot connect to this broker");
+            self.tell_death();
+        }
     }
 
-    /// Whether it has died since it was `heard`, or does not say anything for `patience`.
+    /// Whether the peer has died or lost its connection to this node since it was `heard` as a
+    /// leader, or has been silent for `patience`.
     pub(crate) fn is_gone(&self, heard: Option<Instant>, patience: Duration) -> bool {
         let is_dead = *self.status.borrow() == PeerStatus::Dead;
         let lost = *self.lost.lock().unwrap_or_else(PoisonError::into_inner);
@@ -368,8 +385,9 @@ impl Peer {
             let last = connection.control.last_heard().max(connection.appends.last_heard());
             last.elapsed() >= patience
         };
+        let is_cut_off = self.reachability.reported_us_unreachable(self.node) > heard;
         // Without a connection it is dialled, which tells soon.
-        has_died || self.connection().is_some_and(is_silent)
+        has_died || is_cut_off || self.connection().is_some_and(is_silent)
     }
 
     fn tell_death(&self) {
@@ -379,6 +397,7 @@ impl Peer {
     }
 
     fn mark(&self, status: PeerStatus) {
+        self.reachability.set_unreachable(self.node, status == PeerStatus::Dead);
         let changed = self.status.send_if_modified(|known| {
             let news = *known != status;
             *known = status;

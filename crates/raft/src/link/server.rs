@@ -22,6 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
 
 use super::demux::Demux;
+use super::reachability::Reachability;
 use super::{REQUESTS_PER_MESSAGE, reading, wire};
 use crate::config::{TypeConfig, Vote};
 use crate::executor::Executor;
@@ -99,6 +100,9 @@ pub(crate) trait Groups: Send + Sync + fmt::Debug + 'static {
 
     /// What is known of the beats with other nodes.
     fn pulse(&self) -> &Pulse;
+
+    /// Which nodes cannot connect to which.
+    fn reachability(&self) -> &Reachability;
 
     /// The wall clock.
     fn clock(&self) -> Timestamp;

@@ -45,7 +45,7 @@ pub(super) const fn position_out(at: LogPosition) -> v1::RaftLogId {
     v1::RaftLogId { term: at.term.0, index: at.index.0 }
 }
 
-pub(super) const fn position_in(at: v1::RaftLogId) -> LogPosition {
+pub(crate) const fn position_in(at: v1::RaftLogId) -> LogPosition {
     LogPosition { term: Term(at.term), index: LogIndex(at.index) }
 }
 

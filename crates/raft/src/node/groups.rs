@@ -9,10 +9,10 @@ use openraft::Raft;
 use tidelog_log as log;
 use tidelog_log::{Log, NewEntry, NewLog};
 use tidelog_state::group;
-use tidelog_types::{GroupId, LogIndex, NodeId, canary};
+use tidelog_types::{GroupId, LogIndex, NodeId, Term};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use super::scrub::Counters;
 use super::{CAMPAIGN_PATIENCE, Error, Founding, Hosted, Kind, Node, founding, repair, upkeep};
@@ -23,7 +23,7 @@ use crate::link::network::Network;
 use crate::link::refusals::Refusals;
 use crate::metadata::Metadata;
 use crate::partition::{Partition, PartitionConfig, QUEUE_REQUESTS_MAX};
-use crate::replica::{Member, Others, Replica, call_heir};
+use crate::replica::{Member, Others, Owed, Replica, call_heir};
 use crate::sequencing::Sequencing;
 use crate::store::applier::{Applier, Machine};
 use crate::store::log_store::LogStore;
@@ -305,7 +305,7 @@ impl Node {
         });
         let founds = founding != Founding::Over && !was_here;
         let first = founds.then(|| founding::first_membership(voters)).transpose()?;
-        let log = self.open_log(group, config, first.clone()).await?;
+        let (log, is_torn) = self.open_log(group, config, first.clone()).await?;
         if let Some(first) = first {
             founding::write_if_missing(&log, first).await?;
         }
@@ -331,12 +331,10 @@ impl Node {
         let network =
             Network { group, peers: Arc::clone(&shared.peers), refusals: Arc::clone(&refusals) };
         let me = shared.config.node;
-        let owed = shared.votes.get(group).map_or(LogIndex::ZERO, |record| record.owed);
-        let settings = engine(
-            group.to_string(),
-            &timings,
-            log.has_reached(owed) || canary!(ForgottenLogVotes),
-        );
+        let record = shared.votes.get(group).unwrap_or_default();
+        let torn_in = is_torn.then(|| record.vote.map_or(Term(0), |vote| vote.term));
+        let owed = Owed::new(record.owed, torn_in);
+        let settings = engine(group.to_string(), &timings, owed.may_stand(&log));
         let (damage, timers) = (store.damage(), Arc::clone(&store.timers));
         let raft: Raft<TypeConfig, Applier> =
             Raft::new(me, settings, network, store, applier).await.map_err(|err| {
@@ -354,30 +352,40 @@ impl Node {
         };
         let replica = Replica::new(raft, log, owed, progress, others, close);
         drop(timers.set(Arc::clone(&replica.quiescence)));
+        if let Some(term) = torn_in {
+            tokio::spawn(replica.clone().verify_torn_tail(term, Arc::clone(&shared.env.executor)));
+        }
         Ok(replica)
     }
 
     /// Opens the group's log, or creates it, with its `first` entry, when this node has no trace of it. Anything between
-    /// is a lost replica: it may have voted and forgotten.
+    /// is a lost replica: it may have voted and forgotten. Also returns whether the log has an
+    /// unverified torn tail.
     async fn open_log(
         &self,
         group: GroupId,
         config: log::Config,
         first: Option<NewEntry>,
-    ) -> Result<Arc<Log>, Error> {
+    ) -> Result<(Arc<Log>, bool), Error> {
         let (env, shared) = (self.log_env(), &self.shared);
         let opened = if self.holds(group) {
-            let open = executor::run(&*shared.env.executor, move || Log::open(env, group, config));
-            open.await?.map(|opened| recovered(opened, &shared.scrubber.counters))
+            let open =
+                move || (Log::open(env.clone(), group, config), Log::has_torn_marker(&env, group));
+            let (opened, has_marker) = executor::run(&*shared.env.executor, open).await?;
+            opened.map(|opened| {
+                // If the marker cannot be read, assume that it is there: that is always safe.
+                let is_torn = opened.torn_bytes > 0 || has_marker.unwrap_or(true);
+                (recovered(opened, &shared.scrubber.counters), is_torn)
+            })
         } else {
             let build = move || NewLog::build(env, group, config, first);
-            shared.creating.create(&*shared.env.executor, build).await?
+            shared.creating.create(&*shared.env.executor, build).await?.map(|log| (log, false))
         };
         let quarantined = |err: &log::OpenError, is_repairable| {
             Err(Error::Quarantined { group, reason: err.to_string(), is_repairable })
         };
         match opened {
-            Ok(log) => Ok(log),
+            Ok(opened) => Ok(opened),
             Err(err @ log::OpenError::Corrupt { .. }) => {
                 Err(self.found_damaged(group, err.to_string()))
             }
@@ -405,7 +413,7 @@ impl Node {
 fn recovered(opened: log::Opened, counters: &Counters) -> Arc<Log> {
     let group = opened.log.group();
     if opened.torn_bytes > 0 {
-        info!(%group, bytes = opened.torn_bytes, "cut a torn tail");
+        warn!(%group, bytes = opened.torn_bytes, "discarded a torn tail; checking it against the other replicas");
     }
     for segment in opened.damaged_starts {
         error!(%group, %segment, "damage was found on disk, in a start point that is done without");

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use openraft::Raft;
 use tidelog_log::Log;
-use tidelog_types::{LogIndex, LogPosition, canary};
+use tidelog_types::{LogIndex, LogPosition, Term, canary};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::Replica;
+use super::{Replica, torn_tail};
 use crate::config::{TypeConfig, Vote, position};
 use crate::store::applier::Applier;
 
@@ -18,7 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// What is missing of what was acked.
 #[derive(Debug)]
-pub(super) struct Owed(Mutex<Missing>);
+pub(crate) struct Owed(Mutex<Missing>);
 
 #[derive(Clone, Copy, Debug)]
 struct Missing {
@@ -26,6 +26,8 @@ struct Missing {
     given_up: LogIndex,
     /// The last entry that the disk has lost.
     lost: Option<LogPosition>,
+    /// After a torn tail, the position that a candidate's log must reach: see [`torn_tail`].
+    required: Option<LogPosition>,
 }
 
 impl Missing {
@@ -40,6 +42,9 @@ impl Missing {
     /// Whether the replica may help to elect somebody whose log ends at `last`.
     fn allows(&self, log: &Log, last: Option<LogPosition>) -> Result<(), String> {
         self.is_as_before(log)?;
+        if log.last().max(last) < self.required {
+            return Err("this replica discarded a torn tail that it may have acked".to_owned());
+        }
         match self.lost {
             // Who has that entry has all that was committed up to it.
             Some(lost) if log.last() < Some(lost) && last < Some(lost) => {
@@ -51,8 +56,26 @@ impl Missing {
 }
 
 impl Owed {
-    pub(super) const fn new(given_up: LogIndex) -> Self {
-        Self(Mutex::new(Missing { given_up, lost: None }))
+    /// `torn_in` is the replica's term, if it has discarded a torn tail.
+    pub(crate) fn new(given_up: LogIndex, torn_in: Option<Term>) -> Self {
+        let required = torn_in.map(torn_tail::initial_requirement);
+        Self(Mutex::new(Missing { given_up, lost: None, required }))
+    }
+
+    /// Whether the replica may campaign with this log.
+    pub(crate) fn may_stand(&self, log: &Log) -> bool {
+        self.lock().allows(log, log.last()).is_ok()
+    }
+
+    /// Lowers the position that a torn tail requires. `None` ends the requirement.
+    pub(super) fn lower_requirement(&self, position: Option<LogPosition>) {
+        let mut missing = self.lock();
+        missing.required = missing.required.min(position);
+    }
+
+    /// The position that a torn tail requires, unless the log has reached it.
+    pub(super) fn unmet_requirement(&self, log: &Log) -> Option<LogPosition> {
+        self.lock().required.filter(|required| log.last() < Some(*required))
     }
 
     fn lock(&self) -> MutexGuard<'_, Missing> {
@@ -72,7 +95,8 @@ impl Owed {
 
     /// What was lost is nowhere else either.
     pub(super) fn forgive(&self) {
-        self.lock().lost = None;
+        let mut missing = self.lock();
+        (missing.lost, missing.required) = (None, None);
     }
 }
 
@@ -129,7 +153,7 @@ async fn stand_when_whole(raft: Raft<TypeConfig, Applier>, log: Weak<Log>, owed:
             let mut missing = owed.lock();
             if missing.allows(&log, log.last()).is_ok() {
                 // What a later leader cuts was not committed.
-                missing.lost = None;
+                (missing.lost, missing.required) = (None, None);
                 info!(group = %log.group(), "a replica has all again that it had, and stands for election");
                 raft.runtime_config().elect(true);
                 return;

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use openraft::errors::Fatal;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use openraft::vote::RaftVote;
+use tidelog_proto::v1::VoteReply;
 use tidelog_proto::v1::raft_request::Body as Ask;
 use tidelog_proto::v1::raft_response::Body as Answer;
 use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term};
@@ -278,11 +279,22 @@ impl Replica {
 
     /// `voter`, if it agrees.
     async fn is_backed_by(&self, voter: NodeId, asked: &VoteRequest<TypeConfig>) -> Option<NodeId> {
+        self.ask_pre_vote(voter, asked).await?.granted.then_some(voter)
+    }
+
+    /// Sends a pre-vote to `voter`. Returns `None` if it does not respond in time.
+    pub(super) async fn ask_pre_vote(
+        &self,
+        voter: NodeId,
+        request: &VoteRequest<TypeConfig>,
+    ) -> Option<VoteReply> {
         let connection = self.succession.peers.get(voter).connection()?;
-        let ask = Ask::PreVote(wire::vote_request_out(asked));
+        let ask = Ask::PreVote(wire::vote_request_out(request));
         let call = connection.control.call(self.group.to_bytes().to_vec(), ask);
-        let answer = timeout(BACKING_PATIENCE, call).await.ok()?.ok()?;
-        matches!(answer.body, Some(Answer::Vote(reply)) if reply.granted).then_some(voter)
+        match timeout(BACKING_PATIENCE, call).await.ok()?.ok()?.body {
+            Some(Answer::Vote(reply)) => Some(reply),
+            _ => None,
+        }
     }
 
     /// Whether this replica would have another one lead, for both have lost their leader. It promises nothing.
@@ -317,6 +329,14 @@ impl Replica {
         if !campaign.is_live(to) {
             return Err(Refused::Other(format!("node {to} is not alive, leadership stays")));
         }
+        let can_lead =
+            |node| self.succession.peers.reachability.reaches_quorum(node, &status.voters);
+        if !can_lead(to) {
+            return Err(Refused::Other(format!(
+                "broker {} cannot connect to a majority of the replicas, so it cannot lead",
+                to.broker
+            )));
+        }
         self.rouse().await;
         self.caught_up(to, status.last.map(|last| last.index)).await?;
         let now = *self.leadership.borrow();
@@ -336,7 +356,9 @@ impl Replica {
         }
         // The engine refuses writes for as long as the target is silent (H14), so somebody must
         // take over: any live voter will do.
-        for voter in status.voters.into_iter().filter(|voter| *voter != self.me) {
+        for voter in
+            status.voters.iter().copied().filter(|voter| *voter != self.me && can_lead(*voter))
+        {
             if campaign.campaign(self.group, voter).await && self.led_by_another(before.term).await
             {
                 return Ok(());

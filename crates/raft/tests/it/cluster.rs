@@ -447,6 +447,11 @@ impl Cluster {
         self.wires.cut([one, other].map(|id| self.addresses[&id].to_string()), is_cut);
     }
 
+    /// Drops the connections that a node opens, or stops doing so. Others can still connect to it.
+    pub(crate) fn block_outgoing(&self, id: NodeId, is_blocked: bool) {
+        self.wires.block_outgoing(self.addresses[&id].to_string(), is_blocked);
+    }
+
     /// Stops a node in order, and then its machine loses power.
     pub(crate) async fn stop_and_cut_power(&mut self, id: NodeId) {
         let stopped = self.running.remove(&id).unwrap();
@@ -496,6 +501,14 @@ impl Cluster {
     /// Starts a killed node on its data.
     pub(crate) async fn restart(&mut self, id: NodeId) {
         self.open(id, Founding::Over).await;
+    }
+
+    /// Starts a killed node on its data, unless its replica is refused.
+    pub(crate) async fn try_restart(&mut self, id: NodeId) -> Result<(), Error> {
+        let (node, server) = self.open_node(id).await;
+        let partition = self.open_partition(&node, Founding::Over).await?;
+        self.running.insert(id, Running { node, partition, server });
+        Ok(())
     }
 
     /// Starts a killed node on its data, where no other node looks for it.

@@ -106,6 +106,8 @@ pub(crate) struct Wires {
     silent: Arc<Mutex<BTreeSet<String>>>,
     /// Pairs of nodes between which nothing passes.
     cut: Arc<Mutex<BTreeSet<[String; 2]>>>,
+    /// Nodes whose outgoing connections are dropped.
+    blocked: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Wires {
@@ -125,7 +127,21 @@ impl Wires {
         };
     }
 
+    /// Drops the connections that the node at `address` opens, or stops doing so.
+    pub(crate) fn block_outgoing(&self, address: String, is_blocked: bool) {
+        let mut blocked = self.blocked.lock().unwrap();
+        if is_blocked {
+            blocked.insert(address)
+        } else {
+            blocked.remove(&address)
+        };
+    }
+
+    /// `ends` are the node that opened the connection and the node that accepted it.
     fn are_silent(&self, ends: &[String; 2]) -> bool {
+        if self.blocked.lock().unwrap().contains(&ends[0]) {
+            return true;
+        }
         let silent = self.silent.lock().unwrap();
         let mut sorted = ends.clone();
         sorted.sort_unstable();

@@ -1,0 +1,58 @@
+//! The marker of a log whose torn tail was discarded.
+//!
+//! Recovery cannot tell a write that a crash interrupted from an acked write that was corrupted
+//! afterwards, so the replica may have discarded entries that it acked. It must be careful in
+//! elections until it has compared its log with the other replicas. An empty file in the log's
+//! directory carries that duty across restarts. Versions that don't know the file ignore it.
+
+use std::io;
+use std::path::Path;
+
+use tidelog_types::GroupId;
+
+use super::env::Env;
+use super::{Log, directory, lock};
+use crate::disk::{self, Disk, Open};
+use crate::room::Failure;
+
+/// The name of the marker file.
+const TORN: &str = "torn";
+
+impl Log {
+    /// Whether [`Log::open`] has discarded a torn tail, in this process or an earlier one, since
+    /// the last call of [`Log::clear_torn_marker`]. Blocks.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn has_torn_marker(env: &Env, group: GroupId) -> io::Result<bool> {
+        env.disk.exists(&directory(&env.data, group).join(TORN))
+    }
+
+    /// Removes the marker. Blocks. The removal is not synced: a marker that returns after a power
+    /// loss only makes the replica compare its log once more.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn clear_torn_marker(&self) -> io::Result<()> {
+        // A closed log must not remove the marker of the log that is opened after it.
+        let _upkeep = lock(&self.upkeep);
+        if self.poisoned().is_some() {
+            return Ok(());
+        }
+        disk::remove_if_there(&*self.env.disk, &self.dir.join(TORN)).map(drop)
+    }
+}
+
+/// Writes the marker durably. Recovery calls this before it truncates the tail.
+pub(super) fn write_marker(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    let path = dir.join(TORN);
+    if !disk.exists(&path)? {
+        match disk.open(&path, Open::Create).map_err(Failure::of_write) {
+            Ok(file) => file.sync_all()?,
+            // A full disk must not stop recovery. `Opened::torn_bytes` still protects this run.
+            Err(Failure::Full(_)) => return Ok(()),
+            Err(Failure::Final(err)) => return Err(err),
+        }
+    }
+    disk.sync_dir(dir)
+}

@@ -1,0 +1,217 @@
+//! Elections after recovery has discarded a torn tail.
+//!
+//! Raft assumes that a replica never forgets an entry that it acked. Recovery can break this
+//! assumption, because a corrupted last write looks like an interrupted one. If the replica then
+//! voted by its shortened log, it could elect a stale leader, which would overwrite a committed
+//! entry that another replica still holds (Alagappan et al., "Protocol-Aware Recovery for
+//! Consensus-Based Storage", FAST'18).
+//!
+//! So the replica votes only for a log that reaches a *required position*, and doesn't campaign
+//! until its own log does. It still accepts entries. With `T` as its term at the restart, each of
+//! these positions is enough, and the lowest known one applies:
+//!
+//! - The start of term `T + 1`. A leader of a later term was elected without this replica's vote,
+//!   so it holds every committed entry.
+//! - The last entry of a leader of term `T` or later, for the same reason or because it sent them.
+//! - The highest last entry among all other voters, since one of them holds each committed entry.
+//!
+//! A voter may be gone permanently, so the wait is bounded. The timer runs only while the wait
+//! blocks an election: a majority responds, but none of it reaches the required position.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::raft::VoteRequest;
+use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::Replica;
+use crate::config::Vote;
+use crate::executor::{self, Executor};
+use crate::link::wire;
+
+/// The first pause between two polls of the other voters. It doubles up to the maximum.
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The bound of the wait, in maximum election timeouts: 36 s by default. It should cover the
+/// restart of a broker, and leave time to recover within a minute of a permanent loss.
+const WAIT_ELECTION_TIMEOUTS: u32 = 8;
+
+/// The required position before any voter has responded, for a replica that restarted in `term`.
+pub(crate) const fn initial_requirement(term: Term) -> LogPosition {
+    LogPosition { term: Term(term.0 + 1), index: LogIndex::ZERO }
+}
+
+/// A voter's response to a poll.
+#[derive(Clone, Copy, Debug)]
+struct Report {
+    last: Option<LogPosition>,
+    /// The term in which the voter leads, if it does.
+    leads: Option<Term>,
+}
+
+impl Replica {
+    /// Polls the other voters until this replica's log reaches the required position or the wait
+    /// times out. Then removes the marker from the disk.
+    pub(crate) async fn verify_torn_tail(self, term: Term, executor: Arc<dyn Executor>) {
+        let mut closing = self.closing.subscribe();
+        let verified = tokio::select! {
+            biased;
+            _ = closing.wait_for(|closing| *closing) => None,
+            verified = self.reach_required_position(term) => verified,
+        };
+        if verified.is_none() {
+            return;
+        }
+        // The entries that replace the tail must be durable before the replica votes by its own
+        // log again after a crash.
+        let (done, flushed) = oneshot::channel();
+        self.log.after_flush(Box::new(move |result| drop(done.send(result))));
+        if !matches!(flushed.await, Ok(Ok(()))) {
+            return;
+        }
+        let log = Arc::clone(&self.log);
+        let cleared = executor::run(&*executor, move || log.clear_torn_marker()).await;
+        if let Err(err) = cleared.and_then(|cleared| cleared) {
+            warn!(group = %self.group, %err, "cannot remove the torn tail marker");
+        }
+    }
+
+    /// Returns `None` if Raft has stopped.
+    async fn reach_required_position(&self, term: Term) -> Option<()> {
+        let timeout = Duration::from_millis(self.raft.config().election_timeout_max);
+        let wait_max = timeout * WAIT_ELECTION_TIMEOUTS;
+        let (mut reports, mut blocked_since) = (BTreeMap::new(), None);
+        let mut pause = POLL_PAUSE_MIN;
+        loop {
+            let configs = self.voter_configs().await?;
+            let mut others: BTreeSet<NodeId> = configs.iter().flatten().copied().collect();
+            others.remove(&self.me);
+            let responses = self.poll_voters(&others).await;
+            reports.extend(responses.clone());
+            if let Some(position) = sufficient_position(term, &others, &reports) {
+                self.owed.lower_requirement(position);
+            }
+            let Some(required) = self.owed.unmet_requirement(&self.log) else {
+                info!(group = %self.group, "replica lost no committed entry with its torn tail");
+                return Some(());
+            };
+            if !blocks_election(self.me, &configs, &responses, required) {
+                blocked_since = None;
+            } else if blocked_since.get_or_insert_with(Instant::now).elapsed() >= wait_max {
+                let silent = others.iter().filter(|voter| !responses.contains_key(voter));
+                let unreachable: Vec<u32> = silent.map(|voter| voter.broker.0).collect();
+                warn!(
+                    group = %self.group, ?unreachable, waited = ?wait_max,
+                    "voting again without verifying a torn tail: if the tail was corrupted rather \
+                     than torn, acked records that only the unreachable brokers hold may be lost"
+                );
+                self.owed.lower_requirement(None);
+                return Some(());
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(POLL_PAUSE_MAX);
+        }
+    }
+
+    /// The voters: two sets during a membership change. Asks Raft, because its metrics are empty
+    /// just after the start.
+    async fn voter_configs(&self) -> Option<Vec<BTreeSet<NodeId>>> {
+        let configs = self.raft.with_raft_state(|state| {
+            state.membership_state.effective().membership().get_joint_config().clone()
+        });
+        configs.await.ok()
+    }
+
+    /// Asks with the pre-vote of a failover, which changes nothing at the voter and which every
+    /// version answers with its last entry.
+    async fn poll_voters(&self, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Report> {
+        let mut request = VoteRequest::new(Vote::new(0, self.me), None);
+        request.leadership_transfer = true;
+        let poll = async |voter: NodeId| {
+            let reply = self.ask_pre_vote(voter, &request).await?;
+            let vote = reply.vote.filter(|vote| vote.committed && vote.node == voter.to_u64());
+            let leads = vote.map(|vote| Term(vote.term));
+            Some((voter, Report { last: reply.last.map(wire::position_in), leads }))
+        };
+        join_all(voters.iter().copied().map(poll)).await.into_iter().flatten().collect()
+    }
+}
+
+/// The lowest log end that the reports prove to cover everything that this replica helped to
+/// commit up to `term`. The outer `None` means that they prove nothing; the inner is an empty log.
+fn sufficient_position(
+    term: Term,
+    others: &BTreeSet<NodeId>,
+    reports: &BTreeMap<NodeId, Report>,
+) -> Option<Option<LogPosition>> {
+    let leaders = reports.values().filter(|report| report.leads >= Some(term));
+    let all: Option<Vec<_>> = others.iter().map(|voter| Some(reports.get(voter)?.last)).collect();
+    let highest = all.map(|all| all.into_iter().max().flatten());
+    leaders.map(|leader| leader.last).chain(highest).min()
+}
+
+/// Whether a majority responds, but no responding voter reaches the required position.
+fn blocks_election(
+    me: NodeId,
+    configs: &[BTreeSet<NodeId>],
+    responses: &BTreeMap<NodeId, Report>,
+    required: LogPosition,
+) -> bool {
+    let is_up = |voter: &&NodeId| **voter == me || responses.contains_key(voter);
+    configs.iter().all(|voters| voters.iter().filter(is_up).count() * 2 > voters.len())
+        && responses.values().all(|report| report.last < Some(required))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn node(broker: u32) -> NodeId {
+        NodeId::new(broker, 1)
+    }
+
+    const fn at(term: u64, index: u64) -> LogPosition {
+        LogPosition { term: Term(term), index: LogIndex(index) }
+    }
+
+    fn report(index: u64, leads: Option<u64>) -> Report {
+        Report { last: Some(at(3, index)), leads: leads.map(Term) }
+    }
+
+    #[test]
+    fn followers_prove_nothing_until_all_have_reported() {
+        let others = [node(2), node(3)].into();
+        let mut reports = BTreeMap::from([(node(2), report(7, None))]);
+        assert_eq!(sufficient_position(Term(3), &others, &reports), None);
+        reports.insert(node(3), report(9, None));
+        assert_eq!(sufficient_position(Term(3), &others, &reports), Some(Some(at(3, 9))));
+    }
+
+    #[test]
+    fn one_leader_is_enough_unless_its_term_is_older() {
+        let others = [node(2), node(3)].into();
+        let reports = BTreeMap::from([(node(2), report(7, Some(3)))]);
+        assert_eq!(sufficient_position(Term(3), &others, &reports), Some(Some(at(3, 7))));
+        assert_eq!(sufficient_position(Term(4), &others, &reports), None);
+    }
+
+    #[test]
+    fn the_only_voter_requires_nothing() {
+        assert_eq!(sufficient_position(Term(3), &BTreeSet::new(), &BTreeMap::new()), Some(None));
+    }
+
+    #[test]
+    fn the_timer_runs_only_while_a_majority_is_up_and_lacks_the_position() {
+        let configs = [[node(1), node(2), node(3)].into()];
+        let blocks = |responses| blocks_election(node(1), &configs, &responses, at(3, 9));
+        assert!(!blocks(BTreeMap::new()));
+        assert!(blocks([(node(2), report(8, None))].into()));
+        assert!(!blocks([(node(2), report(9, None))].into()));
+    }
+}
