@@ -61,4 +61,5 @@ mod stage;
 mod stops;
 mod torn_tails;
 mod trims;
+mod upgrade;
 mod witness;
