@@ -61,10 +61,14 @@ pub(crate) fn log_id_in(id: v1::RaftLogId) -> LogId {
 pub(crate) fn append_out(request: AppendEntriesRequest<TypeConfig>) -> (v1::AppendRequest, usize) {
     let entries: Vec<v1::RaftEntry> = request.entries.into_iter().map(entry_out).collect();
     let bytes = entries.iter().flat_map(|entry| &entry.parts).map(bytes::Bytes::len).sum();
+    // openraft reads the commit after it has checked that it still leads, so a deposed leader can
+    // pick up its successor's. The follower would then commit the deposed leader's entries.
+    let term = request.vote.leader_id.term;
+    let commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     let message = v1::AppendRequest {
         vote: Some(vote_out(&request.vote)),
         prev: request.prev_log_id.as_ref().map(log_id_out),
-        commit: request.leader_commit.as_ref().map(log_id_out),
+        commit: commit.as_ref().map(log_id_out),
         entries,
         acked: None,
     };
@@ -202,5 +206,25 @@ pub(crate) fn append_answer_out(
         Ok(last) => Body::Append(v1::AppendSuccess { last: last.as_ref().map(log_id_out) }),
         Err(StreamAppendError::Conflict(at)) => Body::Conflict(log_id_out(&at)),
         Err(StreamAppendError::HigherVote(vote)) => Body::HigherVote(vote_out(&vote)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_never_sends_the_commit_of_a_later_term() {
+        let sent = |commit_term| {
+            let commit = LogPosition { term: Term(commit_term), index: LogIndex(9) };
+            let (message, _) = append_out(AppendEntriesRequest {
+                vote: Vote::new_committed(3, NodeId::new(1, 1)),
+                prev_log_id: None,
+                leader_commit: Some(log_id(commit)),
+                entries: Vec::new(),
+            });
+            message.commit.map(|commit| commit.term)
+        };
+        assert_eq!([sent(2), sent(3), sent(4)], [Some(2), Some(3), None]);
     }
 }
