@@ -71,8 +71,8 @@ def parse(words):
         help="idle seconds before the CPU time of idle brokers is taken (default: 120)")
     add("--idle", type=positive(int), default=60,
         help="seconds that CPU time is taken over (default: 60)")
-    add("--tidelog", type=Path, default=target / "release" / "tidelog",
-        help="release build of tidelog (default: target/release/tidelog)")
+    add("--tidelog", type=Path, default=target / "dist" / "tidelog",
+        help="dist build of tidelog (default: target/dist/tidelog)")
     add("--cache", type=Path, default=target / "bench",
         help="where the peers are kept once fetched (default: target/bench)")
     add("--out", type=Path, default=target / "bench" / "results",

@@ -129,7 +129,7 @@ spec:
               # Waits until every partition keeps its majority without this broker, TIDELOG_BROKER_ID.
               exec:
                 command: ["/usr/bin/tidelog", "cluster", "can-stop", "--wait", "10m"]
-          # docs/limits.md: 3312 MiB with the default limits, and 512 KiB for each replica. Request and
+          # docs/limits.md: 3584 MiB with the default limits, and 512 KiB for each replica. Request and
           # limit of memory are equal, so that the node never has less than what it promised.
           resources:
             requests: {cpu: "1", memory: 4Gi}

@@ -44,7 +44,7 @@ class Tidelog(Contender):
 
     def prepare(self):
         if not self.program.exists():
-            raise Missing(f"{self.program} is not there: cargo build --release, or --tidelog PATH")
+            raise Missing(f"{self.program} is not there: cargo build --profile dist, or --tidelog PATH")
         return run_tool([self.program, "--version"], 10).strip()
 
     def start(self, data):

@@ -2,6 +2,7 @@
 //! error codes of README, `docs` and `deploy` are looked up in the code, or in the pages made from it.
 
 mod commands;
+mod memory;
 mod names;
 mod pages;
 
