@@ -3,8 +3,7 @@
 //!
 //! - `TIDELOG_E2E_ROUNDS=200 cargo test -p tidelog --release --test e2e kills`: that many rounds of
 //!   each kind of kill instead of 10.
-//! - `cd tests/sim && cargo test -p tidelog --test e2e failpoints`: brokers that end themselves at every
-//!   step they take, in a build with faults; see `docs/faults.md`.
+//! - `.ci/full failpoints`: brokers that crash at every step they take; see `docs/faults.md`.
 //! - `cargo test -p tidelog --test e2e -- --ignored cuts::`: tests that need root or another
 //!   toolchain are ignored by default. Each says what it needs.
 //! - `TIDELOG_E2E_BROKER=PATH`: another binary for the brokers, to see a test fail on old code.

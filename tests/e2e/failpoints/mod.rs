@@ -42,6 +42,7 @@ const ALL_AT_ONCE_MIN: u32 = 200;
 const LONG: u32 = 2_000;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes; .ci/full runs it"]
 async fn brokers_that_die_at_any_step_lose_nothing() {
     let deaths = rounds(60);
     let kept = env::var_os("TIDELOG_E2E_TALLY").map(PathBuf::from);
