@@ -9,6 +9,8 @@ pub(super) struct Key {
     pub(super) name: &'static str,
     /// How its value is written.
     pub(super) kind: &'static str,
+    /// More about the syntax, for the error when a value is refused.
+    pub(super) hint: Option<&'static str>,
     /// The least and the most, where there are bounds.
     pub(super) bounds: Option<(&'static str, &'static str)>,
     /// Whether it must be given.
@@ -47,6 +49,7 @@ macro_rules! keys {
         pub(super) static KEYS: &[Key] = &[$(Key {
             name: $name,
             kind: <$type as Value>::TYPE,
+            hint: <$type as Value>::HINT,
             bounds: bounds!($($least, $most)?),
             required: required!($($required)?),
             text: $text,

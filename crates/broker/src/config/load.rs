@@ -5,6 +5,8 @@ use std::path::Path;
 
 use super::Config;
 use super::keys::{self, KEYS, Key};
+use super::text::read_text;
+use super::variables::is_service_link;
 
 /// What is wrong with a configuration, in one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +33,7 @@ pub(super) fn load(
     let mut place = "environment".to_owned();
     if let Some(path) = path {
         place = path.display().to_string();
-        let text = std::fs::read_to_string(path).map_err(|err| ConfigError {
+        let text = read_text(path).map_err(|err| ConfigError {
             place: place.clone(),
             problem: format!("cannot be read: {err}"),
         })?;
@@ -64,7 +66,7 @@ impl Loading {
     fn read_file(&mut self, place: &str, text: &str) -> Result<(), ConfigError> {
         let wrong = |problem| ConfigError { place: place.to_owned(), problem };
         let table: toml::Table = text.parse().map_err(|err: toml::de::Error| {
-            let line = err.span().map_or(1, |span| text[..span.start].lines().count().max(1));
+            let line = err.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
             wrong(format!("line {line}: {}", err.message().trim().replace('\n', ", ")))
         })?;
         self.read_table(place, "", &table)
@@ -98,6 +100,8 @@ impl Loading {
         let wrong =
             |problem| ConfigError { place: format!("environment variable {name}"), problem };
         if let Some(key) = KEYS.iter().find(|key| key.variable() == name) {
+            // An env file that was saved with CRLF leaves a carriage return in every value.
+            let value = value.trim_end_matches(['\r', '\n']);
             return self
                 .put(key, value)
                 .map_err(|()| wrong(not_allowed(key, &format!("{value:?}"))));
@@ -107,7 +111,7 @@ impl Loading {
             .iter()
             .filter_map(|key| key.name.split_once('.'))
             .any(|(section, _)| name.starts_with(&format!("TIDELOG_{}_", section.to_uppercase())));
-        if of_a_section {
+        if of_a_section && !is_service_link(name) {
             return Err(wrong(
                 "is no key of the configuration; docs/config.md lists them".to_owned(),
             ));
@@ -142,7 +146,8 @@ fn as_text(value: &toml::Value) -> Option<String> {
 }
 
 fn not_allowed(key: &Key, value: &str) -> String {
-    format!("{} = {value} is not allowed: expected {}", key.name, key.allowed())
+    let hint = key.hint.map(|hint| format!("; use {hint}")).unwrap_or_default();
+    format!("{} = {value} is not allowed: expected {}{hint}", key.name, key.allowed())
 }
 
 fn unknown(name: &str) -> String {
@@ -202,6 +207,29 @@ mod tests {
     }
 
     #[test]
+    fn values_are_read_as_people_write_them() {
+        let text = "\u{feff}broker_id = 1\r\ndata_dir = \"~/tidelog\"\r\n\
+                    initial_brokers = [\"1@127.0.0.1:7171\"]\r\n\
+                    [storage]\r\nfree_min = \"1TiB\"\r\nclean_every = \"1m30s\"\r\n";
+        let variables = [
+            ("TIDELOG_STORAGE_SCRUB_EVERY", "1w"),
+            ("TIDELOG_STORAGE_TAIL_CACHE", "1GB"),
+            ("TIDELOG_LOG_LEVEL", "WARN\r"),
+            ("TIDELOG_RAFT_SERVICE_HOST", "10.0.0.1"),
+        ];
+        let config = read(text, &variables).unwrap();
+        assert_eq!(config.data_dir, std::env::home_dir().unwrap().join("tidelog"));
+        assert_eq!(config.storage.free_min, ByteSize(1 << 40));
+        assert_eq!(config.storage.clean_every, Span::ms(90_000));
+        assert_eq!(config.storage.scrub_every, Span::ms(604_800_000));
+        assert_eq!(config.storage.tail_cache, ByteSize(1_000_000_000));
+        assert_eq!(config.log.level, LogLevel::Warn);
+        assert_eq!(read(&config.print(), &[]), Ok(config));
+        let error = read(MINIMAL, &[("TIDELOG_DATA_DIR", "$HOME/data")]).unwrap_err();
+        assert!(error.contains("$VARIABLE are not expanded"), "{error}");
+    }
+
+    #[test]
     fn what_is_printed_reads_back() {
         let mut config = read(MINIMAL, &[("TIDELOG_RACK", "r1")]).unwrap();
         config.limits.in_flight_bytes = ByteSize::mib(48);
@@ -222,7 +250,8 @@ mod tests {
         check(
             &format!("{MINIMAL}[raft]\nheartbeat = 5\n"),
             &[],
-            "node.toml: raft.heartbeat = 5 is not allowed: expected a duration from 10ms to 1s",
+            "node.toml: raft.heartbeat = 5 is not allowed: expected a duration from 10ms to 1s; \
+             use ms, s, m, h, d or w, as in 250ms, 1m30s, 1.5h or 1d12h",
         );
         check(
             &format!("{MINIMAL}[log]\nlevel = \"loud\"\n"),

@@ -9,7 +9,10 @@ mod check;
 mod keys;
 mod load;
 mod reference;
+mod text;
+mod units;
 mod values;
+mod variables;
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +24,10 @@ use crate::environment::ListenerName;
 
 pub use load::ConfigError;
 pub use reference::reference;
+pub use text::{TextReader, expand_home, read_text, read_text_from};
+pub use units::{DURATION_UNITS, SIZE_UNITS, UnitError, parse_duration, parse_size};
 pub use values::{ByteSize, HostPort, InitialBroker, LogFormat, LogLevel, Span};
+pub use variables::{UnknownVariable, unknown_variables};
 
 /// The whole configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

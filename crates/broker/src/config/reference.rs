@@ -10,8 +10,12 @@ const HEAD: &str = "# Configuration of a broker
 One TOML file, given with `tidelog server -c FILE`; a key `section.name` stands as `name` under
 `[section]`. Every key can also be set by the environment variable in its row, which beats the file.
 Unknown keys are refused. `tidelog server -c FILE --check` checks a file without starting a broker,
-`--print-config` prints what holds. Durations are written `500ms`, `2s`, `5m`, `1h`, `7d`; sizes `64MiB`,
-`1GiB`. This page is generated from the code.
+`--print-config` prints what holds. This page is generated from the code.
+
+- Durations use `ms`, `s`, `m`, `h`, `d` or `w`: `250ms`, `1m30s`, `1.5h`. Sizes use `kB`, `MB`, `GB`, `TB` (powers of
+  1000) or `KiB`, `MiB`, `GiB`, `TiB` (powers of 1024): `1GB`, `1.5GiB`. Flags and topic configs use the same units.
+- A path may start with `~/`. The file is UTF-8 or UTF-16, and at most 16 MiB.
+- An unknown `TIDELOG_*` variable gets a warning. One in a known section, such as `TIDELOG_RAFT_*`, is an error.
 
 | key | type | default | allowed | what it is, and what breaks when it is wrong | variable |
 |---|---|---|---|---|---|

@@ -1,17 +1,23 @@
 //! The types of configuration values, and how they are written.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 use tidelog_types::BrokerId;
 
+use super::text::expand_home;
+use super::units::{DURATION_UNITS, SIZE_UNITS, parse_duration, parse_size};
+
 /// A value of a configuration key: read from text, shown as text, compared with its bounds.
 pub(super) trait Value: Sized {
     /// How the value is written, for the reference.
     const TYPE: &'static str;
+
+    /// More about the syntax, for the error when a value is refused.
+    const HINT: Option<&'static str> = None;
 
     /// Reads it; `None` when the text is not of this type.
     fn read(text: &str) -> Option<Self>;
@@ -25,7 +31,7 @@ pub(super) trait Value: Sized {
     }
 }
 
-/// A number of bytes, written with a binary unit: `64MiB`.
+/// A number of bytes, shown with a binary unit: `64MiB`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
@@ -62,15 +68,10 @@ impl Serialize for ByteSize {
 
 impl Value for ByteSize {
     const TYPE: &'static str = "size";
+    const HINT: Option<&'static str> = Some(SIZE_UNITS);
 
     fn read(text: &str) -> Option<Self> {
-        let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-        let unit = text[digits.len()..].trim();
-        let unit = match unit {
-            "" => 1,
-            unit => BYTE_UNITS.iter().find(|(name, _)| *name == unit)?.1,
-        };
-        digits.trim().parse::<u64>().ok()?.checked_mul(unit).map(Self)
+        parse_size(text).ok().map(Self)
     }
 
     fn show(&self) -> String {
@@ -114,14 +115,12 @@ impl Serialize for Span {
 
 impl Value for Span {
     const TYPE: &'static str = "duration";
+    const HINT: Option<&'static str> = Some(DURATION_UNITS);
 
     fn read(text: &str) -> Option<Self> {
-        let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-        let unit = text[digits.len()..].trim();
-        // A bare number is refused: nobody can tell seconds from milliseconds.
-        let unit = TIME_UNITS_MS.iter().find(|(name, _)| *name == unit)?.1;
-        let ms = digits.trim().parse::<u64>().ok()?.checked_mul(unit)?;
-        Some(Self(Duration::from_millis(ms)))
+        // `--print-config` shows whole milliseconds, and must show the value that is in effect.
+        let is_whole = |duration: &Duration| duration.subsec_nanos().is_multiple_of(1_000_000);
+        parse_duration(text).ok().filter(is_whole).map(Self)
     }
 
     fn show(&self) -> String {
@@ -151,9 +150,14 @@ impl Value for u32 {
 
 impl Value for PathBuf {
     const TYPE: &'static str = "path";
+    const HINT: Option<&'static str> =
+        Some("~/ for the home directory; ~USER and $VARIABLE are not expanded");
 
     fn read(text: &str) -> Option<Self> {
-        (!text.is_empty()).then(|| Self::from(text))
+        let path = expand_home(Path::new(text));
+        // Otherwise the broker would create a directory named `$HOME` and store its data there.
+        let unexpanded = path.to_string_lossy().starts_with(['~', '$']) && !path.exists();
+        (!text.is_empty() && !unexpanded).then_some(path)
     }
 
     fn show(&self) -> String {
@@ -175,6 +179,7 @@ impl Value for String {
 
 impl<T: Value> Value for Option<T> {
     const TYPE: &'static str = T::TYPE;
+    const HINT: Option<&'static str> = T::HINT;
 
     fn read(text: &str) -> Option<Self> {
         T::read(text).map(Some)
@@ -336,7 +341,7 @@ macro_rules! words {
             const TYPE: &'static str = $type;
 
             fn read(text: &str) -> Option<Self> {
-                Self::from_word(text)
+                Self::from_word(&text.to_ascii_lowercase())
             }
 
             fn show(&self) -> String {
@@ -390,10 +395,10 @@ mod tests {
 
     #[test]
     fn what_is_ambiguous_or_malformed_is_refused() {
-        for text in ["500", "ms", "5 days", "-1s", "18446744073709551615h"] {
+        for text in ["500", "ms", "500us", "-1s", "18446744073709551615h"] {
             assert_eq!(Span::read(text), None, "{text}");
         }
-        for text in ["", "MiB", "1 MB", "-1", "18446744073709551615GiB"] {
+        for text in ["", "MiB", "1 MBit", "-1", "18446744073709551615GiB"] {
             assert_eq!(ByteSize::read(text), None, "{text}");
         }
         for text in ["", "host", "host:", ":1", "a b:1", "::1:70", "host:70000"] {

@@ -1,0 +1,118 @@
+//! Finds `TIDELOG_*` environment variables that Tidelog does not read, which are usually typos.
+
+use std::fmt;
+
+use super::keys::{KEYS, Key};
+
+const PREFIX: &str = "TIDELOG_";
+
+/// The variables that the CLI reads, without the prefix.
+const CLI: [&str; 3] = ["BOOTSTRAP", "CONFIG", "CONTEXT"];
+
+/// The variables of our build, tests and deploy scripts, without the prefix.
+const TOOLING: [&str; 11] = [
+    "BINARY",
+    "BLESS",
+    "CANARY",
+    "COMMIT",
+    "FAILPOINT",
+    "FAULTS",
+    "IMAGE",
+    "NODE_MODULES",
+    "PYTHON",
+    "VALIDATE_VENV",
+    "VERSION",
+];
+const TOOLING_PREFIXES: [&str; 3] = ["E2E_", "FUZZ_", "TEST_"];
+
+/// How similar a known name has to be to be suggested, as a Jaro-Winkler score.
+const SIMILARITY_MIN: f64 = 0.8;
+
+/// A `TIDELOG_*` variable that has no effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UnknownVariable {
+    /// The name of the variable.
+    pub name: String,
+    /// The most similar known variable, if one is close.
+    pub suggestion: Option<String>,
+}
+
+impl fmt::Display for UnknownVariable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ignoring unknown environment variable {}", self.name)?;
+        self.suggestion.iter().try_for_each(|name| write!(f, "; did you mean {name}?"))
+    }
+}
+
+/// Returns the `TIDELOG_*` variables among `names` that neither the broker nor the CLI reads.
+pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<UnknownVariable> {
+    let mut known: Vec<String> = KEYS.iter().map(Key::variable).collect();
+    known.extend(CLI.map(|name| format!("{PREFIX}{name}")));
+    let unknown = |name: String| {
+        let rest = name.strip_prefix(PREFIX)?;
+        if known.contains(&name) || is_tooling(rest) || is_service_link(&name) {
+            return None;
+        }
+        Some(UnknownVariable { suggestion: closest(rest, &known), name })
+    };
+    names.into_iter().filter_map(unknown).collect()
+}
+
+fn is_tooling(name: &str) -> bool {
+    TOOLING.contains(&name) || TOOLING_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Whether Kubernetes sets this variable for a service whose name starts with `tidelog`, such as
+/// `TIDELOG_SERVICE_HOST` or `TIDELOG_CLIENT_PORT_7071_TCP_ADDR`.
+pub(super) fn is_service_link(name: &str) -> bool {
+    let names_a_port = |(_, rest): (&str, &str)| rest.starts_with(|c: char| c.is_ascii_digit());
+    name.ends_with("_SERVICE_HOST")
+        || name.ends_with("_PORT")
+        || name.contains("_SERVICE_PORT_")
+        || name.rsplit_once("_PORT_").is_some_and(names_a_port)
+}
+
+fn closest(name: &str, known: &[String]) -> Option<String> {
+    let name = name.to_uppercase();
+    let scored = known.iter().map(|one| (strsim::jaro_winkler(&name, &one[PREFIX.len()..]), one));
+    let (score, best) = scored.max_by(|a, b| a.0.total_cmp(&b.0))?;
+    (score >= SIMILARITY_MIN).then(|| best.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_typo_gets_a_suggestion() {
+        for (name, suggestion) in [
+            ("TIDELOG_BOOTSTAP", Some("TIDELOG_BOOTSTRAP")),
+            ("TIDELOG_BOOTSTRAP_SERVERS", Some("TIDELOG_BOOTSTRAP")),
+            ("TIDELOG_DATADIR", Some("TIDELOG_DATA_DIR")),
+            ("TIDELOG_SEED", Some("TIDELOG_SEEDS")),
+            ("TIDELOG_rack", Some("TIDELOG_RACK")),
+            ("TIDELOG_XYZ", None),
+        ] {
+            let suggestion = suggestion.map(str::to_owned);
+            let expected = UnknownVariable { name: name.to_owned(), suggestion };
+            assert_eq!(unknown_variables([name.to_owned()]), [expected]);
+        }
+    }
+
+    #[test]
+    fn known_variables_and_service_links_are_not_reported() {
+        let names = [
+            "PATH",
+            "TIDELOG_CONTEXT",
+            "TIDELOG_RAFT_HEARTBEAT",
+            "TIDELOG_BINARY",
+            "TIDELOG_E2E_SEED",
+            "TIDELOG_PORT",
+            "TIDELOG_SERVICE_HOST",
+            "TIDELOG_SERVICE_PORT_HTTP",
+            "TIDELOG_CLIENT_PORT_7071_TCP_ADDR",
+        ];
+        assert_eq!(unknown_variables(names.map(str::to_owned)), []);
+    }
+}
