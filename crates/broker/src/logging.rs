@@ -1,13 +1,20 @@
 //! What the process logs: format, level, and how to change it while it runs.
 
+mod escape;
+
 use std::io::IsTerminal;
 use std::sync::Arc;
 
+use tracing::Subscriber;
 use tracing_subscriber::filter::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt};
+
+pub use escape::escape_controls;
 
 use crate::config::{LogConfig, LogFormat, LogLevel};
 use crate::environment::LogFilter;
@@ -25,10 +32,7 @@ pub fn install(config: &LogConfig) -> Result<Arc<dyn LogFilter>, String> {
     let filter = parse(config.level.word())?;
     let (filter, handle) = reload::Layer::new(filter);
     let lines: Box<dyn Layer<_> + Send + Sync> = match config.format {
-        LogFormat::Text => {
-            let colours = std::io::stderr().is_terminal();
-            Box::new(fmt::layer().with_ansi(colours).with_writer(std::io::stderr))
-        }
+        LogFormat::Text => Box::new(text_layer(std::io::stderr().is_terminal(), std::io::stderr)),
         LogFormat::Json => {
             Box::new(fmt::layer().json().flatten_event(true).with_writer(std::io::stderr))
         }
@@ -39,6 +43,15 @@ pub fn install(config: &LogConfig) -> Result<Arc<dyn LogFilter>, String> {
         .try_init()
         .map_err(|err| err.to_string())?;
     Ok(Arc::new(Handle(handle)))
+}
+
+/// The text format: one line per event, whatever its fields contain.
+fn text_layer<S, W>(colors: bool, writer: W) -> impl Layer<S>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    W: for<'a> MakeWriter<'a> + 'static,
+{
+    fmt::layer().fmt_fields(escape::EscapedFields).with_ansi(colors).with_writer(writer)
 }
 
 #[derive(Debug)]
@@ -89,5 +102,19 @@ mod tests {
         }
         let named = parse("info,openraft=debug").unwrap().to_string();
         assert!(named.contains("openraft=debug") && !named.contains("openraft=error"), "{named}");
+    }
+
+    #[test]
+    fn a_client_id_cannot_forge_a_log_line() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let layer = text_layer(false, Arc::new(file.reopen().unwrap()));
+        let client = "a\nERROR forged\u{1b}[2J";
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+            let _span = tracing::info_span!("request", %client).entered();
+            tracing::info!(%client, "member {client} joined");
+        });
+        let log = std::fs::read_to_string(file.path()).unwrap();
+        assert_eq!(log.matches(r"a\nERROR forged").count(), 3, "{log}");
+        assert!(!log.trim_end().contains(char::is_control), "{log:?}");
     }
 }
