@@ -67,7 +67,8 @@ impl Loading {
         let wrong = |problem| ConfigError { place: place.to_owned(), problem };
         let table: toml::Table = text.parse().map_err(|err: toml::de::Error| {
             let line = err.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
-            wrong(format!("line {line}: {}", err.message().trim().replace('\n', ", ")))
+            let hint = text.lines().nth(line - 1).and_then(pasted_character).unwrap_or_default();
+            wrong(format!("line {line}: {}{hint}", err.message().trim().replace('\n', ", ")))
         })?;
         self.read_table(place, "", &table)
     }
@@ -126,6 +127,15 @@ impl Loading {
         self.given.push(key.name);
         Ok(())
     }
+}
+
+/// Names a character that web pages and word processors substitute, and that is hard to spot.
+fn pasted_character(line: &str) -> Option<&'static str> {
+    line.chars().find_map(|c| match c {
+        '\u{a0}' => Some("; the line contains a no-break space"),
+        '\u{2018}'..='\u{201f}' => Some("; the line contains typographic quotes"),
+        _ => None,
+    })
 }
 
 fn is_section(name: &str) -> bool {
@@ -280,6 +290,8 @@ mod tests {
         );
         let error = read("broker_id = = 1", &[]).unwrap_err();
         assert!(error.starts_with("node.toml: line 1: ") && !error.contains('\n'), "{error}");
+        let error = read("broker_id = 1\nrack =\u{a0}\"a\"", &[]).unwrap_err();
+        assert!(error.contains("line 2: ") && error.ends_with("no-break space"), "{error}");
         let missing = Config::load(Some(Path::new("/nowhere/x.toml")), std::iter::empty());
         let error = missing.unwrap_err().to_string();
         assert!(error.starts_with("/nowhere/x.toml: cannot be read: "), "{error}");
