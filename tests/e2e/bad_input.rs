@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
-use crate::command::{run, run_with};
+use crate::command::{run, run_command, run_with, tidelog};
 use crate::stage::{Stage, TOPIC};
 
 const FAILED: i32 = 1;
@@ -34,7 +34,7 @@ fn dead_bootstrap_names_every_address_within_five_seconds() {
     let ended = run(&["topic", "list", "-b", &addresses.join(",")]);
     ended.refused(FAILED, &[&addresses[0], &addresses[1]]);
     assert!(began.elapsed().as_secs_f64() < 5.0, "{:?}", began.elapsed());
-    for wrong in ["http://127.0.0.1:7071", "127.0.0.1"] {
+    for wrong in ["http://127.0.0.1:7071", "127.0.0.1:port"] {
         run(&["topic", "list", "-b", wrong]).refused(USAGE, &[wrong, "host:port"]);
     }
 }
@@ -85,6 +85,30 @@ fn wrong_configurations_are_refused_with_the_key() {
 }
 
 #[test]
+fn a_misspelled_variable_gets_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = config(dir.path(), |text| text);
+    // The server logs the warning, and then ends because its data directory is a file.
+    fs::write(dir.path().join("data"), "").unwrap();
+    for args in [&["version"][..], &["server", "--check", "-c", &path], &["server", "-c", &path]] {
+        let mut command = tidelog(args);
+        command.env("TIDELOG_RACKK", "a").env("TIDELOG_SERVICE_HOST", "b");
+        let stderr = run_command(command, b"").stderr;
+        assert_eq!(stderr.matches("unknown environment variable").count(), 1, "{stderr}");
+        assert_eq!(stderr.matches("TIDELOG_RACK").count(), 2, "a suggestion: {stderr}");
+    }
+}
+
+#[test]
+fn a_usage_error_escapes_the_argument() {
+    let stderr = run(&["topic", "create", "a\nerror: forged"]).stderr;
+    assert!(
+        stderr.contains(r"a\nerror: forged") && !stderr.contains("\nerror: forged"),
+        "{stderr}"
+    );
+}
+
+#[test]
 fn taken_port_is_named() {
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = taken.local_addr().unwrap().to_string();
@@ -128,7 +152,7 @@ async fn wrong_requests_to_a_good_cluster_are_refused() {
     with(&["topic", "describe", "nobody"], b"").refused(FAILED, &["nobody"]);
     with(&["topic", "create", "big", "-r", "9"], b"").refused(FAILED, &["9"]);
     with(&["topic", "create", "odd", "-c", "retention.ms=soon"], b"")
-        .refused(FAILED, &["retention.ms", "soon"]);
+        .refused(FAILED, &["retention.ms", "soon", "ms, s, m, h, d or w"]);
     let mut long = vec![b'x'; 3 << 20];
     long.push(b'\n');
     with(&["produce", TOPIC], &long).refused(FAILED, &["line 1", "at most 1049600"]);

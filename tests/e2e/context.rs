@@ -43,7 +43,7 @@ fn contexts_are_kept_in_a_file_and_only_one_is_current() {
 
     run("context add home -b 127.0.0.1:9").refused(FAILED, &["home exists", "context delete"]);
     run("context add bare").refused(USAGE, &["-b HOST:PORT"]);
-    run("context add odd -b nonsense").refused(USAGE, &["nonsense", "HOST:PORT"]);
+    run("context add odd -b non:sense").refused(USAGE, &["non:sense", "host:port"]);
     run("context use nobody").refused(USAGE, &["nobody", "away, home"]);
     run("context delete away").refused(USAGE, &["away", "-y"]);
     assert_eq!(shown("context list")["items"].as_array().unwrap().len(), 2);
@@ -51,6 +51,24 @@ fn contexts_are_kept_in_a_file_and_only_one_is_current() {
     assert_eq!(shown("context show")["item"]["chosen_by"], "the default");
     assert_eq!(run("context use home").succeeded().stdout, "");
     assert_eq!(shown("context show home")["item"]["current"], true);
+}
+
+#[test]
+fn context_use_says_when_the_environment_overrides_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("config.toml");
+    run(&file, &[], "context add home --brokers localhost").succeeded();
+    run(&file, &[], "context add away --bootstrap-server 127.0.0.1:2").succeeded();
+    let listed = run(&file, &[], "context ls").succeeded().stdout;
+    assert!(listed.contains("home\tlocalhost:7071"), "{listed}");
+    for (name, value) in [("TIDELOG_BOOTSTRAP", "127.0.0.1:3"), ("TIDELOG_CONTEXT", "home")] {
+        let said = run(&file, &[(name, value)], "context use away").succeeded().stderr;
+        assert!(said.contains(&format!("{name}={value} overrides")), "{said}");
+        assert!(!said.contains("commands talk to away"), "{said}");
+    }
+    let said = run(&file, &[("TIDELOG_CONTEXT", "away")], "context use away").succeeded().stderr;
+    assert!(said.starts_with("commands talk to away"), "{said}");
+    run(&file, &[], "context rm away -y").succeeded();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -69,6 +87,11 @@ async fn commands_talk_to_the_context_unless_told_otherwise() {
     run(&file, &[("TIDELOG_BOOTSTRAP", closed)], "topic list").refused(FAILED, &[closed]);
     run(&file, &[("TIDELOG_BOOTSTRAP", closed)], "topic list --context here").succeeded();
     run(&file, &[], &format!("topic list --context here -b {closed}")).refused(FAILED, &[closed]);
+
+    // A prompt names the cluster that the command would change.
+    run(&file, &[], "topic delete orders").refused(USAGE, &["cluster here", &bootstrap, "-y"]);
+    let overridden = run(&file, &[("TIDELOG_BOOTSTRAP", &bootstrap)], "topic delete orders");
+    overridden.refused(USAGE, &[&format!("the cluster at {bootstrap}")]);
 
     // A context that says which cluster it means refuses another one.
     let info = run(&file, &[], "cluster info -o json").succeeded();

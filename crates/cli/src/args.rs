@@ -35,12 +35,13 @@ pub(crate) struct Cli {
 /// What all commands share.
 #[derive(Args, Clone, Debug)]
 pub struct Globals {
-    /// Brokers to ask first, with commas between them; else TIDELOG_BOOTSTRAP, the context,
-    /// 127.0.0.1:7071
+    /// Brokers to ask first, separated by commas; the port defaults to 7071. Without it:
+    /// TIDELOG_BOOTSTRAP, the context, 127.0.0.1:7071
     #[arg(
         short,
         long,
         global = true,
+        visible_aliases = ["brokers", "bootstrap-server"],
         value_name = "HOST:PORT",
         value_delimiter = ',',
         help_heading = "Global options"
@@ -128,7 +129,7 @@ pub(crate) enum Command {
     Bench(bench::BenchCommand),
     /// Create, list, describe, configure and delete topics
     #[command(subcommand)]
-    Topic(topic::TopicCommand),
+    Topic(TopicSubcommand),
     /// Make topics what a file declares: create them, add partitions, change configs
     Apply(apply::ApplyArgs),
     /// Show how topics differ from what a file declares
@@ -166,6 +167,19 @@ pub(crate) enum Command {
     },
     /// Write manual pages of all commands into a directory
     Man(man::ManArgs),
+}
+
+/// The commands under `topic`. rpk users expect `produce` and `consume` here too.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TopicSubcommand {
+    #[command(flatten)]
+    Admin(topic::TopicCommand),
+    /// Produce records from stdin, like `tidelog produce`
+    #[command(hide = true)]
+    Produce(produce::ProduceArgs),
+    /// Print the records of topics, like `tidelog consume`
+    #[command(hide = true)]
+    Consume(consume::ConsumeArgs),
 }
 
 #[cfg(test)]

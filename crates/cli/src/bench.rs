@@ -21,6 +21,7 @@ mod payload;
 mod pressure;
 mod process;
 mod produce;
+mod quantity;
 mod source;
 mod topic;
 mod unacked;

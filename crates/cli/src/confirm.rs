@@ -2,14 +2,25 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
+use tidelog_broker::logging::escape_controls;
+
 use crate::Failure;
 use crate::args::Globals;
+use crate::target::Target;
 
-/// Shows `consequence` and returns only when the user wants it, here or with `-y`.
+/// Shows `consequence` with the cluster that it affects, and returns only when the user wants it, here or with `-y`.
 ///
 /// # Errors
 /// When the answer is not yes, or there is nobody to ask.
 pub(crate) fn confirm(globals: &Globals, consequence: &str) -> Result<(), Failure> {
+    confirm_local(globals, &format!("on {}, {consequence}", Target::find(globals)?))
+}
+
+/// Like [`confirm`], for a change that affects no cluster.
+///
+/// # Errors
+/// When the answer is not yes, or stdin is not a terminal.
+pub(crate) fn confirm_local(globals: &Globals, consequence: &str) -> Result<(), Failure> {
     if globals.yes {
         return Ok(());
     }
@@ -25,7 +36,7 @@ fn ask(
     answers: &mut impl BufRead,
     screen: &mut impl Write,
 ) -> Result<(), Failure> {
-    write!(screen, "{consequence}. Go on? [y/N] ")?;
+    write!(screen, "{}. Go on? [y/N] ", escape_controls(consequence))?;
     screen.flush()?;
     let mut answer = String::new();
     answers.read_line(&mut answer)?;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tidelog_broker::config::{DURATION_UNITS, SIZE_UNITS};
 use tidelog_client::{Client, Error, ErrorCode};
 
 use crate::args::Globals;
@@ -16,9 +17,6 @@ const ANY_BROKER: &str = "any";
 /// Connects to the cluster that the command line names.
 pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
     let target = Target::find(globals)?;
-    if let Some(address) = target.bootstrap.iter().find(|address| address.contains('/')) {
-        return Err(Failure::usage(format!("broker address {address:?} is not host:port")));
-    }
     let within = globals.request_timeout();
     let mut builder = Client::builder(&target.bootstrap)
         .client_id("tidelog-cli")
@@ -49,11 +47,26 @@ impl From<Error> for Failure {
             (error, Some(code)) => format!("{} ({code})", chain(error)),
             (error, None) => chain(error),
         };
+        let message =
+            match units(&message).filter(|_| error.code() == Some(ErrorCode::InvalidConfig)) {
+                Some(units) => format!("{message}; the units are {units}"),
+                None => message,
+            };
         let failure = Self::new(message).code(error.code());
         match next_step(&error) {
             Some(next_step) => failure.next_step(next_step),
             None => failure,
         }
+    }
+}
+
+/// The units for the topic config that a broker refused. Brokers take plain numbers and cannot list
+/// them: the CLI converts units before it sends a value.
+fn units(refusal: &str) -> Option<&'static str> {
+    match refusal.split_once("=\"")?.0.rsplit_once('.')?.1 {
+        "ms" => Some(DURATION_UNITS),
+        "bytes" => Some(SIZE_UNITS),
+        _ => None,
     }
 }
 

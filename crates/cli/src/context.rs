@@ -8,14 +8,14 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use tidelog_broker::config::HostPort;
+use tidelog_broker::logging::escape_controls;
 
 pub(crate) use file::{Context, Contexts, path};
 
 use crate::args::Globals;
-use crate::confirm::confirm;
+use crate::confirm::confirm_local;
 use crate::target::Target;
-use crate::{Column, Failure, Page};
+use crate::{Column, Failure, Page, address, warn};
 
 /// The longest name of a context.
 const NAME_BYTES_MAX: usize = 64;
@@ -26,12 +26,14 @@ pub(crate) enum ContextCommand {
     /// Give a cluster a name; the first one becomes the current context
     Add(AddArgs),
     /// List all contexts
+    #[command(visible_alias = "ls")]
     List,
     /// Make a context the current one
     Use(NameArgs),
     /// Show a context, or without a name what commands talk to now, and why
     Show(ShowArgs),
     /// Forget a context; the cluster stays as it is
+    #[command(visible_alias = "rm")]
     Delete(NameArgs),
 }
 
@@ -93,7 +95,7 @@ pub(crate) fn run(globals: &Globals, command: ContextCommand) -> Result<ExitCode
     match command {
         ContextCommand::Add(args) => store.add(globals, args),
         ContextCommand::List => store.list(globals),
-        ContextCommand::Use(args) => store.make_current(args.name),
+        ContextCommand::Use(args) => store.make_current(globals, args.name),
         ContextCommand::Show(args) => store.show(globals, &args.name.unwrap_or_default()),
         ContextCommand::Delete(args) => store.delete(globals, &args.name),
     }
@@ -130,16 +132,14 @@ impl Store {
             return Err(Failure::usage("a context needs a broker to ask")
                 .next_step("name one or more with -b HOST:PORT"));
         }
-        if let Some(wrong) = globals.bootstrap.iter().find(|a| a.parse::<HostPort>().is_err()) {
-            return Err(Failure::usage(format!("{wrong:?} is not HOST:PORT")));
-        }
-        let context = Context { bootstrap: globals.bootstrap.clone(), cluster };
+        let context = Context { bootstrap: address::normalize(&globals.bootstrap)?, cluster };
         self.contexts.by_name.insert(name.clone(), context);
         let first = self.contexts.current.is_none();
         if first {
             self.contexts.current = Some(name.clone());
         }
         self.contexts.write(&self.path)?;
+        self.warn_if_overridden(globals);
         say(&match first {
             true => format!("added context {name}; it is the current one"),
             false => format!("added context {name}; use it: tidelog context use {name}"),
@@ -151,15 +151,33 @@ impl Store {
         globals.output().items("context.list", &views, |_| {
             Page::new().table(COLUMNS, views.iter().map(View::cells))
         })?;
+        self.warn_if_overridden(globals);
         Ok(ExitCode::SUCCESS)
     }
 
-    fn make_current(mut self, name: String) -> Result<ExitCode, Failure> {
+    fn make_current(mut self, globals: &Globals, name: String) -> Result<ExitCode, Failure> {
         let addresses = self.contexts.find(&name)?.bootstrap.join(",");
         let sentence = format!("commands talk to {name} ({addresses}) now");
         self.contexts.current = Some(name);
         self.contexts.write(&self.path)?;
+        if self.warn_if_overridden(globals) {
+            return Ok(ExitCode::SUCCESS);
+        }
         say(&sentence)
+    }
+
+    /// Warns if the environment overrides the current context, and returns whether it does.
+    fn warn_if_overridden(&self, globals: &Globals) -> bool {
+        let Some(current) = &self.contexts.current else { return false };
+        let Some(variable) = Target::overriding_variable(current) else { return false };
+        let value = std::env::var_os(variable).unwrap_or_default();
+        let message = format!(
+            "the current context is {current}, but {variable}={} overrides it; run `unset \
+             {variable}` to use the context",
+            value.display()
+        );
+        warn(globals.color(), &message);
+        true
     }
 
     fn show(self, globals: &Globals, name: &str) -> Result<ExitCode, Failure> {
@@ -173,7 +191,7 @@ impl Store {
         let addresses = self.contexts.find(name)?.bootstrap.join(",");
         let current = self.contexts.current.as_deref() == Some(name);
         let after = if current { ", the current one" } else { "" };
-        confirm(globals, &format!("this forgets context {name} ({addresses}){after}"))?;
+        confirm_local(globals, &format!("this forgets context {name} ({addresses}){after}"))?;
         self.contexts.by_name.remove(name);
         if current {
             self.contexts.current = None;
@@ -214,7 +232,7 @@ impl View {
 
 /// What was done is no result for programs: it goes to stderr.
 fn say(sentence: &str) -> Result<ExitCode, Failure> {
-    writeln!(std::io::stderr(), "{sentence}")?;
+    writeln!(std::io::stderr(), "{}", escape_controls(sentence))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -5,6 +5,7 @@ use std::fmt;
 use std::io;
 use std::process::ExitCode;
 
+use tidelog_broker::logging::escape_controls;
 use tidelog_types::ErrorCode;
 
 /// The exit codes besides 0. Scripts depend on them.
@@ -110,7 +111,8 @@ impl Failure {
         self
     }
 
-    /// What is to be printed, line by line.
+    /// What is to be printed, line by line. Control characters are escaped, because messages quote
+    /// text from users and clients.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let own = match &self.next_step {
@@ -118,6 +120,7 @@ impl Failure {
             Some(next_step) => Some(format!("{}; {next_step}", self.message)),
             None => Some(self.message.clone()),
         };
+        let own = own.map(|line| escape_controls(&line).into_owned());
         own.into_iter().chain(self.more.iter().flat_map(Self::lines)).collect()
     }
 
@@ -184,6 +187,12 @@ mod tests {
         let outer = Outer(io::Error::other("it is\ngone"));
         let failure = Failure::because("start", &outer).next_step("look");
         assert_eq!(failure.to_string(), "start: read node.toml: it is gone; look");
+    }
+
+    #[test]
+    fn quoted_text_cannot_forge_a_line() {
+        let failure = Failure::new("member a\nerror: b").next_step("stop \u{1b}[2J");
+        assert_eq!(failure.lines(), [r"member a\nerror: b; stop \u{1b}[2J"]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Results go to stdout, everything else to stderr. A command returns its exit code or a
 //! [`Failure`], which is printed here and nowhere else.
 
+mod address;
 mod apply;
 pub mod args;
 #[cfg(test)]
@@ -23,6 +24,7 @@ pub mod demo;
 mod docs_test;
 mod doctor;
 mod dump;
+mod epoch;
 mod failure;
 mod group;
 mod interrupt;
@@ -48,19 +50,26 @@ use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 use anstyle::{AnsiColor, Style};
+use clap::error::ContextValue;
 use clap::{CommandFactory, Parser};
+use tidelog_broker::config::{UnknownVariable, unknown_variables};
+use tidelog_broker::logging::escape_controls;
 
 pub use failure::{Exit, Failure, chain};
 pub use moment::{Zone, parse_duration};
 pub use output::{Color, Column, Format, Output, Page};
 
-use args::{Cli, Command};
+use args::{Cli, Command, TopicSubcommand};
 
 /// Runs the command line of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::try_parse().unwrap_or_else(|error| escape_arguments(error).exit());
     let color = cli.globals.color();
+    // A broker reports them in its log, which may be JSON.
+    if !matches!(&cli.command, Command::Server(args) if args.starts_broker()) {
+        ignored_variables().iter().for_each(|variable| warn(color, &variable.to_string()));
+    }
     match run(cli) {
         Ok(exit) => exit,
         Err(failure) => {
@@ -78,11 +87,15 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Dev(args) => local::dev(args),
         Command::Demo(args) => demo::run(globals, args),
         Command::Bench(command) => bench::run(globals, command),
-        Command::Topic(command) => topic::run(globals, command),
+        Command::Topic(TopicSubcommand::Admin(command)) => topic::run(globals, command),
         Command::Apply(args) => apply::apply(globals, &args),
         Command::Diff(args) => apply::diff(globals, &args),
-        Command::Produce(args) => produce::run(globals, args),
-        Command::Consume(args) => consume::run(globals, args),
+        Command::Produce(args) | Command::Topic(TopicSubcommand::Produce(args)) => {
+            produce::run(globals, args)
+        }
+        Command::Consume(args) | Command::Topic(TopicSubcommand::Consume(args)) => {
+            consume::run(globals, args)
+        }
         Command::Tail(args) => tail::run(globals, args),
         Command::Group(command) => group::run(globals, command),
         Command::Cluster(command) => cluster::run(globals, command),
@@ -103,14 +116,38 @@ fn completion(shell: clap_complete::Shell) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Escapes control characters in the arguments that a usage error quotes.
+fn escape_arguments(mut error: clap::Error) -> clap::Error {
+    let quoted = error.context().filter_map(|(kind, value)| match value {
+        ContextValue::String(text) => Some((kind, escape_controls(text).into_owned())),
+        _ => None,
+    });
+    for (kind, text) in quoted.collect::<Vec<_>>() {
+        error.insert(kind, ContextValue::String(text));
+    }
+    error
+}
+
+/// The `TIDELOG_*` variables of this process that have no effect.
+fn ignored_variables() -> Vec<UnknownVariable> {
+    unknown_variables(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()))
+}
+
 /// Prints why a command failed.
 fn report(failure: &Failure, color: Color) {
-    let red = match io::stderr().is_terminal() && color.is_allowed() {
-        true => AnsiColor::Red.on_default().bold(),
+    failure.lines().iter().for_each(|line| print_labeled("error", AnsiColor::Red, color, line));
+}
+
+/// Prints a warning on stderr.
+fn warn(color: Color, message: &str) {
+    print_labeled("warning", AnsiColor::Yellow, color, &escape_controls(message));
+}
+
+fn print_labeled(label: &str, hue: AnsiColor, color: Color, line: &str) {
+    let style = match io::stderr().is_terminal() && color.is_allowed() {
+        true => hue.on_default().bold(),
         false => Style::new(),
     };
-    for line in failure.lines() {
-        // When stderr is gone as well, the exit code is all that is left.
-        let _ = writeln!(io::stderr(), "{red}error{red:#}: {line}");
-    }
+    // When stderr is gone as well, the exit code is all that is left.
+    let _ = writeln!(io::stderr(), "{style}{label}{style:#}: {line}");
 }

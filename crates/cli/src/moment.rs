@@ -4,10 +4,13 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use jiff::SignedDuration;
 use jiff::civil;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Span, SpanRelativeTo};
+use tidelog_broker::config::{self, DURATION_UNITS};
 use tidelog_types::Timestamp;
+
+use crate::epoch;
 
 /// The clock that times are shown and read in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,7 +57,7 @@ pub(crate) fn now() -> Timestamp {
 /// A time as given on the command line, behind the `@`.
 ///
 /// One of: RFC 3339 (`2026-11-02T10:00:00Z`), the same without zone or without clock time (read in
-/// the zone of `--local`), milliseconds since 1970, `now`, or a span back or ahead (`-1h`, `+5m`).
+/// the zone of `--local`), Unix time (see [`epoch`]), `now`, or a span back or ahead (`-1h`, `+5m`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Moment {
     /// A time that says its zone.
@@ -71,7 +74,7 @@ impl Moment {
     /// # Errors
     /// When it lies outside the years that can be written.
     pub(crate) fn resolve(&self, now: Timestamp, zone: Zone) -> Result<Timestamp, InvalidMoment> {
-        let out_of_range = |_| InvalidMoment { text: format!("{self:?}") };
+        let out_of_range = |_| InvalidMoment { message: format!("{self:?} is out of range") };
         match self {
             Self::At(timestamp) => Ok(*timestamp),
             Self::Clock(clock) => {
@@ -90,9 +93,20 @@ impl FromStr for Moment {
     type Err = InvalidMoment;
 
     fn from_str(text: &str) -> Result<Self, InvalidMoment> {
-        let invalid = || InvalidMoment { text: text.to_owned() };
+        let invalid = || InvalidMoment {
+            message: format!(
+                "{text:?} is not a time: write 2026-11-02T10:00:00Z, 2026-11-02, Unix seconds or \
+                 milliseconds, now, or - or + with a duration in {DURATION_UNITS}"
+            ),
+        };
         if text == "now" {
             return Ok(Self::Shifted(SignedDuration::ZERO));
+        }
+        // Times before the year 0 are shown as numbers. Any other `-5` is a duration without a unit.
+        if let Ok(ms @ ..0) = text.parse()
+            && Zone::Utc.show(Timestamp(ms)) == text
+        {
+            return Ok(Self::At(Timestamp(ms)));
         }
         if let Some(span) = text.strip_prefix('-') {
             return Ok(Self::Shifted(-signed(span).ok_or_else(invalid)?));
@@ -100,8 +114,8 @@ impl FromStr for Moment {
         if let Some(span) = text.strip_prefix('+') {
             return Ok(Self::Shifted(signed(span).ok_or_else(invalid)?));
         }
-        if text.bytes().all(|byte| byte.is_ascii_digit()) {
-            return text.parse().map(|ms| Self::At(Timestamp(ms))).map_err(|_| invalid());
+        if let Some(timestamp) = epoch::parse(text) {
+            return timestamp.map(Self::At).map_err(|message| InvalidMoment { message });
         }
         if let Ok(time) = text.parse::<jiff::Timestamp>() {
             return Ok(Self::At(Timestamp(time.as_millisecond())));
@@ -113,16 +127,12 @@ impl FromStr for Moment {
 /// A text that is no time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InvalidMoment {
-    text: String,
+    message: String,
 }
 
 impl fmt::Display for InvalidMoment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{:?} is no time: write 2026-11-02T10:00:00Z, 2026-11-02, milliseconds, now, -1h or +5m",
-            self.text
-        )
+        f.write_str(&self.message)
     }
 }
 
@@ -133,18 +143,12 @@ impl std::error::Error for InvalidMoment {}
 /// # Errors
 /// A sentence for the user.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    signed(text)
-        .and_then(|duration| Duration::try_from(duration).ok())
-        .ok_or_else(|| format!("{text:?} is no duration: write 250ms, 5s, 1m30s or 7d"))
+    config::parse_duration(text).map_err(|error| error.to_string())
 }
 
-/// A span without sign, as `1h30m`.
+/// The duration that follows a sign.
 fn signed(text: &str) -> Option<SignedDuration> {
-    // The parser takes signs and words ("ago") of its own; one way to say a thing is enough.
-    let plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'.');
-    let span: Span = plain.then(|| text.parse().ok()).flatten()?;
-    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-    (!duration.is_negative()).then_some(duration)
+    parse_duration(text).ok().filter(|_| !text.starts_with('+'))?.try_into().ok()
 }
 
 #[cfg(test)]
@@ -164,6 +168,8 @@ mod tests {
         check("2026-11-02T10:00", 1_793_613_600_000);
         check("2026-11-02", 1_793_577_600_000);
         check("1700000000123", 1_700_000_000_123);
+        check("1700000000", 1_700_000_000_000);
+        check("-1w", NOW.0 - 604_800_000);
         check("now", NOW.0);
         check("-1h", NOW.0 - 3_600_000);
         check("-1h30m", NOW.0 - 5_400_000);
@@ -189,6 +195,16 @@ mod tests {
         assert_eq!(Zone::Utc.show(Timestamp(year_0 - 1)), (year_0 - 1).to_string());
         let local: jiff::Timestamp = Zone::Local.show(NOW).parse().unwrap();
         assert_eq!(local.as_millisecond(), NOW.0);
+    }
+
+    #[test]
+    fn a_time_that_is_shown_parses_back() {
+        for ms in [i64::MIN, -62_167_219_200_001, -1, 0, 1_798_311_220, 1_798_311_220_529, i64::MAX]
+        {
+            for zone in [Zone::Utc, Zone::Local] {
+                assert_eq!(zone.show(Timestamp(ms)).parse(), Ok(Moment::At(Timestamp(ms))));
+            }
+        }
     }
 
     #[test]

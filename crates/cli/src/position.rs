@@ -49,13 +49,13 @@ impl FromStr for From {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if let Some(moment) = text.strip_prefix('@') {
+        if let Some(moment) = time(text) {
             return moment.parse().map(Self::Time).map_err(display);
         }
         let back = text.strip_prefix('-').filter(|count| is_number(count));
         match text {
-            "start" => Ok(Self::Start),
-            "end" => Ok(Self::End),
+            "start" | "earliest" | "beginning" | "oldest" => Ok(Self::Start),
+            "end" | "latest" | "newest" => Ok(Self::End),
             _ if back.is_some_and(|count| count.len() <= 18) => {
                 Ok(Self::Last(back.unwrap_or_default().parse().map_err(display)?))
             }
@@ -70,11 +70,11 @@ impl FromStr for Until {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if let Some(moment) = text.strip_prefix('@') {
+        if let Some(moment) = time(text) {
             return moment.parse().map(Self::Time).map_err(display);
         }
         match text {
-            "end" => Ok(Self::End),
+            "end" | "latest" | "newest" => Ok(Self::End),
             _ => offset(text).map(Self::Offset).ok_or_else(|| {
                 format!("{text:?} is no position: write end, an offset, @TIME or @-1h")
             }),
@@ -86,19 +86,25 @@ impl FromStr for To {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if let Some(moment) = text.strip_prefix('@') {
+        if let Some(moment) = time(text) {
             return moment.parse().map(Self::Time).map_err(display);
         }
         let number =
             || is_number(text.strip_prefix('-').unwrap_or(text)).then(|| text.parse().ok());
         match text {
-            "start" => Ok(Self::Start),
-            "end" => Ok(Self::End),
+            "start" | "earliest" | "beginning" | "oldest" => Ok(Self::Start),
+            "end" | "latest" | "newest" => Ok(Self::End),
             _ => number().flatten().map(Self::Offset).ok_or_else(|| {
                 format!("{text:?} is no position: write start, end, an offset, @TIME or @-1h")
             }),
         }
     }
+}
+
+/// The time in a position. A date needs no `@`, so a printed timestamp can be pasted as it is.
+fn time(text: &str) -> Option<&str> {
+    let is_date = text.split_once('-').is_some_and(|(year, _)| year.len() == 4 && is_number(year));
+    text.strip_prefix('@').or(is_date.then_some(text))
 }
 
 fn display(error: impl std::fmt::Display) -> String {
@@ -123,6 +129,9 @@ mod tests {
         let cases = [
             ("start", From::Start),
             ("end", From::End),
+            ("earliest", From::Start),
+            ("latest", From::End),
+            ("2026-11-02", From::Time("2026-11-02".parse().unwrap())),
             ("0", From::Offset(Offset(0))),
             ("41", From::Offset(Offset(41))),
             ("-5", From::Last(5)),
@@ -138,6 +147,7 @@ mod tests {
     fn ends_are_read() {
         let cases = [
             ("end", Until::End),
+            ("latest", Until::End),
             ("7", Until::Offset(Offset(7))),
             ("@now", Until::Time("now".parse().unwrap())),
         ];
@@ -151,6 +161,8 @@ mod tests {
         let cases = [
             ("start", To::Start),
             ("end", To::End),
+            ("earliest", To::Start),
+            ("latest", To::End),
             ("41", To::Offset(41)),
             ("-5", To::Offset(-5)),
             ("@-1h", To::Time("-1h".parse().unwrap())),

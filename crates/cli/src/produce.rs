@@ -1,6 +1,7 @@
 //! `tidelog produce`: records from stdin.
 
 mod args;
+mod records;
 mod sending;
 mod stdin;
 mod tally;
@@ -47,8 +48,10 @@ async fn produce(globals: &Globals, args: &ProduceArgs, shape: Shape) -> Result<
     let mut interrupt = Interrupt::listen()?;
     let mut sending = Sending::new(producer, args.topic.clone(), limits.partitions, output);
     match (shape, args.tombstone) {
-        (Shape::Raw(input), true) => sending.tombstone(input).await?,
-        (shape, _) => sending.take_all(stdin::read(shape)?, &mut interrupt).await?,
+        (Shape::Value(input), true) => sending.tombstone(input).await?,
+        (shape, _) => {
+            sending.take_all(stdin::read(shape, args.encoding())?, &mut interrupt).await?
+        }
     }
     sending.finish().await
 }

@@ -1,12 +1,16 @@
 //! Records on their way through stdin and stdout.
 
 mod format;
+mod input;
 mod json;
 mod lines;
+mod splitter;
 
 pub(crate) use format::Template;
-pub(crate) use json::{parse, parse_consumed, write};
+pub(crate) use input::parse;
+pub(crate) use json::{parse_consumed, write};
 pub(crate) use lines::{LINE_BYTES_MAX, read_line};
+pub(crate) use splitter::Splitter;
 
 use bytes::Bytes;
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};

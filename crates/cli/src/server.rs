@@ -57,10 +57,13 @@ pub(crate) enum LogForm {
 /// How long a process waits for what it is still doing once the broker has stopped.
 const LAST_WRITES: Duration = Duration::from_secs(2);
 
+/// macOS reports no hard limit on open files, but may refuse a soft limit above `OPEN_MAX`.
+const MACOS_OPEN_MAX: u64 = 10_240;
+
 /// Runs a broker, or only looks at its configuration.
 pub(crate) fn run(args: &ServerArgs) -> Result<ExitCode, Failure> {
     let config = args.load()?;
-    if args.check || args.print_config {
+    if !args.starts_broker() {
         let shown = if args.print_config { config.print() } else { "configuration ok\n".into() };
         io::stdout().write_all(shown.as_bytes())?;
         return Ok(ExitCode::SUCCESS);
@@ -68,6 +71,10 @@ pub(crate) fn run(args: &ServerArgs) -> Result<ExitCode, Failure> {
     let filter = logging::install(&config.log).map_err(Failure::new)?;
     if let Some(level) = &args.log_level {
         filter.set(level).map_err(Failure::usage)?;
+    }
+    for unknown in crate::ignored_variables() {
+        let did_you_mean = unknown.suggestion.as_deref();
+        warn!(variable = unknown.name, did_you_mean, "ignoring unknown environment variable");
     }
     if args.exit_with_parent {
         local::parent_watch();
@@ -83,13 +90,23 @@ pub(crate) fn run(args: &ServerArgs) -> Result<ExitCode, Failure> {
 /// Lets this process open as many files as it may at all: what it is allowed at first is often 1,024, for the sake of
 /// programs that this one is none of.
 fn allow_open_files() {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    if let Err(err) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
+    let raised = raise(maximum).or_else(|err| match current {
+        Some(current) if current < MACOS_OPEN_MAX => raise(Some(MACOS_OPEN_MAX)),
+        _ => Err(err),
+    });
+    if let Err(err) = raised {
         warn!(%err, "the limit of open files stays as it is");
     }
 }
 
 impl ServerArgs {
+    /// Whether the command runs a broker, rather than only checking its configuration.
+    pub(crate) const fn starts_broker(&self) -> bool {
+        !self.check && !self.print_config
+    }
+
     /// The configuration of the file, the environment and the flags, the later ones first.
     fn load(&self) -> Result<Config, Failure> {
         let mut config = load(self.config.as_deref())

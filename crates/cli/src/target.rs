@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::Failure;
 use crate::args::Globals;
 use crate::context::{Contexts, path};
+use crate::{Failure, address};
 
 /// Where a broker listens when nobody says otherwise.
 const DEFAULT: &str = "127.0.0.1:7071";
@@ -56,7 +56,27 @@ impl fmt::Display for Because {
     }
 }
 
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let brokers = self.bootstrap.join(",");
+        match &self.context {
+            Some(name) => write!(f, "cluster {name} at {brokers}"),
+            None => write!(f, "the cluster at {brokers}"),
+        }
+    }
+}
+
 impl Target {
+    /// The variable that overrides the context `current` in this environment, if one does.
+    pub(crate) fn overriding_variable(current: &str) -> Option<&'static str> {
+        let value = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        match (value(BOOTSTRAP), value(CONTEXT)) {
+            (Some(_), _) => Some(BOOTSTRAP),
+            (None, Some(name)) if name != current => Some(CONTEXT),
+            (None, _) => None,
+        }
+    }
+
     /// The cluster that the command line and the environment of this process mean.
     pub(crate) fn find(globals: &Globals) -> Result<Self, Failure> {
         Self::choose(globals, |name| std::env::var_os(name))
@@ -70,18 +90,19 @@ impl Target {
             Ok(Self { bootstrap, cluster: None, context: None, because })
         };
         if !globals.bootstrap.is_empty() {
-            return plain(globals.bootstrap.clone(), Because::BootstrapFlag);
+            return plain(address::normalize(&globals.bootstrap)?, Because::BootstrapFlag);
         }
         let file = path(&variable);
         if let Some(name) = &globals.context {
             return Self::named(file, name, Because::ContextFlag);
         }
         if let Some(list) = text(&variable, BOOTSTRAP)? {
-            let list = list.split(',').map(|address| address.trim().to_owned()).collect();
+            let list = address::normalize(&[list])
+                .map_err(|failure| failure.at(|cause| format!("{BOOTSTRAP}: {cause}")))?;
             return plain(list, Because::BootstrapVariable);
         }
         if let Some(name) = text(&variable, CONTEXT)? {
-            return Self::named(file, &name, Because::ContextVariable);
+            return Self::named(file, name.trim(), Because::ContextVariable);
         }
         // The file is read only when it can matter: a broken one must not stop who names a broker.
         let contexts = file.as_deref().map(Contexts::read).transpose()?.unwrap_or_default();
@@ -99,7 +120,7 @@ impl Target {
     fn of(contexts: &Contexts, name: &str, because: Because) -> Result<Self, Failure> {
         let context = contexts.find(name)?;
         Ok(Self {
-            bootstrap: context.bootstrap.clone(),
+            bootstrap: address::normalize(&context.bootstrap)?,
             cluster: context.cluster.clone(),
             context: Some(name.to_owned()),
             because,

@@ -18,6 +18,7 @@ use serde::Serialize;
 use self::writer::Shape;
 pub(super) use self::writer::{WriterArgs, run as run_writer};
 use self::writers::Writers;
+use super::quantity::{self, Unit};
 use crate::Failure;
 use crate::args::Globals;
 use crate::interrupt::Interrupt;
@@ -38,7 +39,7 @@ pub(crate) struct DiskArgs {
     #[arg(long)]
     dir: Option<PathBuf>,
     /// 2^20 bytes that each process writes for each row
-    #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[arg(long, default_value_t = 512, value_parser = quantity::parser(Unit::Mebibytes, 1..=1_000_000_u32))]
     mib: u32,
 }
 

@@ -29,6 +29,7 @@ use super::latency::{Latencies, Percentiles};
 use super::measured::Rate;
 use super::nodes::{self, READY_WITHIN};
 use super::payload::Payloads;
+use super::quantity::{self, Unit};
 use super::source::Plan;
 use super::topic::{self, Topic};
 use crate::Failure;
@@ -62,7 +63,7 @@ pub(crate) struct FailoverArgs {
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     partitions: u32,
     /// Bytes of each value, random
-    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(20..=1_000_000))]
+    #[arg(long, default_value_t = 1024, value_parser = quantity::parser(Unit::Bytes, 20..=1_000_000_u32))]
     size: u32,
     /// Records per second, over all partitions
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]

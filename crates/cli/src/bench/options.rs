@@ -3,6 +3,7 @@
 use clap::Args;
 use tidelog_client::{Client, TopicName};
 
+use super::quantity::{self, Unit};
 use crate::Failure;
 use crate::args::Globals;
 use crate::connect::connect;
@@ -17,7 +18,7 @@ pub(super) struct LoadArgs {
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) partitions: u32,
     /// Bytes of each value that is written, random
-    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[arg(long, default_value_t = 1024, value_parser = quantity::parser(Unit::Bytes, 1..=1_000_000_u32))]
     pub(super) size: u32,
     /// Clients, each with connections of its own
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1_000))]

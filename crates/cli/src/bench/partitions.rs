@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use super::latency::Percentiles;
 use super::nodes;
+use super::quantity::{self, Unit};
 use crate::Failure;
 use crate::args::Globals;
 use crate::output::{Column, Page};
@@ -26,10 +27,10 @@ pub(crate) struct PartitionsArgs {
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     count: u32,
     /// Seconds to leave the cluster alone before it is looked at
-    #[arg(long, default_value_t = 120, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 120, value_name = "SECONDS", value_parser = quantity::parser(Unit::Seconds, 0..=u32::MAX))]
     settle: u32,
     /// Seconds over which it is looked at
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = quantity::parser(Unit::Seconds, 1..=u32::MAX))]
     idle: u32,
     /// Brokers of the cluster that is started for it
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]

@@ -21,6 +21,7 @@ use super::latency::{Latencies, Percentiles};
 use super::nodes;
 use super::payload::Payloads;
 use super::produce::Acks;
+use super::quantity::{self, Unit};
 use super::source::Plan;
 use super::topic::{self, Topic};
 use crate::Failure;
@@ -36,7 +37,7 @@ pub(crate) struct PressureArgs {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rounds: u32,
     /// Seconds of each turn
-    #[arg(long, default_value_t = 5, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    #[arg(long, default_value_t = 5, value_name = "SECONDS", value_parser = quantity::parser(Unit::Seconds, 1..=3_600_u64))]
     seconds: u64,
     /// Partitions that the quiet load writes to
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
@@ -45,13 +46,13 @@ pub(crate) struct PressureArgs {
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
     /// Megabytes that the readers have to read
-    #[arg(long, default_value_t = 512, value_name = "MB", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 512, value_name = "MB", value_parser = quantity::parser(Unit::Megabytes, 1..=u64::MAX / 1_000_000))]
     stored: u64,
     /// The brokers' `storage.read_rate_max`; 0: none
-    #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = clap::value_parser!(u32).range(..=10_240))]
+    #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = quantity::parser(Unit::Mebibytes, 0..=10_240_u32))]
     read_rate_max: u32,
     /// The brokers' `limits.partition_rate_max`; 0: none
-    #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = clap::value_parser!(u32).range(..=10_240))]
+    #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = quantity::parser(Unit::Mebibytes, 0..=10_240_u32))]
     partition_rate_max: u32,
     /// Turn the brokers' `storage.read_percent` and `limits.bulk_write_bytes` off, to see what they gain
     #[arg(long)]
@@ -134,6 +135,11 @@ impl Rounds {
 
 /// Measures with a cluster of its own.
 pub(crate) async fn run(globals: &Globals, args: PressureArgs) -> Result<ExitCode, Failure> {
+    if !cfg!(target_os = "linux") {
+        return Err(Failure::new(
+            "bench pressure needs Linux, to drop files from the page cache and set thread priorities",
+        ));
+    }
     nodes::in_place(args.dir.as_deref(), "tidelog-pressure-", async |dir| {
         let report = measure(globals, &args, dir).await?;
         globals.output().item("bench", &report, |_| report.page())?;

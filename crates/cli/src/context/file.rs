@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
+use tidelog_broker::config::{expand_home, read_text};
 
 use crate::Failure;
 
@@ -50,7 +51,7 @@ pub(crate) struct Contexts {
 pub(crate) fn path(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     let set = |name: &str| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     if let Some(path) = set("TIDELOG_CONFIG") {
-        return Some(path);
+        return Some(expand_home(&path));
     }
     // The specification asks to ignore a path that is not absolute.
     let directory = set("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
@@ -61,7 +62,7 @@ pub(crate) fn path(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBu
 impl Contexts {
     /// Reads them. A file that is not there holds none.
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
-        match std::fs::read_to_string(path) {
+        match read_text(path) {
             Ok(text) => Self::parse(&text)
                 .map_err(|problem| Failure::usage(format!("{}: {problem}", path.display()))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
@@ -153,6 +154,11 @@ mod tests {
         }
         contexts.current = Some("two".to_owned());
         contexts.write(&path).unwrap();
+        assert_eq!(Contexts::read(&path).unwrap(), contexts);
+        let edited =
+            format!("\u{feff}{}", std::fs::read_to_string(&path).unwrap().replace('\n', "\r\n"));
+        let utf16: Vec<u8> = edited.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(&path, utf16).unwrap();
         assert_eq!(Contexts::read(&path).unwrap(), contexts);
     }
 

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use anstyle::{AnsiColor, Style};
 use comfy_table::{CellAlignment, Table};
+use tidelog_broker::logging::escape_controls;
 
 /// A column of a table.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +36,8 @@ impl Column {
 }
 
 /// What people read, in the order it was added.
+///
+/// Control characters in any text are escaped, so a client id cannot forge a row or a column.
 #[derive(Clone, Debug, Default)]
 pub struct Page {
     sections: Vec<Section>,
@@ -99,7 +102,13 @@ impl Page {
         self.with(Section::Table { columns, rows })
     }
 
-    fn with(mut self, section: Section) -> Self {
+    fn with(mut self, mut section: Section) -> Self {
+        let escape = |text: &mut String| *text = escape_controls(text).into_owned();
+        match &mut section {
+            Section::Heading(text) | Section::Sentence { text, .. } => escape(text),
+            Section::Facts(facts) => facts.iter_mut().for_each(|(_, value)| escape(value)),
+            Section::Table { rows, .. } => rows.iter_mut().flatten().for_each(escape),
+        }
         self.sections.push(section);
         self
     }
@@ -223,6 +232,21 @@ long name: 2
             page().to_plain(),
             "two topics\norders\t5\npayments\t1234567890\na\t1\nlong name\t2\n"
         );
+    }
+
+    #[test]
+    fn text_cannot_forge_rows_or_columns() {
+        let page = |text: &str| {
+            let row = vec![text.to_owned(); 3];
+            Page::new()
+                .heading(text)
+                .sentence(text)
+                .facts([("id", text.to_owned())])
+                .table(COLUMNS, [row])
+        };
+        let (forged, shown) = (page("a\tb\nc\u{1b}[2J"), page(r"a\tb\nc\u{1b}[2J"));
+        assert_eq!(forged.to_plain(), shown.to_plain());
+        assert_eq!(forged.to_table(true, false), shown.to_table(true, false));
     }
 
     #[test]

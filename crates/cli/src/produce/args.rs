@@ -12,10 +12,11 @@ use crate::record::{Content, Input};
 /// Arguments of `tidelog produce`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Each line of stdin is one value, taken as the bytes that it is. With --json \
-                        each line is a record as `consume --json` prints it; only \"value\" is \
-                        needed, null is a tombstone. `-K :` reads lines as `consume -f '%k:%v\\n'` \
-                        prints them."
+    after_help = "Each line of stdin is one value. A BOM and the CR of CRLF are dropped, and UTF-16 \
+                  is converted to UTF-8; --raw turns that off. `-K :` reads lines as \
+                  `consume -f '%k:%v\\n'` prints them. --json reads records as `consume --json`, \
+                  rpk or `kcat -J` print them; only \"value\" is required, and null is a tombstone. \
+                  -K and --json skip blank lines."
 )]
 pub(crate) struct ProduceArgs {
     /// Name of the topic
@@ -32,7 +33,10 @@ pub(crate) struct ProduceArgs {
     /// Partition of every record, instead of one by key
     #[arg(short, long, value_name = "N")]
     pub(crate) partition: Option<u32>,
-    /// Read records as JSON, one a line
+    /// Split at line feeds only and keep all other bytes, including CR and a BOM
+    #[arg(long, conflicts_with = "json")]
+    pub(crate) raw: bool,
+    /// Read records as JSON objects: one per line, pretty-printed, or in an array
     #[arg(long, conflicts_with_all = ["key", "key_separator", "headers", "tombstone"])]
     pub(crate) json: bool,
     /// Choose partitions anew, whatever the JSON says
@@ -57,11 +61,20 @@ pub(crate) enum Codec {
     Zstd,
 }
 
+/// How the bytes of the input are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Encoding {
+    /// Drop a BOM and the CR of CRLF, and convert UTF-16 to UTF-8.
+    Text,
+    /// Keep every byte.
+    Raw,
+}
+
 /// How a line becomes a record.
 #[derive(Clone, Debug)]
 pub(super) enum Shape {
     /// The line is the value, the rest is the same for all.
-    Raw(Input),
+    Value(Input),
     /// The line is key, separator and value, the rest is the same for all.
     Keyed(Input, Vec<u8>),
     /// The line says all, but these partitions.
@@ -69,6 +82,11 @@ pub(super) enum Shape {
 }
 
 impl ProduceArgs {
+    /// How the bytes of the input are read.
+    pub(super) const fn encoding(&self) -> Encoding {
+        if self.raw { Encoding::Raw } else { Encoding::Text }
+    }
+
     /// How lines become records.
     pub(super) fn shape(&self) -> Result<Shape, String> {
         let partition = self.partition.map(PartitionId);
@@ -83,7 +101,7 @@ impl ProduceArgs {
         };
         let input = Input { content, partition, timestamp: None };
         Ok(match self.key_separator.clone().map(OsString::into_vec) {
-            None => Shape::Raw(input),
+            None => Shape::Value(input),
             Some(separator) if separator.is_empty() => {
                 return Err("--key-separator is empty".to_owned());
             }
@@ -93,19 +111,22 @@ impl ProduceArgs {
 }
 
 impl Shape {
+    /// Whether `line` is a blank line between keyed records. Without a key, it is an empty value.
+    pub(super) fn skips(&self, line: &[u8]) -> bool {
+        let Self::Keyed(_, separator) = self else { return false };
+        line.trim_ascii().is_empty() && find(line, separator).is_none()
+    }
+
     /// The record that `line` stands for.
     pub(super) fn read(&self, line: Vec<u8>) -> Result<Input, String> {
         match self {
-            Self::Raw(template) => {
+            Self::Value(template) => {
                 let mut input = template.clone();
                 input.content.value = Some(line.into());
                 Ok(input)
             }
             Self::Keyed(template, separator) => {
-                let at = line.windows(separator.len()).position(|part| part == separator);
-                let at = at.ok_or_else(|| {
-                    format!("{:?} ends no key in it", String::from_utf8_lossy(separator))
-                })?;
+                let at = find(&line, separator).ok_or_else(|| not_found(separator))?;
                 let mut line = Bytes::from(line);
                 let mut input = template.clone();
                 input.content.key = Some(line.split_to(at));
@@ -113,7 +134,7 @@ impl Shape {
                 Ok(input)
             }
             Self::Json { partition, repartition } => {
-                let mut input = crate::record::parse(&line).map_err(|error| error.to_string())?;
+                let mut input = crate::record::parse(&line)?;
                 match repartition {
                     true => input.partition = None,
                     false => input.partition = partition.or(input.partition),
@@ -122,6 +143,15 @@ impl Shape {
             }
         }
     }
+}
+
+fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
+    line.windows(separator.len()).position(|part| part == separator)
+}
+
+fn not_found(separator: &[u8]) -> String {
+    let hint = if separator == br"\t" { r"; for a tab, write -K $'\t'" } else { "" };
+    format!("key separator {:?} not found{hint}", String::from_utf8_lossy(separator))
 }
 
 /// The first equals sign ends the name. The value may be any bytes.
@@ -177,7 +207,7 @@ mod tests {
         };
         assert_eq!(read("k:1::v::w"), Ok(content("k:1", "v::w")));
         assert_eq!(read("::"), Ok(content("", "")));
-        assert_eq!(read("k:v"), Err("\"::\" ends no key in it".to_owned()));
+        assert_eq!(read("k:v"), Err("key separator \"::\" not found".to_owned()));
     }
 
     #[test]
@@ -198,6 +228,7 @@ mod tests {
             &["-H", "=x"],
             &["--json", "-k", "x"],
             &["--json", "-K", ":"],
+            &["--json", "--raw"],
             &["-k", "x", "-K", ":"],
             &["-K", ""],
             &["--tombstone"],

@@ -8,7 +8,8 @@ use tidelog_client::{Delivery, ProduceError, ProduceFailure, Producer, Record, R
 use tidelog_types::{TopicName, TopicPartition};
 use tokio::sync::mpsc::Receiver;
 
-use super::stdin::{Chunk, Numbered};
+use super::records::Numbered;
+use super::stdin::Chunk;
 use super::tally::Tally;
 use crate::interrupt::Interrupt;
 use crate::output::plural;

@@ -6,8 +6,7 @@
 //! ```
 //! Bytes that are UTF-8 are a string, others `{"base64": …}`; `null` is no key, and a value of `null`
 //! a tombstone. Nothing is lost: what one command writes, the other reads back byte for byte.
-//! `produce` needs only `value`; it takes `partition` and `timestamp` over, and passes over `topic`
-//! and `offset`.
+//! Backups are read strictly, here. `produce` accepts more forms: see [`super::parse`].
 
 use std::fmt;
 use std::io;
@@ -20,8 +19,8 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
-use super::{Consumed, Content, Input};
-use crate::moment::{Moment, Zone};
+use super::{Consumed, Content};
+use crate::moment::Zone;
 
 /// Writes a record as a line.
 ///
@@ -40,20 +39,6 @@ pub(crate) fn write(out: &mut impl io::Write, record: &Consumed, zone: Zone) -> 
     };
     serde_json::to_writer(&mut *out, &line)?;
     out.write_all(b"\n")
-}
-
-/// Reads a line.
-///
-/// # Errors
-/// When it is no such JSON object; the error says where and why.
-pub(crate) fn parse(line: &[u8]) -> Result<Input, InvalidLine> {
-    let line: Parsed = serde_json::from_slice(line).map_err(|error| InvalidLine { error })?;
-    let headers = line.headers.into_iter().map(|header| (header.name, header.value.0));
-    Ok(Input {
-        content: Content { key: line.key.0, value: line.value.0, headers: headers.collect() },
-        partition: line.partition.map(PartitionId),
-        timestamp: line.timestamp.map(|time| time.0),
-    })
 }
 
 /// Reads a line as [`write()`] makes it: all of its fields must be there.
@@ -151,22 +136,6 @@ fn write_headers<S: Serializer>(
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Parsed {
-    #[serde(default, rename = "topic")]
-    _topic: de::IgnoredAny,
-    partition: Option<u32>,
-    #[serde(default, rename = "offset")]
-    _offset: de::IgnoredAny,
-    timestamp: Option<GivenTime>,
-    #[serde(default)]
-    key: Given,
-    value: Given,
-    #[serde(default)]
-    headers: Vec<GivenHeader>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
 struct Whole {
     topic: GivenTopic,
     partition: u32,
@@ -193,7 +162,6 @@ struct GivenHeader {
     value: Given,
 }
 
-#[derive(Default)]
 struct Given(Option<Bytes>);
 
 impl<'de> Deserialize<'de> for Given {
@@ -263,9 +231,9 @@ impl Visitor<'_> for TimeVisitor {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<GivenTime, E> {
-        match text.parse() {
+        match text.parse::<jiff::Timestamp>() {
             // Only what says its zone: a file of records must mean the same everywhere.
-            Ok(Moment::At(timestamp)) => Ok(GivenTime(timestamp)),
+            Ok(time) => Ok(GivenTime(Timestamp(time.as_millisecond()))),
             _ => Err(E::custom(format!("{text:?} is no RFC 3339 time with a zone"))),
         }
     }
@@ -274,6 +242,7 @@ impl Visitor<'_> for TimeVisitor {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::parse;
     use proptest::prelude::*;
 
     fn consumed(content: Content, timestamp: i64) -> Consumed {
@@ -316,27 +285,6 @@ mod tests {
         assert_eq!(parsed(r#"{"key":"","value":"v"}"#).key, Some(Bytes::new()));
         assert_eq!(parsed(r#"{"value":null}"#).value, None);
         assert_eq!(parsed(r#"{"value":""}"#).value, Some(Bytes::new()));
-    }
-
-    #[test]
-    fn what_is_no_record_is_refused_with_the_reason() {
-        let cases = [
-            ("{}", "missing field `value`"),
-            (r#"{"vlaue":"x"}"#, "unknown field `vlaue`"),
-            (r#"{"value":{"a":1}}"#, "only the field \"base64\""),
-            (r#"{"value":{"base64":"AA==","x":1}}"#, "only the field \"base64\""),
-            (r#"{"value":{"base64":"?"}}"#, "Invalid"),
-            (r#"{"value":1}"#, "invalid type: integer `1`, expected a string"),
-            (r#"{"value":"x"} {}"#, "trailing characters"),
-            (r#"{"value":"x","timestamp":"2026-01-01T00:00"}"#, "no RFC 3339 time"),
-            (r#"{"value":"x","partition":-1}"#, "invalid value"),
-            ("value", "expected value (column 1)"),
-        ];
-        for (line, reason) in cases {
-            let message = parse(line.as_bytes()).unwrap_err().to_string();
-            assert!(message.contains(reason), "{line}: {message}");
-            assert!(!message.contains("line 1"), "{message}");
-        }
     }
 
     fn bytes() -> impl Strategy<Value = Bytes> {

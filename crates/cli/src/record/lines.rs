@@ -6,22 +6,20 @@ use std::io::{self, BufRead, Read};
 /// JSON. It bounds the memory that a file without line ends takes.
 pub(crate) const LINE_BYTES_MAX: usize = 24 * 1024 * 1024;
 
-/// The next line without its end, at most `bytes_max` long; `None` behind the last.
+/// The next line with its line feed, if it has one; `None` at the end of the input.
 ///
 /// A line ends at a line feed or at the end of the input. Nothing else is looked at: a carriage
 /// return or a byte that is not UTF-8 belongs to the line.
 ///
 /// # Errors
-/// When the input fails or the line is longer.
+/// When the input fails or the line without its line feed is longer than `bytes_max`.
 pub(crate) fn read_line(input: &mut impl BufRead, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     let window = (bytes_max as u64).saturating_add(1);
     if input.take(window).read_until(b'\n', &mut line)? == 0 {
         return Ok(None);
     }
-    if line.last() == Some(&b'\n') {
-        line.pop();
-    } else if line.len() > bytes_max {
+    if line.last() != Some(&b'\n') && line.len() > bytes_max {
         return Err(io::Error::other(format!("has more than {bytes_max} bytes")));
     }
     Ok(Some(line))
@@ -37,7 +35,7 @@ mod tests {
 
     #[test]
     fn lines_are_raw_bytes() {
-        let expected: [&[u8]; 4] = [b"a\r", b"", b"\xff\x00", b"last"];
+        let expected: [&[u8]; 4] = [b"a\r\n", b"\n", b"\xff\x00\n", b"last"];
         assert_eq!(lines(b"a\r\n\n\xff\x00\nlast", 10).unwrap(), expected);
         assert!(lines(b"", 10).unwrap().is_empty());
     }

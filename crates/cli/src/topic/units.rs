@@ -1,15 +1,13 @@
 //! Units in the values of topic configs: people write them, brokers take plain numbers.
 
-use crate::moment::parse_duration;
-
-const BYTES: [(&str, u64); 3] = [("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)];
+use tidelog_broker::config::{parse_duration, parse_size};
 
 /// The value as a broker takes it: `7d` is 604800000 where the key ends in `.ms`, `64MiB` is 67108864 where it ends
 /// in `.bytes`. Anything else is left as it is, for the broker to judge.
 pub(crate) fn plain(key: &str, value: &str) -> String {
     let number = match key.rsplit_once('.') {
         Some((_, "ms")) => milliseconds(value),
-        Some((_, "bytes")) => bytes(value),
+        Some((_, "bytes")) => parse_size(value).ok(),
         _ => None,
     };
     number.map_or_else(|| value.to_owned(), |number| number.to_string())
@@ -17,12 +15,6 @@ pub(crate) fn plain(key: &str, value: &str) -> String {
 
 fn milliseconds(value: &str) -> Option<u64> {
     u64::try_from(parse_duration(value).ok()?.as_millis()).ok()
-}
-
-fn bytes(value: &str) -> Option<u64> {
-    let unit = |(name, bytes): (&str, u64)| Some((value.strip_suffix(name)?, bytes));
-    let (count, unit) = BYTES.into_iter().find_map(unit)?;
-    count.parse::<u64>().ok()?.checked_mul(unit)
 }
 
 #[cfg(test)]
@@ -39,6 +31,9 @@ mod tests {
             ("retention.ms", "64MiB", "64MiB"),
             ("max.message.bytes", "2MiB", "2097152"),
             ("retention.bytes", "99999999999GiB", "99999999999GiB"),
+            ("retention.bytes", "1GB", "1000000000"),
+            ("retention.bytes", "1.5TiB", "1649267441664"),
+            ("retention.bytes", "-1", "-1"),
             ("retention.bytes", "7d", "7d"),
             ("cleanup.policy", "7d", "7d"),
         ] {
