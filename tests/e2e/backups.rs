@@ -10,8 +10,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{
-    Client, Offset, OffsetCommit, PartitionId, Position, ReadRecord, Record, StartPolicy,
-    Timestamp, TopicName, TopicPartition, Until,
+    Client, Compression, Offset, OffsetCommit, PartitionId, Position, ReadRecord, Record,
+    StartPolicy, Timestamp, TopicName, TopicPartition, Until,
 };
 
 use crate::command::{Ended, run, run_with, tidelog};
@@ -278,6 +278,57 @@ async fn a_damaged_file_and_a_busy_group_are_refused_before_anything_is_written(
     shell
         .run(&format!("topic import {} --into empty --resume", good.display()))
         .refused(FAILED, &["empty is not what", "1 partitions"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compacted_topics_and_extreme_records_survive_a_pipe() {
+    let quick = "[storage]\nclean_every = \"150ms\"\n";
+    let mut stage = Stage::with(1, |setup| setup.settings = quick.parse().unwrap()).await;
+    stage.start_all().await;
+    let (shell, client) = (Shell::new(&stage), stage.client().await);
+    let pipe = |line: &str, input: &str| {
+        let words: Vec<_> = line.split(' ').chain(["-b", &shell.bootstrap]).collect();
+        run_with(&words, input.as_bytes()).succeeded()
+    };
+    let produce = |input: &str| pipe(&format!("produce {TOPIC} --json"), input);
+    shell.run(&format!("topic create {TOPIC} -c segment.bytes=4KiB")).succeeded();
+    // Records without a key, whose timestamps are too far apart for one batch.
+    let times = [-1, i64::MAX, i64::MIN, 5, 0];
+    produce(&times.map(|time| json!({"value": "v", "timestamp": time}).to_string()).join("\n"));
+    let keyed = |n: u32| json!({"key": format!("k{}", n % 4), "value": n}).to_string();
+    produce(&(0..400).map(keyed).collect::<Vec<_>>().join("\n"));
+    let compact =
+        "--set cleanup.policy=compact --set min.cleanable.dirty.ratio=0 --set segment.ms=1";
+    shell.run(&format!("topic config {TOPIC} {compact} -y")).succeeded();
+    until("the topic is compacted", async || {
+        produce(&keyed(0));
+        read(&client, TOPIC, 0).await.len() < 100
+    })
+    .await;
+    // Offset 404 holds the last record of key k3.
+    commit(&client, "billing", &[(0, 404, "")]).await;
+
+    let backup = shell.run(&format!("topic export {TOPIC} --groups --to -")).succeeded().stdout;
+    assert!(backup.lines().last().unwrap().starts_with("{\"end\":"), "{backup}");
+    pipe("topic import - --into copy", &backup.replace('\n', "\r\n"));
+    let copy = read(&client, "copy", 0).await;
+    assert_eq!(copy[..5].iter().map(|record| record.timestamp.0).collect::<Vec<_>>(), times);
+    let (_, offset, _) = committed(&client, "billing", "copy").await.remove(0);
+    let next = copy.iter().find(|record| record.offset == Offset(offset)).unwrap();
+    assert_eq!(next.value.as_deref(), Some(&b"399"[..]));
+    until("the copy is compacted too", async || {
+        shell.run("topic config copy").succeeded().stdout.contains("cleanup.policy\tcompact")
+    })
+    .await;
+
+    // A record that only fits into a batch when it is compressed.
+    shell.run("topic create large").succeeded();
+    let producer = client.producer().compression(Compression::Zstd).record_bytes_max(32 << 20);
+    let large = Record::to("large").value("x".repeat(17 << 20));
+    producer.build().await.unwrap().send_all([large]).await.remove(0).unwrap();
+    let backup = shell.run("topic export large --to -").succeeded().stdout;
+    let imported = pipe("topic import - --into large-copy -o json", &backup).item();
+    assert_eq!(imported["records"], 1);
 }
 
 /// Lines enough that an import takes a while.

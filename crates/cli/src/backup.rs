@@ -4,7 +4,7 @@
 //! format  the lines        writer, reader  of a file, with their checksums
 //! contents        a whole file, checked     stored  the records of a topic in a cluster
 //! sums    what a partition comes to, in either
-//! export  a topic into a file (target)      import  a file into a new topic (place, filling, groups)
+//! export  a topic into a file (target)      import  a file into a new topic (source, place, filling, groups)
 //! ```
 //! A file counts only whole: it gets its name when it is complete, synced and read back once, and is
 //! read to its end before an import writes anything.
@@ -18,8 +18,10 @@ mod groups;
 mod import;
 mod imported;
 mod place;
+mod positions;
 mod progress;
 mod reader;
+mod source;
 mod stored;
 mod sums;
 mod target;

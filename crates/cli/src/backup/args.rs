@@ -18,7 +18,7 @@ pub(crate) struct ExportArgs {
     #[arg(required = true, value_name = "TOPIC")]
     pub(super) topics: Vec<TopicName>,
     /// File to write; a directory, which gets TOPIC.backup.jsonl, if there is one of that name, if it
-    /// ends with a slash, or for several topics
+    /// ends with a slash, or for several topics; - for stdout
     #[arg(long, value_name = "DIR|FILE")]
     pub(super) to: PathBuf,
     /// Also how far groups are in the topics
@@ -31,9 +31,9 @@ pub(crate) struct ExportArgs {
 #[command(after_help = "\
 The whole file is checked before anything is written, and everything is read back and compared at the \
 end. Offsets begin at 0 in the new topic; what groups have committed is moved along. Until the end \
-nothing is deleted by retention; then the topic gets its own configs.")]
+nothing is deleted by retention or compaction; then the topic gets its own configs.")]
 pub(crate) struct ImportArgs {
-    /// File that `topic export` wrote
+    /// File that `topic export` wrote; - for stdin
     #[arg(value_name = "FILE")]
     pub(super) file: PathBuf,
     /// Name of the topic to make, instead of that in the file

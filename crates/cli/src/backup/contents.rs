@@ -5,6 +5,7 @@ use std::io::BufRead;
 use tidelog_types::TopicName;
 
 use super::format::{Commit, End, Head};
+use super::positions::Positions;
 use super::reader::{Damage, Item, Reader};
 use crate::record::Consumed;
 
@@ -21,6 +22,8 @@ pub(super) struct Contents {
     pub(super) topic: TopicName,
     /// What groups have committed.
     pub(super) commits: Vec<Commit>,
+    /// Where those commits point in the imported topic.
+    pub(super) positions: Positions,
     /// What the file holds of each partition.
     pub(super) end: End,
     /// The size of the largest record.
@@ -35,15 +38,22 @@ impl Contents {
     pub(super) fn check(input: impl BufRead) -> Result<Self, Damage> {
         let mut reader = Reader::open(input)?;
         let (mut commits, mut record_bytes_max) = (Vec::new(), 0);
+        let mut positions = Positions::default();
         while let Some(item) = reader.next()? {
             match item {
-                Item::Commit(commit) => commits.push(commit),
-                Item::Record(record) => record_bytes_max = record_bytes_max.max(bytes(&record)),
+                Item::Commit(commit) => {
+                    positions.add_commit(commit.partition, commit.offset);
+                    commits.push(commit);
+                }
+                Item::Record(record) => {
+                    positions.add_record(record.partition.0, record.offset.0);
+                    record_bytes_max = record_bytes_max.max(bytes(&record));
+                }
             }
         }
         let end = reader.end().cloned().expect("it is there behind the last item");
         let (head, topic) = (reader.head().clone(), reader.topic().clone());
-        Ok(Self { head, topic, commits, end, record_bytes_max })
+        Ok(Self { head, topic, commits, positions, end, record_bytes_max })
     }
 }
 

@@ -1,18 +1,18 @@
 //! `tidelog topic export`.
 
-use std::io::BufWriter;
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use serde::Serialize;
 use tidelog_client::admin::{ConfigSource, OffsetAt, TopicFacts};
-use tidelog_client::{Client, ErrorCode};
-use tidelog_types::{TopicName, TopicPartition};
+use tidelog_client::{Client, ErrorCode, Position};
+use tidelog_types::{Offset, TopicName, TopicPartition};
 
 use super::args::ExportArgs;
 use super::format::{End, Head, PartitionEnd, VERSION};
 use super::progress::Progress;
-use super::target::{Draft, files, unwritten};
+use super::target::{Draft, files, is_stdio, unwritten};
 use super::writer::Writer;
 use super::{groups, stored};
 use crate::args::Globals;
@@ -72,7 +72,8 @@ pub(crate) async fn run(globals: &Globals, args: &ExportArgs) -> Result<ExitCode
             break;
         }
     }
-    if !all.is_empty() {
+    // With `--to -`, stdout holds the backup and nothing else.
+    if !all.is_empty() && !is_stdio(&args.to) {
         let page = |_| Page::new().table(COLUMNS, all.iter().map(Exported::cells));
         globals.output().items("topic.export", &all, page)?;
     }
@@ -89,8 +90,29 @@ struct Export<'a> {
 
 impl Export<'_> {
     async fn run(&self, interrupt: &mut Interrupt) -> Result<Exported, Failure> {
+        let draft = if is_stdio(self.file) { None } else { Some(Draft::create(self.file)?) };
+        let out: Box<dyn Write> = match &draft {
+            Some(draft) => Box::new(draft.file()),
+            None => Box::new(io::stdout()),
+        };
+        let interrupted = match draft {
+            Some(_) => "interrupted, no file was made",
+            None => "interrupted, the output is incomplete",
+        };
+        let (end, bytes) = tokio::select! {
+            biased;
+            () = interrupt.asked() => return Err(Failure::new(interrupted)),
+            written = self.write(BufWriter::with_capacity(BUFFER_BYTES, out)) => written?,
+        };
+        if let Some(draft) = draft {
+            draft.publish(&end)?;
+        }
+        Ok(Exported::new(self, end, bytes))
+    }
+
+    /// Writes the whole backup, and returns its end mark and its size in bytes.
+    async fn write(&self, out: impl Write) -> Result<(End, u64), Failure> {
         let facts = self.client.admin().describe_topic(self.topic).await?;
-        refuse_compacted(&facts)?;
         let name = |at: &tidelog_client::admin::PartitionFacts| TopicPartition {
             topic: self.topic.clone(),
             partition: at.partition,
@@ -102,46 +124,69 @@ impl Export<'_> {
             false => Vec::new(),
         };
         let starts = offsets::list(self.client, &partitions, OffsetAt::Earliest).await?;
-        let ends = offsets::list(self.client, &partitions, OffsetAt::Latest).await?;
+        let mut ends = offsets::list(self.client, &partitions, OffsetAt::Latest).await?;
         let unwritten = unwritten(self.file);
 
-        let draft = Draft::create(self.file)?;
-        let out = BufWriter::with_capacity(BUFFER_BYTES, draft.file());
         let head = head(&facts, &self.client.cluster_id());
         let mut writer = Writer::begin(out, &head).map_err(&unwritten)?;
         commits.iter().try_for_each(|commit| writer.commit(commit)).map_err(&unwritten)?;
         let total = ends.iter().zip(&starts).map(|(end, start)| end.0.saturating_sub(start.0));
         let mut progress = Progress::new("exporting", total.sum());
-        let mut reader = stored::reader(self.client, &partitions, &ends).await?;
-        loop {
-            let record = tokio::select! {
-                biased;
-                () = interrupt.asked() => return Err(Failure::new("interrupted, no file was made")),
-                record = reader.recv() => record,
-            };
-            let Some(record) = record.map_err(|error| unread(error.into()))? else { break };
-            writer.record(&consumed(record)).map_err(&unwritten)?;
-            progress.step();
+        let bounds = starts.into_iter().zip(ends.clone()).enumerate();
+        let mut passes: Vec<Pass> = bounds
+            .map(|(index, (start, end))| Pass { index, from: Position::Earliest, start, end })
+            .collect();
+        while !passes.is_empty() {
+            let mut counts = vec![0; partitions.len()];
+            let ranges =
+                passes.iter().map(|pass| (partitions[pass.index].clone(), pass.from, pass.end));
+            let mut reader = stored::reader(self.client, ranges).await?;
+            while let Some(record) = reader.recv().await.map_err(|error| unread(error.into()))? {
+                counts[record.partition.0 as usize] += 1;
+                writer.record(&consumed(record)).map_err(&unwritten)?;
+                if progress.step() {
+                    // Records may arrive without a pause, and an interrupt must still be noticed.
+                    tokio::task::yield_now().await;
+                }
+            }
+            passes.retain(|pass| counts[pass.index] < pass.end.0.saturating_sub(pass.start.0));
+            passes = self.follow_up(&partitions, passes).await?;
+            passes.iter().for_each(|pass| ends[pass.index] = pass.end);
         }
-        let (out, end, bytes) = writer.finish(&ends).map_err(&unwritten)?;
-        drop(out);
-        draft.publish(&end)?;
-        Ok(Exported::new(self, end, bytes))
+        let (_, end, bytes) = writer.finish(&ends).map_err(&unwritten)?;
+        Ok((end, bytes))
+    }
+
+    /// Returns passes over the records that were produced since `sparse`, whose passes had gaps.
+    ///
+    /// Compaction may have removed a record during the export because a newer one, beyond the end of
+    /// the pass, has the same key. Without the newer record, the backup would lose the key.
+    async fn follow_up(
+        &self,
+        partitions: &[TopicPartition],
+        sparse: Vec<Pass>,
+    ) -> Result<Vec<Pass>, Failure> {
+        let names: Vec<_> = sparse.iter().map(|pass| partitions[pass.index].clone()).collect();
+        let ends = offsets::list(self.client, &names, OffsetAt::Latest).await?;
+        let grown = sparse.into_iter().zip(ends).filter(|(pass, end)| *end > pass.end);
+        let next = |(Pass { index, end: start, .. }, end)| Pass {
+            index,
+            from: Position::Offset(start),
+            start,
+            end,
+        };
+        Ok(grown.map(next).collect())
     }
 }
 
-/// A backup holds records whose offsets follow each other; compaction leaves holes between them.
-fn refuse_compacted(facts: &TopicFacts) -> Result<(), Failure> {
-    let mut configs = facts.configs.iter();
-    let policy = configs.find(|config| config.name == "cleanup.policy");
-    match policy.filter(|config| config.value.contains("compact")) {
-        Some(policy) => Err(Failure::new(format!(
-            "cleanup.policy is {}, and a backup cannot hold the holes that compaction leaves",
-            policy.value
-        ))
-        .next_step("save its records with `tidelog consume TOPIC --until end --json`")),
-        None => Ok(()),
-    }
+/// One read of the offsets `start..end` of a partition.
+struct Pass {
+    /// The number of the partition.
+    index: usize,
+    /// Where the reader begins. The first pass tolerates a log start that has just moved.
+    from: Position,
+    start: Offset,
+    end: Offset,
 }
 
 /// What to do when records were deleted before they were read.

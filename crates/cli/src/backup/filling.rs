@@ -26,6 +26,8 @@ pub(super) struct Filling<'a> {
     contents: &'a Contents,
     /// So many records of each partition are there already.
     held: &'a [u64],
+    /// The offset that the next record of each partition gets.
+    next: Vec<u64>,
     /// In the order of the file, each with its line and the offset that it should get.
     due: VecDeque<(u64, Offset, Delivery)>,
 }
@@ -37,7 +39,7 @@ impl<'a> Filling<'a> {
         contents: &'a Contents,
         held: &'a [u64],
     ) -> Self {
-        Self { producer, topic, contents, held, due: VecDeque::new() }
+        Self { producer, topic, contents, held, next: vec![0; held.len()], due: VecDeque::new() }
     }
 
     /// Writes everything that is not there yet, and waits until it is durable.
@@ -66,7 +68,8 @@ impl<'a> Filling<'a> {
     async fn write(&mut self, line: u64, record: Consumed) -> Result<(), Failure> {
         let partition = record.partition.0 as usize;
         // In bounds: the reader checked the number against the head, the head stands for all lists.
-        let offset = record.offset.0 - self.contents.end.partitions[partition].start;
+        let offset = self.next[partition];
+        self.next[partition] += 1;
         if offset < self.held[partition] {
             return Ok(());
         }

@@ -13,18 +13,23 @@
 //!
 //! - The head, then what groups have committed, then the records, then the end; a line feed behind each.
 //! - Records are lines of `consume --json`, in the order of their offsets within a partition.
+//!   Compaction leaves gaps between offsets; a partition with gaps has a count of `records` in `end`.
 //! - `block` stands behind so many records at most 1,000 lines or 1 MiB after the last: a place where
 //!   damage is found before the end is reached.
 //! - The last `crc32c` of `block` and `end` is CRC-32C over every byte of the file before its 8 digits,
 //!   in lower case; only `"}` and a line feed follow them. So it covers all lines and their order.
 //! - `end` counts what the file holds; the `crc32c` of a partition is that of [`Sums`], 0 without
 //!   records. A file without it, or with anything behind it, is none.
+//! - Checksums ignore what editors and git change: a BOM, UTF-16, CRLF, blank lines, and a missing
+//!   final line feed.
 //!
 //! [`Sums`]: super::sums::Sums
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::sums::Sum;
 
 /// The version of the format, raised when an old reader would misread it.
 pub(crate) const VERSION: u32 = 1;
@@ -102,11 +107,36 @@ pub(crate) struct PartitionEnd {
     pub(super) partition: u32,
     /// The offset of its first record; `end` when there is none.
     pub(super) start: u64,
-    /// The offset behind its last one.
+    /// The offset up to which it was exported.
     pub(super) end: u64,
+    /// The number of records, if gaps make it less than `end - start`.
+    #[serde(rename = "records", default, skip_serializing_if = "Option::is_none")]
+    pub(super) sparse_records: Option<u64>,
     /// Over its records.
     #[serde(rename = "crc32c")]
     pub(super) crc: Crc,
+}
+
+impl PartitionEnd {
+    /// Describes a partition that was exported up to `end`. `None` if `sum` reaches beyond that.
+    pub(super) fn new(partition: u32, sum: Option<&Sum>, end: u64) -> Option<Self> {
+        let Some(sum) = sum else {
+            return Some(Self { partition, start: end, end, sparse_records: None, crc: Crc(0) });
+        };
+        let start = sum.first.0;
+        (sum.end().0 <= end).then(|| Self {
+            partition,
+            start,
+            end,
+            sparse_records: (sum.records < end - start).then_some(sum.records),
+            crc: Crc(sum.crc),
+        })
+    }
+
+    /// The number of records.
+    pub(super) fn records(&self) -> u64 {
+        self.sparse_records.unwrap_or(self.end - self.start)
+    }
 }
 
 /// A checksum, as 8 digits.

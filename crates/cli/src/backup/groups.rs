@@ -7,7 +7,8 @@ use tidelog_client::admin::GroupFacts;
 use tidelog_client::{Client, ErrorCode, OffsetCommit};
 use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 
-use super::format::{Commit, End};
+use super::format::Commit;
+use super::positions::Positions;
 use crate::Failure;
 
 /// What a group is to have committed in the new topic.
@@ -52,16 +53,14 @@ pub(super) async fn committed(client: &Client, topic: &TopicName) -> Result<Vec<
 ///
 /// Who was before the first record that was exported goes on with it, and who was behind the last one
 /// goes on behind it.
-pub(super) fn moved(commits: &[Commit], end: &End) -> BTreeMap<String, Vec<Moved>> {
+pub(super) fn moved(commits: &[Commit], positions: &Positions) -> BTreeMap<String, Vec<Moved>> {
     let mut by_group = BTreeMap::<String, Vec<Moved>>::new();
     for commit in commits {
-        let partition = end.partitions.get(commit.partition as usize);
-        let partition = partition.expect("the reader checked the number");
         let moved = Moved {
             group: commit.group.clone(),
             partition: commit.partition,
             from: commit.offset,
-            to: commit.offset.clamp(partition.start, partition.end) - partition.start,
+            to: positions.translate(commit.partition, commit.offset),
             metadata: commit.metadata.clone(),
         };
         by_group.entry(commit.group.clone()).or_default().push(moved);
@@ -159,29 +158,5 @@ impl Moved {
     pub(super) fn cells(&self) -> Vec<String> {
         let Self { group, partition, from, to, .. } = self;
         vec![group.clone(), partition.to_string(), from.to_string(), to.to_string()]
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::format::{Crc, PartitionEnd};
-    use super::*;
-
-    #[test]
-    fn a_group_goes_on_with_the_same_record_or_the_nearest_that_is_there() {
-        let part = |partition, start, end| PartitionEnd { partition, start, end, crc: Crc(0) };
-        let end = End { records: 63, groups: 0, partitions: vec![part(0, 37, 100), part(1, 5, 5)] };
-        for (partition, from, to) in
-            [(0, 37, 0), (0, 60, 23), (0, 100, 63), (0, 3, 0), (0, 101, 63), (1, 5, 0), (1, 0, 0)]
-        {
-            let commit = Commit {
-                group: "billing".to_owned(),
-                partition,
-                offset: from,
-                metadata: "night".to_owned(),
-            };
-            let moved = moved(&[commit], &end).remove("billing").unwrap().remove(0);
-            assert_eq!((moved.from, moved.to, moved.metadata.as_str()), (from, to, "night"));
-        }
     }
 }

@@ -1,12 +1,11 @@
 //! `tidelog topic import`.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, BufReader, Seek, SeekFrom};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tidelog_client::Client;
+use tidelog_client::{Client, Compression};
 use tidelog_types::{PartitionId, TopicName};
 
 use super::args::ImportArgs;
@@ -16,33 +15,35 @@ use super::groups::{self, Moved};
 use super::imported::Imported;
 use super::place::{self, Place};
 use super::reader::{Damage, Item, Reader};
+use super::source::Source;
 use super::stored;
 use super::sums::Sums;
-use super::target::failed;
+use super::target::{failed, is_stdio};
 use crate::args::Globals;
 use crate::connect::connect;
 use crate::interrupt::Interrupt;
 use crate::{Failure, chain};
 
-const BUFFER_BYTES: usize = 256 << 10;
 /// How long a new topic may take to get its leaders.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// What a producer may hold of records that are not acked, at least.
 const PRODUCER_BYTES: usize = 32 << 20;
+/// The largest batch that a topic can accept. A larger record was stored compressed.
+const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// Makes a topic of a file, and compares the two.
 ///
 /// Everything that can be wrong with file, topic and groups is found before the topic is made. Groups
 /// come last: none goes on with a topic that is not whole.
 pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode, Failure> {
-    let file = open(args)?;
-    let contents = Contents::check(BufReader::with_capacity(BUFFER_BYTES, &file));
+    let file = Source::open(&args.file)?;
+    let contents = file.lines().map_err(Damage::from).and_then(Contents::check);
     let contents = contents.map_err(|damage| damaged(args, &damage))?;
     let client = connect(globals).await?;
     let topic = args.into.clone().unwrap_or_else(|| contents.topic.clone());
     let groups = match args.no_groups {
         true => BTreeMap::new(),
-        false => groups::moved(&contents.commits, &contents.end),
+        false => groups::moved(&contents.commits, &contents.positions),
     };
     let place = place::find(&client, args, &contents, &topic).await?;
     groups::check(&client, &topic, &groups, args.overwrite_groups).await?;
@@ -74,19 +75,9 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// Opens the file, which is read more than once.
-fn open(args: &ImportArgs) -> Result<File, Failure> {
-    let cannot = |error: io::Error| failed("open", &args.file, &error);
-    let file = File::open(&args.file).map_err(cannot)?;
-    match file.metadata().map_err(cannot)?.is_file() {
-        true => Ok(file),
-        false => Err(Failure::usage(format!("{} is no regular file", args.file.display()))
-            .next_step("an import reads it more than once: write it to a file first")),
-    }
-}
-
 fn damaged(args: &ImportArgs, damage: &Damage) -> Failure {
-    Failure::new(format!("{} {}", args.file.display(), chain(damage)))
+    let name = if is_stdio(&args.file) { Path::new("stdin") } else { &args.file };
+    Failure::new(format!("{} {}", name.display(), chain(damage)))
         .next_step("nothing was written: use another copy of it")
 }
 
@@ -98,7 +89,7 @@ fn half_made(
     failure: &Failure,
 ) -> Failure {
     let lines = failure.lines().join(", ");
-    let file = args.file.display();
+    let file = shell_word(&args.file.to_string_lossy());
     let into = args.into.as_ref().map(|name| format!(" --into {name}")).unwrap_or_default();
     let groups = match (args.no_groups, args.overwrite_groups) {
         (true, _) => " --no-groups",
@@ -113,11 +104,19 @@ fn half_made(
     ))
 }
 
+/// Quotes `text` if a shell would split or expand it.
+fn shell_word(text: &str) -> String {
+    if text.chars().all(|c| c.is_alphanumeric() || "/._-+=:,@".contains(c)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// One import, after all was checked.
 struct Import<'a> {
     client: &'a Client,
     args: &'a ImportArgs,
-    file: &'a File,
+    file: &'a Source,
     contents: &'a Contents,
     topic: &'a TopicName,
 }
@@ -132,32 +131,28 @@ impl Import<'_> {
         client.admin().wait_for_leaders(topic, LEADERS_TIMEOUT).await?;
         let nothing = vec![0; contents.end.partitions.len()];
         let largest = contents.record_bytes_max;
+        let compression = match args.compression.into() {
+            Compression::None if largest > BATCH_BYTES_MAX => Compression::Zstd,
+            chosen => chosen,
+        };
         let producer = client
             .producer()
-            .compression(args.compression.into())
+            .compression(compression)
             .record_bytes_max(largest.max(1))
             .buffer_bytes(largest.max(PRODUCER_BYTES))
             .build()
             .await?;
         let filling = Filling::new(producer, topic, contents, held.unwrap_or(&nothing));
-        filling.run(self.lines()?).await?;
+        filling.run(self.file.lines().map_err(|error| failed("read", &args.file, &error))?).await?;
         self.compare().await?;
         groups::commit(client, topic, groups, args.overwrite_groups).await?;
         place::complete(client, contents, topic).await
     }
 
-    /// The file from its beginning.
-    fn lines(&self) -> Result<BufReader<&File>, Failure> {
-        let mut file = self.file;
-        let sought = file.seek(SeekFrom::Start(0));
-        sought.map_err(|error| failed("read", &self.args.file, &error))?;
-        Ok(BufReader::with_capacity(BUFFER_BYTES, file))
-    }
-
     /// Reads the topic back: it must come to what the file holds.
     async fn compare(&self) -> Result<(), Failure> {
         let partitions = &self.contents.end.partitions;
-        let counts: Vec<u64> = partitions.iter().map(|at| at.end - at.start).collect();
+        let counts: Vec<u64> = partitions.iter().map(|at| at.records()).collect();
         let stored = stored::sums(self.client, self.topic, &counts, "comparing").await?;
         for (wanted, records) in partitions.iter().zip(counts) {
             let sum = stored.of(PartitionId(wanted.partition));
@@ -190,14 +185,12 @@ impl Import<'_> {
 
     /// The sums of the first `held` records of each partition of the file.
     fn beginning(&self, held: &[u64]) -> Result<Sums, Damage> {
-        let mut file = self.file;
-        file.seek(SeekFrom::Start(0))?;
-        let mut reader = Reader::open(BufReader::with_capacity(BUFFER_BYTES, file))?;
+        let mut reader = Reader::open(self.file.lines()?)?;
         let mut sums = Sums::default();
         while let Some(item) = reader.next()? {
             let Item::Record(record) = item else { continue };
-            let at = record.partition.0 as usize;
-            if record.offset.0 - self.contents.end.partitions[at].start < held[at] {
+            let taken = sums.of(record.partition).map_or(0, |sum| sum.records);
+            if taken < held[record.partition.0 as usize] {
                 // Follows: the reader checked it.
                 let _ = sums.add(&record);
             }

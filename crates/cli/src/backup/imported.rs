@@ -61,7 +61,7 @@ impl Imported {
     /// Partitions with the offset of their first record in the file and in the topic, then groups.
     pub(super) fn page(&self) -> Page {
         let row = |at: &PartitionEnd| {
-            let records = (at.end - at.start).to_string();
+            let records = at.records().to_string();
             vec![
                 at.partition.to_string(),
                 records,

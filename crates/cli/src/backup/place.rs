@@ -11,8 +11,13 @@ use crate::{Failure, offsets};
 
 /// What lets a topic be filled: no record may go before it was compared with the file, nor be refused because the limit
 /// was another one when it was written, or it was compressed. The topic's own values are set at the end.
-const FILLING: [(&str, &str); 3] =
-    [("retention.ms", "-1"), ("retention.bytes", "-1"), ("max.message.bytes", "16777216")];
+/// A compacted topic would also refuse records without a key, which it may hold from before it was compacted.
+const FILLING: [(&str, &str); 4] = [
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+    ("max.message.bytes", "16777216"),
+];
 
 /// What is there before the import.
 #[derive(Debug)]
@@ -88,7 +93,7 @@ async fn begun(
     let ends = offsets::list(client, &partitions, OffsetAt::Latest).await?;
     let bounds = starts.iter().zip(&ends).zip(&contents.end.partitions);
     for ((start, end), partition) in bounds {
-        let (number, records) = (partition.partition, partition.end - partition.start);
+        let (number, records) = (partition.partition, partition.records());
         if start.0 > 0 {
             return Err(other(name, &format!("partition {number} begins at offset {start}")));
         }

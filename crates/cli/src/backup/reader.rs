@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Read};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use thiserror::Error;
-use tidelog_types::{GroupName, Offset, PartitionId, TopicName};
+use tidelog_types::{GroupName, PartitionId, TopicName};
 
 use super::format::{
     BEFORE_CHECKSUM, BEHIND_CHECKSUM, BLOCK, CHECKSUM_DIGITS, Commit, Crc, END, End, GROUP, Head,
@@ -73,7 +73,7 @@ pub(crate) struct Reader<R> {
     input: R,
     head: Head,
     topic: TopicName,
-    /// The last line that was read, with its line feed.
+    /// The last line that was read, ending in a plain line feed.
     buffer: Vec<u8>,
     line: u64,
     /// Of all bytes before the buffer.
@@ -139,9 +139,15 @@ impl<R: BufRead> Reader<R> {
             self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
             self.line += 1;
             if !read_line(&mut self.input, &mut self.buffer)? {
-                return Err(Damage::Cut { line: self.line });
+                // Editors may drop the final line feed. The checksum tells that from a cut.
+                self.buffer.push(b'\n');
+                if !self.buffer.starts_with(END) || self.check_crc().is_err() {
+                    return Err(Damage::Cut { line: self.line });
+                }
             }
-            if self.buffer.starts_with(GROUP) {
+            if self.buffer.trim_ascii().is_empty() {
+                self.buffer.clear();
+            } else if self.buffer.starts_with(GROUP) {
                 return self.commit().map(Some);
             } else if self.buffer.starts_with(BLOCK) {
                 self.block()?;
@@ -174,7 +180,9 @@ impl<R: BufRead> Reader<R> {
         self.check_place(record.partition.0, record.offset.0)?;
         self.sums.add(&record).map_err(|expected| {
             let (partition, offset) = (record.partition, record.offset);
-            self.malformed(format!("partition {partition} goes on at {offset}, not {expected}"))
+            self.malformed(format!(
+                "partition {partition} has offset {offset}, expected at least {expected}"
+            ))
         })?;
         Ok(Item::Record(record))
     }
@@ -225,18 +233,20 @@ impl<R: BufRead> Reader<R> {
         if !agrees {
             return Err(self.malformed("its counts are not those of the lines before"));
         }
-        match self.input.fill_buf()?.is_empty() {
-            true => Ok(end),
-            false => Err(self.malformed("something stands behind the end mark")),
+        for byte in self.input.by_ref().bytes() {
+            if !byte?.is_ascii_whitespace() {
+                return Err(Damage::Malformed {
+                    line: self.line,
+                    reason: "something stands behind the end mark".to_owned(),
+                });
+            }
         }
+        Ok(end)
     }
 
-    fn agrees(&self, partition: &PartitionEnd) -> bool {
-        let PartitionEnd { partition, start, end, crc } = partition;
-        match self.sums.of(PartitionId(*partition)) {
-            Some(sum) => (sum.first, sum.end(), sum.crc) == (Offset(*start), Offset(*end), crc.0),
-            None => start == end && crc.0 == 0,
-        }
+    fn agrees(&self, given: &PartitionEnd) -> bool {
+        let sum = self.sums.of(PartitionId(given.partition));
+        PartitionEnd::new(given.partition, sum, given.end).as_ref() == Some(given)
     }
 
     /// Whether the line ends with the checksum of all bytes before it.
@@ -258,12 +268,15 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
-/// Reads a line with its line feed; `false` when there is none, or none that is whole.
+/// Reads a line with its line feed, turning CRLF into LF; `false` when there is none, or none that is whole.
 fn read_line(input: &mut impl BufRead, buffer: &mut Vec<u8>) -> io::Result<bool> {
     buffer.clear();
     input.take(LINE_BYTES_MAX).read_until(b'\n', buffer)?;
     if buffer.len() as u64 == LINE_BYTES_MAX {
         return Err(io::Error::other(format!("a line has more than {LINE_BYTES_MAX} bytes")));
+    }
+    if buffer.ends_with(b"\r\n") {
+        buffer.remove(buffer.len() - 2);
     }
     Ok(buffer.last() == Some(&b'\n'))
 }

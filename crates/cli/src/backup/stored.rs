@@ -8,18 +8,18 @@ use super::sums::Sums;
 use crate::Failure;
 use crate::consume::{Bounded, consumed};
 
-/// Reads each partition from its first record up to its end.
+/// Reads each partition from its start position up to its end.
 pub(super) async fn reader(
     client: &Client,
-    partitions: &[TopicPartition],
-    ends: &[Offset],
+    ranges: impl IntoIterator<Item = (TopicPartition, Position, Offset)>,
 ) -> Result<Bounded, Failure> {
     // A partition whose end lies at its start still has to end, hence both.
     let mut reader = client.reader().until(Until::End);
-    for partition in partitions {
-        reader = reader.partition(&partition.topic, partition.partition, Position::Earliest);
+    let mut ends = Vec::new();
+    for (partition, start, end) in ranges {
+        reader = reader.partition(&partition.topic, partition.partition, start);
+        ends.push((partition, end));
     }
-    let ends = partitions.iter().cloned().zip(ends.iter().copied()).collect();
     Ok(Bounded::new(reader.build().await?, Some(ends)))
 }
 
@@ -30,13 +30,14 @@ pub(super) async fn sums(
     counts: &[u64],
     what: &'static str,
 ) -> Result<Sums, Failure> {
-    let ends: Vec<Offset> = counts.iter().copied().map(Offset).collect();
-    let mut reader = reader(client, &partitions(topic, counts.len()), &ends).await?;
+    let ranges = partitions(topic, counts.len()).into_iter().zip(counts);
+    let ranges = ranges.map(|(partition, count)| (partition, Position::Earliest, Offset(*count)));
+    let mut reader = reader(client, ranges).await?;
     let mut progress = Progress::new(what, counts.iter().sum());
     let mut sums = Sums::default();
     while let Some(record) = reader.recv().await? {
         let added = sums.add(&consumed(record));
-        added.map_err(|offset| Failure::new(format!("offset {offset} of {topic} is missing")))?;
+        added.map_err(|offset| Failure::new(format!("{topic} went back below offset {offset}")))?;
         progress.step();
     }
     Ok(sums)

@@ -8,18 +8,20 @@ use crate::record::{Consumed, Content};
 
 /// The sums of the records of each partition that has any.
 ///
-/// Invariant: the records of a partition were taken with offsets that follow each other.
+/// Invariant: the records of a partition were taken with rising offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sums {
     partitions: BTreeMap<PartitionId, Sum>,
     records: u64,
 }
 
-/// The sum of records that follow each other.
+/// The sum of the records of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sum {
     /// The offset of the first.
     pub(crate) first: Offset,
+    /// The offset of the last.
+    last: Offset,
     /// How many.
     pub(crate) records: u64,
     /// CRC-32C over all of them, without their offsets: a copy at other offsets has the same.
@@ -29,7 +31,7 @@ pub(crate) struct Sum {
 impl Sum {
     /// The offset behind the last.
     pub(crate) fn end(&self) -> Offset {
-        self.first.plus(self.records)
+        self.last.next()
     }
 }
 
@@ -37,13 +39,14 @@ impl Sums {
     /// Adds a record.
     ///
     /// # Errors
-    /// With the offset that should have come, when it does not follow the one before.
+    /// With the lowest offset that is allowed, when the offset does not rise.
     pub(crate) fn add(&mut self, record: &Consumed) -> Result<(), Offset> {
-        let new = Sum { first: record.offset, records: 0, crc: 0 };
+        let new = Sum { first: record.offset, last: record.offset, records: 0, crc: 0 };
         let sum = self.partitions.entry(record.partition).or_insert(new);
-        if record.offset != sum.end() {
+        if sum.records > 0 && record.offset <= sum.last {
             return Err(sum.end());
         }
+        sum.last = record.offset;
         sum.records += 1;
         sum.crc = add(sum.crc, record);
         self.records += 1;
@@ -101,13 +104,12 @@ mod tests {
     }
 
     #[test]
-    fn offsets_follow_each_other_and_are_not_in_the_checksum() {
+    fn offsets_rise_and_are_not_in_the_checksum() {
         let (mut old, mut new) = (Sums::default(), Sums::default());
         for at in 0..3 {
             old.add(&record(40 + at, Content::default())).unwrap();
             new.add(&record(at, Content::default())).unwrap();
         }
-        assert_eq!(old.add(&record(44, Content::default())), Err(Offset(43)));
         assert_eq!(old.add(&record(42, Content::default())), Err(Offset(43)));
         let (old, new) = (old.of(PartitionId(1)).unwrap(), new.of(PartitionId(1)).unwrap());
         assert_eq!((old.first, old.end(), old.crc), (Offset(40), Offset(43), new.crc));

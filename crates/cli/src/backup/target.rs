@@ -5,6 +5,7 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use tempfile::{Builder, NamedTempFile};
+use tidelog_broker::config::expand_home;
 use tidelog_types::TopicName;
 
 use super::contents::Contents;
@@ -13,19 +14,34 @@ use crate::{Failure, chain};
 
 /// What follows the topic in the name of a file.
 const SUFFIX: &str = ".backup.jsonl";
+/// The longest file name that common file systems allow.
+const NAME_BYTES_MAX: usize = 255;
+
+/// Whether `path` is `-`, which means stdin or stdout.
+pub(super) fn is_stdio(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
 
 /// The file of each topic. None of them is there yet.
 ///
 /// # Errors
 /// When one is, or the directory cannot be made.
 pub(super) fn files(to: &Path, topics: &[TopicName]) -> Result<Vec<PathBuf>, Failure> {
+    if is_stdio(to) {
+        return match topics {
+            [_] => Ok(vec![to.to_owned()]),
+            _ => Err(Failure::usage("a backup holds one topic, so --to - cannot export several")
+                .next_step("name one topic, or a directory with --to")),
+        };
+    }
+    let to = &expand_home(to);
     let directory =
         to.is_dir() || topics.len() > 1 || to.as_os_str().as_encoded_bytes().ends_with(b"/");
     if directory {
         fs::create_dir_all(to).map_err(|error| failed("create", to, &error))?;
     }
     let file = |topic: &TopicName| match directory {
-        true => to.join(format!("{topic}{SUFFIX}")),
+        true => to.join(file_name(topic)),
         false => to.to_owned(),
     };
     let files: Vec<PathBuf> = topics.iter().map(file).collect();
@@ -34,6 +50,16 @@ pub(super) fn files(to: &Path, topics: &[TopicName]) -> Result<Vec<PathBuf>, Fai
             .next_step("nothing was exported: delete it, or name another with --to")),
         None => Ok(files),
     }
+}
+
+/// `TOPIC.backup.jsonl`. A name that is too long for that is cut, and made unique by its checksum.
+fn file_name(topic: &TopicName) -> String {
+    let name = topic.as_str();
+    if name.len() + SUFFIX.len() <= NAME_BYTES_MAX {
+        return format!("{name}{SUFFIX}");
+    }
+    let tail = format!("~{:08x}{SUFFIX}", crc32c::crc32c(name.as_bytes()));
+    format!("{}{tail}", &name[..NAME_BYTES_MAX - tail.len()])
 }
 
 /// A file that is written beside its place, and goes when it is dropped.
@@ -46,8 +72,7 @@ pub(super) struct Draft {
 impl Draft {
     /// Begins a file for `place`.
     pub(super) fn create(place: &Path) -> Result<Self, Failure> {
-        let name = place.file_name().unwrap_or_default();
-        let draft = Builder::new().prefix(".").suffix(name).tempfile_in(directory(place));
+        let draft = Builder::new().prefix(".tidelog-export-").tempfile_in(directory(place));
         let file = draft.map_err(|error| failed("write", place, &error))?;
         Ok(Self { file, place: place.to_owned() })
     }
@@ -89,6 +114,7 @@ pub(super) fn failed(
 
 /// The same for an error while a draft is written.
 pub(super) fn unwritten(place: &Path) -> impl Fn(io::Error) -> Failure {
+    let place = if is_stdio(place) { Path::new("stdout") } else { place };
     move |error| failed("write", place, &error)
 }
 
@@ -113,6 +139,16 @@ mod tests {
         fs::write(&both[1], "").unwrap();
         let refused = files(&dir.path().join("z"), &topics(&["a", "b"])).unwrap_err().to_string();
         assert!(refused.contains("z/b.backup.jsonl is there already"), "{refused}");
+    }
+
+    #[test]
+    fn the_longest_topic_names_get_distinct_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let names = ["a", "b"].map(|last| "x".repeat(248) + last);
+        for file in files(dir.path(), &topics(&[&names[0], &names[1]])).unwrap() {
+            Draft::create(&file).unwrap();
+            File::create_new(file).unwrap();
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use super::contents::Contents;
 use super::format::{Commit, Head, VERSION};
 use super::reader::{Damage, Item, Reader};
 use super::rewritten;
+use super::source::Source;
 use super::writer::Writer;
 use crate::record::{Consumed, Content};
 
@@ -121,7 +122,8 @@ fn every_flipped_bit_is_found() {
 #[test]
 fn every_cut_is_found() {
     let file = small();
-    for length in 0..file.len() {
+    // Without only its final line feed, the file is still whole.
+    for length in 0..file.len() - 1 {
         let damage = read(&file[..length]).unwrap_err();
         assert!(matches!(damage, Damage::Cut { .. }), "{length} bytes: {damage}");
     }
@@ -142,7 +144,7 @@ fn lines_that_are_missing_repeated_or_moved_are_found() {
         moved.swap(at, (at + 1) % lines.len());
         assert!(read(&moved.concat()).is_err(), "line {at} moved");
     }
-    for more in [&b"\n"[..], b"x", &file] {
+    for more in [&b"\nx"[..], b"x", &file] {
         let damage = read(&[&file[..], more].concat()).unwrap_err().to_string();
         assert!(damage.contains("behind the end mark"), "{damage}");
     }
@@ -175,11 +177,35 @@ fn what_is_no_backup_is_told_so() {
 }
 
 #[test]
-fn a_partition_that_was_not_read_to_its_end_is_no_backup() {
+fn gaps_are_counted_and_offsets_must_rise() {
+    let records = [3, 5, 6].map(|offset| record(0, offset, Content::default()));
+    let file = write(&head(1), &[commit("billing", 0, 6, "")], &records, &[9]);
+    assert_eq!(read(&file).unwrap().1, records);
+    assert_eq!(rewritten(&file).unwrap(), file);
+    let contents = Contents::check(&file[..]).unwrap();
+    assert_eq!((contents.end.partitions[0].records(), contents.positions.translate(0, 6)), (3, 2));
+
     let mut writer = Writer::begin(Vec::new(), &head(1)).unwrap();
-    writer.record(&record(0, 3, Content::default())).unwrap();
-    assert!(writer.record(&record(0, 5, Content::default())).is_err(), "a gap");
-    assert!(writer.finish(&[Offset(5)]).is_err());
+    writer.record(&records[1]).unwrap();
+    assert!(writer.record(&records[1]).is_err() && writer.record(&records[0]).is_err());
+    assert!(writer.finish(&[Offset(5)]).is_err(), "a record lies beyond the end");
+}
+
+#[test]
+fn a_backup_survives_editors_and_git() {
+    let text = std::str::from_utf8(GOLDEN).unwrap();
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let spaced = text.replace('\n', "\n\n");
+    for saved in [windows.as_bytes(), &utf16, spaced.as_bytes(), text.trim_end().as_bytes()] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, saved).unwrap();
+        let source = Source::open(file.path()).unwrap();
+        assert_eq!(
+            Contents::check(source.lines().unwrap()).unwrap().end,
+            Contents::check(GOLDEN).unwrap().end
+        );
+    }
 }
 
 fn bytes() -> impl Strategy<Value = Bytes> {

@@ -60,7 +60,9 @@ impl<W: Write> Writer<W> {
     pub(crate) fn record(&mut self, record: &Consumed) -> io::Result<()> {
         let due = |expected: Offset| {
             let (partition, offset) = (record.partition, record.offset);
-            io::Error::other(format!("partition {partition} goes on at {offset}, not {expected}"))
+            io::Error::other(format!(
+                "partition {partition} has offset {offset}, expected at least {expected}"
+            ))
         };
         self.sums.add(record).map_err(due)?;
         self.line.clear();
@@ -77,7 +79,7 @@ impl<W: Write> Writer<W> {
     /// Writes the end; `ends` are the offsets behind the last record of each partition, by number.
     ///
     /// # Errors
-    /// When `out` takes no more, or the records of a partition do not reach up to its end.
+    /// When `out` takes no more, or the records of a partition reach beyond its end.
     pub(crate) fn finish(mut self, ends: &[Offset]) -> io::Result<(W, End, u64)> {
         assert!(ends.len() == self.partitions as usize, "every partition has an end");
         let partitions = (0..).map(PartitionId).zip(ends);
@@ -90,20 +92,9 @@ impl<W: Write> Writer<W> {
     }
 
     fn partition_end(&self, partition: PartitionId, end: Offset) -> io::Result<PartitionEnd> {
-        let sum = self.sums.of(partition);
-        let (start, crc) = sum.map_or((end, 0), |sum| (sum.first, sum.crc));
-        match sum {
-            Some(sum) if sum.end() != end => Err(io::Error::other(format!(
-                "partition {partition} was read up to {}, not {end}",
-                sum.end()
-            ))),
-            _ => Ok(PartitionEnd {
-                partition: partition.0,
-                start: start.0,
-                end: end.0,
-                crc: Crc(crc),
-            }),
-        }
+        PartitionEnd::new(partition.0, self.sums.of(partition), end.0).ok_or_else(|| {
+            io::Error::other(format!("partition {partition} was read beyond its end {end}"))
+        })
     }
 
     fn json(&mut self, value: &impl Serialize) -> io::Result<()> {

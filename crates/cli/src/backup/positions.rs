@@ -1,0 +1,48 @@
+//! Translates committed offsets into offsets of the imported topic.
+//!
+//! An import numbers each partition from 0 without gaps, so the new offset is the number of records
+//! in the backup that precede the old one. That also holds where compaction left gaps.
+
+use std::collections::BTreeMap;
+
+/// Counts the records before each committed offset. All commits are added before any record.
+#[derive(Debug, Default)]
+pub(super) struct Positions {
+    /// By partition and committed offset: the records since the next lower committed offset.
+    between: BTreeMap<(u32, u64), u64>,
+}
+
+impl Positions {
+    pub(super) fn add_commit(&mut self, partition: u32, offset: u64) {
+        self.between.insert((partition, offset), 0);
+    }
+
+    pub(super) fn add_record(&mut self, partition: u32, offset: u64) {
+        let mut later = self.between.range_mut((partition, offset + 1)..=(partition, u64::MAX));
+        if let Some((_, records)) = later.next() {
+            *records += 1;
+        }
+    }
+
+    /// The new offset for a commit that was added.
+    pub(super) fn translate(&self, partition: u32, offset: u64) -> u64 {
+        self.between.range((partition, 0)..=(partition, offset)).map(|(_, records)| records).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_continues_with_the_same_record_or_the_next_that_exists() {
+        let cases =
+            [(0, 3, 0), (0, 37, 0), (0, 38, 1), (0, 45, 2), (0, 60, 2), (0, 99, 3), (1, 50, 0)];
+        let mut positions = Positions::default();
+        cases.iter().for_each(|(partition, from, _)| positions.add_commit(*partition, *from));
+        [37, 38, 60].into_iter().for_each(|offset| positions.add_record(0, offset));
+        for (partition, from, to) in cases {
+            assert_eq!(positions.translate(partition, from), to, "{partition} at {from}");
+        }
+    }
+}
