@@ -74,6 +74,10 @@ fn wait_until_unread() {
         let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
         match poll(&mut polled, None) {
             Ok(_) | Err(rustix::io::Errno::INTR) if polled[0].revents().is_empty() => {}
+            // macOS cannot poll devices such as terminals. That does not mean the reader is gone.
+            Ok(_) if polled[0].revents().contains(PollFlags::NVAL) => loop {
+                thread::park();
+            },
             _ => return,
         }
     }

@@ -103,6 +103,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn this_process_is_alive() {
         let process = Process::read().unwrap();
         assert!(process.resident_bytes > 0 && process.threads > 0 && process.open_fds > 0);

@@ -51,7 +51,8 @@ async fn broker_is_killed_stopped_and_started_again() {
     let broker = cluster.broker_mut(1);
     assert!(!broker.is_running());
     broker.start().unwrap();
-    assert!(broker.is_running() && broker.resident_bytes().is_some());
+    assert!(broker.is_running());
+    assert_eq!(broker.resident_bytes().is_some(), cfg!(target_os = "linux"));
     broker.pause().unwrap();
     broker.resume().unwrap();
     broker.kill().unwrap();
@@ -77,7 +78,8 @@ async fn brokers_see_their_input_close_and_end_when_the_cluster_is_dropped() {
     cluster.start_all().unwrap();
     let pid = cluster.broker(1).pid().unwrap();
     drop(cluster);
-    assert!(!Path::new(&format!("/proc/{pid}")).exists());
+    let pid = rustix::process::Pid::from_raw(pid.try_into().unwrap()).unwrap();
+    assert_eq!(rustix::process::test_kill_process(pid), Err(rustix::io::Errno::SRCH));
 }
 
 #[tokio::test]

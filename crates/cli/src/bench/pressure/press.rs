@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use rustix::fs::{Advice, fadvise};
 use rustix::process::setpriority_process;
 use tidelog_client::{Client, PartitionId, Position, Until};
 use tidelog_types::GroupId;
@@ -222,11 +221,21 @@ impl Pressure {
 fn forget(replica: &Path) -> io::Result<()> {
     for entry in fs::read_dir(replica)? {
         let file = File::open(entry?.path());
-        match file.and_then(|file| Ok(fadvise(&file, 0, None, Advice::DontNeed)?)) {
+        match file.and_then(|file| drop_cache(&file)) {
             // Brokers create and delete files meanwhile.
             Err(err) if err.kind() == io::ErrorKind::NotFound => {}
             done => done?,
         }
     }
     Ok(())
+}
+
+#[cfg(target_os = "linux")]
+fn drop_cache(file: &File) -> io::Result<()> {
+    Ok(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn drop_cache(_file: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
