@@ -77,7 +77,8 @@ pub(crate) async fn look(client: &Client) -> Result<Vec<BrokerView>, Failure> {
     let view = |broker: BrokerFacts| {
         let id = broker.id.0;
         let address = |listener: Listener| AddressView {
-            address: format!("{}:{}", listener.host, listener.port),
+            address: tidelog_broker::config::HostPort { host: listener.host, port: listener.port }
+                .to_string(),
             listener: listener.name,
         };
         let levels = broker.software.as_ref().map(|software| software.levels);

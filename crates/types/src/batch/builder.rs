@@ -29,6 +29,7 @@ pub struct Builder {
     count: u32,
     headers: usize,
     base_timestamp: Timestamp,
+    min_timestamp: Timestamp,
     max_timestamp: Timestamp,
 }
 
@@ -45,7 +46,8 @@ impl Builder {
         let mut out = BytesMut::with_capacity(bytes.max(HEADER_BYTES));
         out.put_bytes(0, HEADER_BYTES);
         let (base_timestamp, max_timestamp) = (Timestamp(0), Timestamp(i64::MIN));
-        Self { out, count: 0, headers: 0, base_timestamp, max_timestamp }
+        let min_timestamp = Timestamp(i64::MAX);
+        Self { out, count: 0, headers: 0, base_timestamp, min_timestamp, max_timestamp }
     }
 
     /// The number of records.
@@ -74,9 +76,17 @@ impl Builder {
         self.out.len() + varint::bytes_of(body as i64) + body
     }
 
-    /// Whether a batch may hold `record` beside what there is: [`RECORDS_MAX`] and [`HEADERS_MAX`].
+    /// Whether a batch may hold `record` beside what there is: [`RECORDS_MAX`], [`HEADERS_MAX`], and timestamps
+    /// whose differences fit an `i64`.
     #[must_use]
     pub fn may_hold(&self, record: &NewRecord<'_>) -> bool {
+        // Compare the extremes, not the base: any record can become the base when a batch is split.
+        let min = self.min_timestamp.min(record.timestamp);
+        let max = self.max_timestamp.max(record.timestamp);
+        self.has_room(record) && max.0.checked_sub(min.0).is_some()
+    }
+
+    fn has_room(&self, record: &NewRecord<'_>) -> bool {
         self.count < RECORDS_MAX && self.headers + record.headers.len() <= HEADERS_MAX
     }
 
@@ -87,7 +97,7 @@ impl Builder {
     /// hold the record, see [`Builder::may_hold`].
     pub fn push(&mut self, record: &NewRecord<'_>) -> Result<(), BatchError> {
         const BYTES_MAX: usize = i32::MAX as usize;
-        if !self.may_hold(record) {
+        if !self.has_room(record) {
             let reason = "makes more records or headers than a batch may hold";
             return Err(BatchError::Record { index: self.count, reason });
         }
@@ -102,6 +112,7 @@ impl Builder {
         put_record(&mut self.out, record, delta, self.count);
         assert_eq!(self.out.len(), bytes, "a record has the size that was computed");
         self.base_timestamp = base_timestamp;
+        self.min_timestamp = self.min_timestamp.min(record.timestamp);
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
         self.count += 1;
         self.headers += record.headers.len();
