@@ -28,9 +28,8 @@
 //! Varints are zigzag-encoded, seven bits a byte, the lowest bits first. Header names may repeat.
 //!
 //! Base offset and leader epoch lie before the CRC, so that [`stamp`] leaves the producer's checksum
-//! valid from one end to the other. A broker calls [`check`] at produce and [`verify_crc`] on what it
-//! gets from a leader or a disk; it inflates or encodes no batch again, but for topics that are
-//! compacted ([`check_keys`], [`retain`]).
+//! valid from one end to the other. A broker calls [`validate`] at produce and [`verify_crc`] on what it
+//! gets from a leader or a disk. Only compaction encodes records again ([`retain`]).
 //!
 //! ```
 //! use tidelog_types::batch::{self, Builder, Codec, Limits, NewRecord};
@@ -64,6 +63,7 @@ mod record;
 mod records;
 mod split;
 mod stamp;
+mod validate;
 mod varint;
 mod view;
 
@@ -78,4 +78,5 @@ pub use record::{HEADERS_MAX, Header, HeaderName, Record};
 pub use records::{Records, records};
 pub use split::{Split, split};
 pub use stamp::{set_producer, stamp, stamp_in_place};
+pub use validate::{Rules, validate};
 pub use view::{Batch, BatchView, TimestampType};

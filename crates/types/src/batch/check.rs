@@ -1,4 +1,4 @@
-//! What a broker checks before it takes a batch.
+//! Checks of a batch that need no decompression.
 
 use super::layout;
 use super::record::Walk;
@@ -27,24 +27,30 @@ pub struct Limits {
 /// The rules are those of Kafka's `LogValidator`, and stricter in two: a mark that this version
 /// gives no meaning (transactional, and bits that Kafka has not assigned) is refused instead of
 /// kept, and no record may be younger than the batch's max timestamp, by which records are found.
-/// Compressed records are not looked at: a broker never inflates, so a reader must stand bad ones.
+/// Compressed records are not looked at. Brokers use [`validate`](super::validate), which does look.
 ///
 /// # Errors
 /// The first rule that is broken; [`BatchError::error_code`] is what to answer.
 pub fn check(bytes: &[u8], limits: &Limits) -> Result<Info, BatchError> {
+    let batch = check_header(bytes, limits.batch_bytes_max)?;
+    if batch.codec() == Codec::None {
+        check_records(&batch)?;
+    }
+    Ok(batch.info())
+}
+
+/// Checks the size, the checksum and the header fields of a produced batch.
+pub(super) fn check_header(bytes: &[u8], bytes_max: usize) -> Result<BatchView<'_>, BatchError> {
     // Before the checksum, so that an oversized batch costs nothing.
-    if bytes.len() > limits.batch_bytes_max {
-        return Err(BatchError::TooLarge { bytes: bytes.len(), bytes_max: limits.batch_bytes_max });
+    if bytes.len() > bytes_max {
+        return Err(BatchError::TooLarge { bytes: bytes.len(), bytes_max });
     }
     verify_crc(bytes)?;
     let batch = BatchView::new(bytes)?;
     check_attributes(&batch)?;
     check_count(&batch)?;
     check_producer(&batch)?;
-    if batch.codec() == Codec::None {
-        check_records(&batch)?;
-    }
-    Ok(batch.info())
+    Ok(batch)
 }
 
 /// Checks that `bytes` are exactly one batch of this version and that its CRC holds.
@@ -86,9 +92,6 @@ fn check_attributes(batch: &BatchView<'_>) -> Result<(), BatchError> {
         | layout::CONTROL_BIT;
     let attributes = batch.attributes();
     let refuse = |mark| Err(BatchError::Attributes { attributes, mark });
-    if !batch.codec().is_accepted() {
-        return Err(BatchError::Codec { number: batch.codec().number() });
-    }
     if batch.is_control() {
         return refuse("control");
     }

@@ -1,8 +1,17 @@
 //! The codecs that a batch's records may lie under.
 
+#[cfg(feature = "gzip")]
+mod gzip;
+#[cfg(feature = "lz4")]
+mod lz4;
+#[cfg(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd"))]
+mod output;
+#[cfg(feature = "snappy")]
+mod snappy;
+#[cfg(feature = "zstd")]
+mod zstd;
+
 use std::fmt;
-#[cfg(any(feature = "lz4", feature = "zstd"))]
-use std::io::Read;
 
 use bytes::BytesMut;
 
@@ -10,18 +19,16 @@ use super::layout::HEADER_BYTES;
 use super::{BatchError, layout};
 
 /// A codec, by Kafka's numbers.
-///
-/// `Gzip` and `Snappy` are known by number only: no batch of theirs is taken or read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Codec {
     /// Not compressed.
     #[default]
     None,
-    /// RFC 1952.
+    /// RFC 1952; needs the feature `gzip`.
     Gzip,
-    /// Snappy in Xerial's framing.
+    /// Snappy, raw or in xerial's framing; needs the feature `snappy`.
     Snappy,
-    /// The LZ4 frame format, with independent blocks; needs the feature `lz4`.
+    /// The LZ4 frame format; needs the feature `lz4`.
     Lz4,
     /// RFC 8878; needs the feature `zstd`.
     Zstd,
@@ -73,10 +80,11 @@ impl Codec {
             .find(|codec| codec.name() == name)
     }
 
-    /// Whether a broker takes batches of this codec. It need not be able to inflate them.
+    /// Whether a broker takes batches of this codec. True for all, though gzip and snappy need
+    /// [`FeatureLevel::CODECS`](crate::FeatureLevel::CODECS).
     #[must_use]
     pub const fn is_accepted(self) -> bool {
-        matches!(self, Self::None | Self::Lz4 | Self::Zstd)
+        true
     }
 
     /// Whether this build can compress and inflate with this codec.
@@ -86,7 +94,8 @@ impl Codec {
             Self::None => true,
             Self::Lz4 => cfg!(feature = "lz4"),
             Self::Zstd => cfg!(feature = "zstd"),
-            Self::Gzip | Self::Snappy => false,
+            Self::Gzip => cfg!(feature = "gzip"),
+            Self::Snappy => cfg!(feature = "snappy"),
         }
     }
 
@@ -133,85 +142,50 @@ pub(super) fn pack(batch: &mut BytesMut, codec: Codec) -> Result<Codec, BatchErr
 
 /// `block` under `codec`.
 fn compress(codec: Codec, block: &[u8]) -> Result<Vec<u8>, BatchError> {
-    match codec {
-        #[cfg(feature = "lz4")]
-        Codec::Lz4 => lz4::compress(block).map_err(failed(codec)),
-        #[cfg(feature = "zstd")]
-        Codec::Zstd => zstd::compress(block).map_err(failed(codec)),
+    let compressed = match codec {
         Codec::None => Ok(block.to_vec()),
-        codec => Err(BatchError::Codec { number: codec.number() }),
-    }
+        #[cfg(feature = "gzip")]
+        Codec::Gzip => gzip::compress(block),
+        #[cfg(feature = "snappy")]
+        Codec::Snappy => snappy::compress(block),
+        #[cfg(feature = "lz4")]
+        Codec::Lz4 => lz4::compress(block),
+        #[cfg(feature = "zstd")]
+        Codec::Zstd => zstd::compress(block),
+        #[allow(unreachable_patterns, reason = "reachable unless every codec is built in")]
+        codec => return Err(BatchError::Codec { number: codec.number() }),
+    };
+    compressed.map_err(failed(codec))
 }
 
 /// What `block` holds under `codec`, refused when it is more than `bytes_max`.
 pub(super) fn inflate(codec: Codec, block: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
-    let inflated = match codec {
+    match codec {
+        Codec::None if block.len() <= bytes_max => Ok(block.to_vec()),
+        Codec::None => Err(BatchError::TooLarge { bytes: block.len(), bytes_max }),
+        #[cfg(feature = "gzip")]
+        Codec::Gzip => output::collect(codec, block, bytes_max, gzip::decompress),
+        #[cfg(feature = "snappy")]
+        Codec::Snappy => output::collect(codec, block, bytes_max, snappy::decompress),
         #[cfg(feature = "lz4")]
-        Codec::Lz4 => bounded(lz4::decoder(block), bytes_max).map_err(failed(codec))?,
+        Codec::Lz4 => output::collect(codec, block, bytes_max, lz4::decompress),
         #[cfg(feature = "zstd")]
-        Codec::Zstd => zstd::decoder(block, bytes_max)
-            .and_then(|decoder| bounded(decoder, bytes_max))
-            .map_err(failed(codec))?,
-        Codec::None => block.to_vec(),
-        codec => return Err(BatchError::Codec { number: codec.number() }),
-    };
-    if inflated.len() > bytes_max {
-        return Err(BatchError::TooLarge { bytes: inflated.len(), bytes_max });
+        Codec::Zstd => output::collect(codec, block, bytes_max, zstd::decompress),
+        #[allow(unreachable_patterns, reason = "reachable unless every codec is built in")]
+        codec => Err(BatchError::Codec { number: codec.number() }),
     }
-    Ok(inflated)
 }
 
-/// Reads to the end, but no further than one byte past the bound.
-#[cfg(any(feature = "lz4", feature = "zstd"))]
-fn bounded(decoder: impl Read, bytes_max: usize) -> std::io::Result<Vec<u8>> {
-    let mut inflated = Vec::new();
-    decoder.take((bytes_max as u64).saturating_add(1)).read_to_end(&mut inflated)?;
-    Ok(inflated)
+/// Refuses framing errors that [`inflate`] tolerates in stored batches but other clients do not.
+#[cfg_attr(not(feature = "lz4"), expect(unused_variables, reason = "only LZ4 is tolerant"))]
+pub(super) fn check_framing(codec: Codec, block: &[u8]) -> Result<(), BatchError> {
+    #[cfg(feature = "lz4")]
+    if codec == Codec::Lz4 {
+        lz4::frames(block).map_err(failed(codec))?;
+    }
+    Ok(())
 }
 
-#[cfg(any(feature = "lz4", feature = "zstd"))]
 fn failed(codec: Codec) -> impl Fn(std::io::Error) -> BatchError {
     move |error| BatchError::Compression { codec, reason: error.to_string() }
-}
-
-#[cfg(feature = "lz4")]
-mod lz4 {
-    use std::io::{self, Read, Write};
-
-    use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
-
-    pub(super) fn compress(block: &[u8]) -> io::Result<Vec<u8>> {
-        // As Kafka's clients write: they refuse linked blocks. Small blocks keep the buffers of both
-        // sides small.
-        let frame =
-            FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
-        let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
-        encoder.write_all(block)?;
-        Ok(encoder.finish()?)
-    }
-
-    pub(super) fn decoder(block: &[u8]) -> impl Read {
-        FrameDecoder::new(block)
-    }
-}
-
-#[cfg(feature = "zstd")]
-mod zstd {
-    use std::io::{self, Read};
-
-    /// The library's own default.
-    const LEVEL: i32 = 3;
-
-    pub(super) fn compress(block: &[u8]) -> io::Result<Vec<u8>> {
-        ::zstd::bulk::compress(block, LEVEL)
-    }
-
-    pub(super) fn decoder(block: &[u8], bytes_max: usize) -> io::Result<impl Read> {
-        let mut decoder = ::zstd::stream::read::Decoder::with_buffer(block)?;
-        // The window is memory that the frame's header asks for. 2^23 is what level 19 uses even for
-        // small contents, 2^27 the library's own bound.
-        let window = bytes_max.max(1).ilog2() + 1;
-        decoder.window_log_max(window.clamp(23, 27))?;
-        Ok(decoder)
-    }
 }

@@ -31,9 +31,9 @@ fn a_codec_outside_this_build_is_refused_by_name() {
 }
 
 #[test]
-fn a_broker_takes_lz4_and_zstd_without_inflating() {
+fn the_header_check_accepts_every_codec_without_decompressing() {
     let limits = Limits { batch_bytes_max: 10_000 };
-    for codec in [Codec::Lz4, Codec::Zstd] {
+    for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let attributes = i16::from(codec.number()).to_be_bytes();
         let info = batch::check(&patched(&three(), 21, &attributes), &limits).unwrap();
         assert_eq!((info.codec, info.count), (codec, 3));
@@ -77,7 +77,7 @@ fn a_bomb_does_not_inflate_past_the_bound() {
     let bomb = Sample { value: Some(vec![0; RECORD_BYTES]), ..Sample::new("k", "") };
     for codec in codecs().into_iter().filter(|codec| *codec != Codec::None) {
         let batch = build(std::slice::from_ref(&bomb), codec, None);
-        assert!(batch.len() < RECORD_BYTES / 100, "{codec} leaves {} bytes", batch.len());
+        assert!(batch.len() < RECORD_BYTES / 20, "{codec} leaves {} bytes", batch.len());
         for bytes_max in [0, 1, 1000, RECORD_BYTES] {
             let error = read(&batch, bytes_max).unwrap_err();
             assert_eq!(error.error_code(), ErrorCode::MessageTooLarge, "{codec}: {error}");

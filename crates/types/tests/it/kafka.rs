@@ -7,7 +7,7 @@ use kafka_protocol::records::{
     Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
 use proptest::prelude::*;
-use tidelog_types::batch::{self, Codec, Limits};
+use tidelog_types::batch::{self, Codec, Rules};
 use tidelog_types::{ProducerEpoch, ProducerId};
 
 use crate::sample::{self, Producer, Sample, build, seeded};
@@ -90,7 +90,7 @@ proptest! {
         RecordBatchEncoder::encode(&mut bytes, &records, &options).unwrap();
         let bytes = bytes.freeze();
 
-        let info = batch::check(&bytes, &Limits { batch_bytes_max: bytes.len() }).unwrap();
+        let info = batch::validate(bytes.clone(), &Rules::new(bytes.len(), INFLATE_BYTES_MAX)).unwrap().info();
         prop_assert_eq!(info.codec, codec);
         prop_assert_eq!(info.has_producer(), producer.is_some());
         let read = sample::read(&bytes, INFLATE_BYTES_MAX).unwrap();

@@ -4,9 +4,11 @@
 
 mod codecs;
 mod compacted;
+mod framings;
 mod golden;
 mod kafka;
 mod random;
 mod rules;
 mod sample;
 mod stamps;
+mod validation;

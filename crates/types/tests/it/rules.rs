@@ -21,13 +21,12 @@ fn headers_that_break_a_rule_are_refused_by_kafkas_names() {
     let good = three();
     assert!(batch::check(&good, &LIMITS).is_ok());
 
-    let cases: [(&str, usize, &[u8], ErrorCode); 20] = [
+    let cases: [(&str, usize, &[u8], ErrorCode); 19] = [
         ("magic 1", 16, &[1], InvalidRecord),
         ("magic 3", 16, &[3], CorruptMessage),
         ("negative base offset", 0, &(-1_i64).to_be_bytes(), CorruptMessage),
         ("last offset behind i64", 0, &(i64::MAX - 2).to_be_bytes(), CorruptMessage),
-        ("gzip", 21, &1_i16.to_be_bytes(), UnsupportedCompression),
-        ("snappy", 21, &2_i16.to_be_bytes(), UnsupportedCompression),
+        ("codec 5", 21, &5_i16.to_be_bytes(), UnsupportedCompression),
         ("codec 7", 21, &7_i16.to_be_bytes(), UnsupportedCompression),
         ("log-append time", 21, &(1_i16 << 3).to_be_bytes(), InvalidTimestamp),
         ("transactional", 21, &(1_i16 << 4).to_be_bytes(), InvalidRecord),
@@ -149,8 +148,7 @@ fn a_batch_holds_so_many_headers_and_no_more() {
 
 #[test]
 fn a_compressed_batch_claims_so_many_records_and_no_more() {
-    let codec = sample::codecs().into_iter().find(|codec| *codec != Codec::None);
-    let Some(codec) = codec else { return };
+    let codec = Codec::Lz4;
     let claims = |count: u32| {
         // Nobody inflates it to look.
         let batch = of_record(&[7; 40_000]);

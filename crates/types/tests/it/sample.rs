@@ -14,7 +14,10 @@ pub(crate) type Producer = Option<(ProducerId, ProducerEpoch, i32)>;
 
 /// The codecs that this build can test.
 pub(crate) fn codecs() -> Vec<Codec> {
-    [Codec::None, Codec::Lz4, Codec::Zstd].into_iter().filter(|codec| codec.is_built_in()).collect()
+    [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd]
+        .into_iter()
+        .filter(|codec| codec.is_built_in())
+        .collect()
 }
 
 /// A random seed, printed with a failing test: `PROPTEST_RNG_SEED` replays it, and `PROPTEST_CASES`

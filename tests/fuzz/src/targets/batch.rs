@@ -1,7 +1,9 @@
 //! Record batches, as producers, brokers and readers see them.
 
 use bytes::Bytes;
-use tidelog_types::batch::{self, Builder, CRC_FROM, Codec, HEADER_BYTES, Info, Limits, NewRecord};
+use tidelog_types::batch::{
+    self, Builder, CRC_FROM, Codec, HEADER_BYTES, Info, Limits, NewRecord, Rules,
+};
 use tidelog_types::{ProducerEpoch, ProducerId, Timestamp};
 
 use super::verdict;
@@ -20,7 +22,7 @@ pub(super) const BATCH: Target = Target {
 };
 
 fn samples() -> Vec<Vec<u8>> {
-    let codecs = [Codec::None, Codec::Lz4, Codec::Zstd];
+    let codecs = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
     let producers = [None, Some((ProducerId(7), ProducerEpoch(1), 12))];
     codecs.into_iter().flat_map(|codec| producers.map(|producer| sample(codec, producer))).collect()
 }
@@ -51,6 +53,14 @@ fn run(input: &[u8]) -> String {
             let count = read.as_ref().map(Vec::len).expect("what was checked can be read");
             assert_eq!(count, info.count as usize);
         }
+    }
+    if let Ok(valid) = batch::validate(bytes.clone(), &Rules::new(1024 * 1024, INFLATE_BYTES_MAX)) {
+        assert!(batch::verify_crc(valid.as_bytes()).is_ok(), "a valid batch has a valid checksum");
+        let records = valid.records(INFLATE_BYTES_MAX).expect("a valid batch decompresses");
+        let times: Vec<_> =
+            records.map(|it| it.expect("a valid record is read").timestamp).collect();
+        assert_eq!(times.len(), valid.info().count as usize);
+        assert_eq!(times.into_iter().max(), Some(valid.info().max_timestamp));
     }
     // What is left of a batch that can be read can be read, too.
     if let Ok(Some(left)) = batch::retain(&bytes, INFLATE_BYTES_MAX, |record| record.key.is_none())

@@ -1,0 +1,59 @@
+//! The buffer that codecs decompress into. It never grows past its bound.
+
+use std::io;
+
+use crate::batch::{BatchError, Codec};
+
+/// A typical compression ratio, to size the buffer before the first byte is known.
+const RATIO_GUESS: usize = 4;
+
+/// Runs `decompress` on `block` and returns its output, unless that exceeds `bytes_max`.
+pub(super) fn collect(
+    codec: Codec,
+    block: &[u8],
+    bytes_max: usize,
+    decompress: fn(&[u8], &mut Output) -> io::Result<()>,
+) -> Result<Vec<u8>, BatchError> {
+    let capacity = block.len().saturating_mul(RATIO_GUESS).min(bytes_max);
+    let mut output = Output { bytes: Vec::with_capacity(capacity), bytes_max, refused: None };
+    let ended = decompress(block, &mut output);
+    if let Some(bytes) = output.refused {
+        return Err(BatchError::TooLarge { bytes, bytes_max });
+    }
+    ended.map(|()| output.bytes).map_err(super::failed(codec))
+}
+
+/// Decompressed records.
+pub(super) struct Output {
+    bytes: Vec<u8>,
+    bytes_max: usize,
+    /// The size that broke the bound, if any did.
+    refused: Option<usize>,
+}
+
+impl Output {
+    /// Appends all that `decoder` yields, reading at most one byte past the bound.
+    #[cfg(any(feature = "gzip", feature = "lz4", feature = "zstd"))]
+    pub(super) fn read_from(&mut self, decoder: impl io::Read) -> io::Result<()> {
+        let room = (self.bytes_max - self.bytes.len()) as u64;
+        io::Read::read_to_end(&mut decoder.take(room.saturating_add(1)), &mut self.bytes)?;
+        self.check_size(self.bytes.len())
+    }
+
+    /// Appends `bytes` zeros for the caller to overwrite.
+    #[cfg(feature = "snappy")]
+    pub(super) fn grow(&mut self, bytes: usize) -> io::Result<&mut [u8]> {
+        let start = self.bytes.len();
+        self.check_size(start.saturating_add(bytes))?;
+        self.bytes.resize(start + bytes, 0);
+        Ok(&mut self.bytes[start..])
+    }
+
+    fn check_size(&mut self, bytes: usize) -> io::Result<()> {
+        if bytes > self.bytes_max {
+            self.refused = Some(bytes);
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,80 @@
+//! Full validation of a produced batch, as in Kafka's `LogValidator`.
+
+use bytes::{Bytes, BytesMut};
+
+use super::check::check_header;
+use super::record::Walk;
+use super::{Batch, BatchError, BatchView, Codec, codec, layout};
+use crate::Timestamp;
+
+/// The rules that a batch must meet to be appended to a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rules {
+    /// The largest batch in bytes, header included: `max.message.bytes`.
+    pub batch_bytes_max: usize,
+    /// The most bytes that compressed records may decompress to.
+    pub decompressed_bytes_max: usize,
+    /// Whether every record needs a key, as in a compacted topic.
+    pub needs_keys: bool,
+}
+
+impl Rules {
+    /// Rules with these size limits, for a topic that accepts records without a key.
+    #[must_use]
+    pub const fn new(batch_bytes_max: usize, decompressed_bytes_max: usize) -> Self {
+        Self { batch_bytes_max, decompressed_bytes_max, needs_keys: false }
+    }
+}
+
+/// Validates the header and every record of a batch, and returns the batch to append.
+///
+/// Compressed records are decompressed, which can take long: do not call this on an async worker for
+/// a compressed batch. They are never compressed again.
+///
+/// Searches by time trust the max timestamp in the header, and some clients leave it at -1. If it is
+/// not the largest record timestamp, the returned batch has the right value and a new CRC. Otherwise it
+/// shares the bytes of `batch`.
+///
+/// # Errors
+/// The first rule that the batch breaks. [`BatchError::error_code`] is the code to answer with.
+pub fn validate(batch: Bytes, rules: &Rules) -> Result<Batch, BatchError> {
+    let view = check_header(&batch, rules.batch_bytes_max)?;
+    let max_timestamp = match view.codec() {
+        Codec::None => validate_records(&view, view.records_bytes(), rules)?,
+        codec => {
+            codec::check_framing(codec, view.records_bytes())?;
+            let records =
+                codec::inflate(codec, view.records_bytes(), rules.decompressed_bytes_max)?;
+            validate_records(&view, &records, rules)?
+        }
+    };
+    if max_timestamp == view.max_timestamp() {
+        return Batch::new(batch);
+    }
+    let mut batch = BytesMut::from(batch);
+    layout::put(&mut batch, layout::MAX_TIMESTAMP, max_timestamp.0.to_be_bytes());
+    layout::seal(&mut batch);
+    Batch::new(batch.freeze())
+}
+
+/// Returns the largest record timestamp.
+///
+/// The header check established one record per offset. The walk demands exactly that many records,
+/// with ascending offset deltas up to the last one, so the deltas are 0, 1, 2 and so on.
+fn validate_records(
+    batch: &BatchView<'_>,
+    records: &[u8],
+    rules: &Rules,
+) -> Result<Timestamp, BatchError> {
+    let mut walk = Walk::new(batch);
+    let mut max_timestamp = Timestamp(i64::MIN);
+    for (index, record) in (0..).zip(std::iter::from_fn(|| walk.step(records))) {
+        let record = record?;
+        if rules.needs_keys && record.key.is_none() {
+            return Err(BatchError::Record { index, reason: "has no key, its topic is compacted" });
+        }
+        max_timestamp = max_timestamp.max(record.timestamp);
+    }
+    Ok(max_timestamp)
+}
