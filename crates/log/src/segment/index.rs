@@ -84,6 +84,10 @@ impl Index {
 
     /// Where to begin looking for the first batch that has a record at or after `timestamp`.
     pub(crate) fn by_timestamp(&self, timestamp: Timestamp) -> Option<Point> {
+        // Points built from unset headers say nothing about the records: search from the start.
+        if self.newest == Some(super::timestamps::UNSET) {
+            return None;
+        }
         self.last_where(|point| point.newest_before.is_none_or(|newest| newest < timestamp))
     }
 

@@ -6,6 +6,7 @@ mod index;
 mod scan;
 mod slice;
 mod spare;
+mod timestamps;
 mod uncache;
 
 use std::io;
@@ -21,6 +22,7 @@ pub(crate) use index::{Index, Point};
 pub(crate) use scan::{ScanError, Scanned, Scanner, find_behind};
 pub use slice::SegmentSlice;
 pub(crate) use spare::SPARE;
+pub(crate) use timestamps::newest_in_batch;
 
 use crate::disk::{self, Disk, File, Open};
 use crate::entry::Header;
@@ -47,6 +49,8 @@ pub(crate) struct Segment {
     index: Mutex<Option<Index>>,
     /// The newest record timestamp, once it was looked up in a closed segment.
     newest: Mutex<Option<Option<Timestamp>>>,
+    /// The same from a scan, once the index of a closed segment was found unreliable.
+    scanned_newest: Mutex<Option<Option<Timestamp>>>,
     /// The bytes of the file that hold entries on stable storage.
     end: AtomicU64,
     /// The bytes of the file of a segment that takes entries: behind them there may be blank room.
@@ -82,6 +86,7 @@ impl Segment {
             file: Mutex::default(),
             index: Mutex::new(index),
             newest: Mutex::default(),
+            scanned_newest: Mutex::default(),
             end: AtomicU64::new(end),
             file_end: AtomicU64::new(end),
             recycled: AtomicBool::new(false),
@@ -358,11 +363,12 @@ impl Segment {
         self.end.store(end, Ordering::Release);
         self.ends_at(end);
         *lock(&self.newest) = None;
+        *lock(&self.scanned_newest) = None;
     }
 
-    /// The newest record timestamp of the segment; of a closed one only the head of the index file
-    /// is read. May block.
-    pub(crate) fn newest(&self) -> Result<Option<Timestamp>, Error> {
+    /// The newest record timestamp according to the index; of a closed segment only the head of the
+    /// index file is read. May block.
+    fn indexed_newest(&self) -> Result<Option<Timestamp>, Error> {
         if let Some(index) = &*lock(&self.index) {
             return Ok(index.newest());
         }

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use tidelog_types::batch::Info;
 use tidelog_types::{LogIndex, Timestamp};
 
+use super::newest_in_batch;
 use crate::disk::{self, File};
 use crate::entry::Kind;
 use crate::envelope::{self, ALIGN, ENVELOPE_BYTES_MIN, Envelope, Extent, Flaw};
@@ -47,7 +48,7 @@ impl Scanned {
         if self.envelope.header.void {
             return None;
         }
-        self.batches.iter().map(|info| info.max_timestamp).max()
+        self.batches.iter().zip(&self.parts).map(|(info, part)| newest_in_batch(info, part)).max()
     }
 }
 

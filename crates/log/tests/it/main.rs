@@ -20,5 +20,6 @@ mod repair;
 mod starts;
 mod support;
 mod uncache;
+mod unset_timestamps;
 mod votes;
 mod votes_crash;
