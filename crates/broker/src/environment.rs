@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::BoxFuture;
 use tidelog_log::Histogram;
-use tidelog_log::disk::{Disk, OsDisk, TimedDisk};
+use tidelog_log::disk::{BoundedDisk, Disk, OsDisk, TimedDisk};
 use tidelog_log::flusher::ThreadFlusher;
 use tidelog_raft::{BoxedIo, SystemClock, TcpConnector, ThreadExecutor};
 use tidelog_state::metadata::Software;
@@ -17,6 +17,7 @@ use tidelog_types::FeatureLevels;
 use tokio::net::TcpListener;
 
 use crate::config::{Config, HostPort};
+use crate::limits;
 use crate::view::{OpenMap, SledMaps};
 
 /// The world of one broker.
@@ -62,7 +63,7 @@ impl Environment {
         let syncs = Arc::new(Histogram::default());
         let boot = boot(entropy());
         let node = tidelog_raft::Environment {
-            disk: Arc::new(TimedDisk::new(system_disk()?, Arc::clone(&syncs))),
+            disk: Arc::new(TimedDisk::new(system_disk(config)?, Arc::clone(&syncs))),
             flusher: Arc::new(ThreadFlusher::new(config.storage.flush_threads as usize)?),
             executor: Arc::new(ThreadExecutor::new(config.storage.read_threads as usize)?),
             clock: Arc::new(SystemClock),
@@ -115,15 +116,24 @@ fn boot(random: u64) -> String {
 }
 
 #[cfg(not(tidelog_faults))]
-fn system_disk() -> io::Result<Arc<dyn Disk>> {
-    Ok(Arc::new(OsDisk))
+fn system_disk(config: &Config) -> io::Result<Arc<dyn Disk>> {
+    Ok(bounded_disk(config))
 }
 
 #[cfg(tidelog_faults)]
-fn system_disk() -> io::Result<Arc<dyn Disk>> {
+fn system_disk(config: &Config) -> io::Result<Arc<dyn Disk>> {
     use crate::faults::{Faults, FaultyDisk};
     let faults = Arc::new(Faults::from_environment()?);
-    Ok(Arc::new(FaultyDisk::new(Arc::new(OsDisk), faults)))
+    Ok(Arc::new(FaultyDisk::new(bounded_disk(config), faults)))
+}
+
+/// The operating system's disk, limited to the logs' share of the process's file descriptors.
+fn bounded_disk(config: &Config) -> Arc<dyn Disk> {
+    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    match limits::log_files_max(config, files) {
+        Some(files_max) => Arc::new(BoundedDisk::new(Arc::new(OsDisk), files_max)),
+        None => Arc::new(OsDisk),
+    }
 }
 
 /// One of a broker's listeners.

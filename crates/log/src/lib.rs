@@ -6,7 +6,7 @@
 //!
 //! What stands where:
 //! - [`disk`]: the [`Disk`](disk::Disk) trait, the real disk, one whose syncs are timed into a
-//!   [`Histogram`], and the lock of the data directory.
+//!   [`Histogram`], one that bounds the open files, and the lock of the data directory.
 //! - [`sim`]: a disk in memory that loses power, tears writes, fails and rots on demand.
 //! - [`Log`]: one group's segments: append, flush, read, truncate, purge, reset, recovery; [`Scrub`]
 //!   finds what has rotted, [`Mending`] and [`Salvaged`] are the ways back.
@@ -17,7 +17,8 @@
 //! Invariants, above all what is deliberately absent:
 //! - No clock, no randomness, no runtime: times and generations are arguments. Only
 //!   [`TimedDisk`](disk::TimedDisk) looks at a clock, for people to read.
-//! - `append` does no I/O. No lock is held across I/O, except a log's own flush lock.
+//! - `append` does no I/O. No lock is held across I/O, except a log's own flush lock, and the lock of
+//!   a file handle while its file is closed or reopened.
 //! - A completion is called after the fsync that covers it, in the order of the appends.
 //! - The first failed write or fsync poisons a log or the votes: neither is ever retried. A full disk
 //!   alone is waited out, see [`Room`].

@@ -2,7 +2,7 @@
 
 use super::{
     CONNECTION_WINDOW_BYTES, HTTP_CONNECTIONS_MAX, INFLATE_BYTES_MAX, INFLATING_MAX,
-    KEYS_INFLATE_BYTES_MAX, KEYS_SEARCHING_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_PIECE_BYTES_LEAST,
+    KEYS_SEARCHING_MAX, SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_PIECE_BYTES_LEAST,
     SUBSCRIPTION_PIECES_MAX, SUBSCRIPTIONS_MAX,
 };
 use crate::config::Config;
@@ -22,10 +22,18 @@ pub(super) const FETCH_COPIES: u64 = 2;
 /// How often what a batch inflates to stands in memory: while it grows it is copied.
 const INFLATE_COPIES: usize = 2;
 
-/// What is inflated at a time at most, in bytes: for `FetchRecords`, and to look for keys.
-pub(super) const INFLATED_BYTES: u64 = (INFLATE_COPIES
-    * (INFLATING_MAX * INFLATE_BYTES_MAX + KEYS_SEARCHING_MAX * KEYS_INFLATE_BYTES_MAX))
-    as u64;
+/// How many small compressed batches are validated at once: on half of `storage.read_threads`, so that
+/// the other half stays free for reads.
+#[must_use]
+pub fn validations_max(config: &Config) -> usize {
+    (config.storage.read_threads as usize / 2).max(KEYS_SEARCHING_MAX)
+}
+
+/// The most decompressed bytes in memory at once, for `FetchRecords` and for validation.
+pub(super) fn decompressed_bytes(config: &Config) -> u64 {
+    let small = validations_max(config) * SMALL_BATCH_BYTES_MAX;
+    (INFLATE_COPIES * (INFLATING_MAX * INFLATE_BYTES_MAX + small)) as u64
+}
 
 /// What a call takes beside its messages, in bytes: headers, tasks, queues.
 pub(super) const CALL_BYTES: u64 = 32 << 10;
@@ -58,7 +66,7 @@ pub fn memory_bytes_max(config: &Config) -> u64 {
         + u64::from(limits.connections) * u64::from(CONNECTION_WINDOW_BYTES)
         + u64::from(limits.calls) * CALL_BYTES
         + u64::from(limits.fetch_streams) * FETCH_STREAM_BYTES
-        + INFLATED_BYTES
+        + decompressed_bytes(config)
         + FETCH_COPIES * SUBSCRIPTIONS_BYTES
         + config.storage.compact_keys.0
         + COMPACT_BYTES
@@ -73,7 +81,7 @@ pub const OPEN_FILES_PER_REPLICA: u64 = 2;
 
 /// Open files beside replicas and connections: the votes, the view, the runtime, the log, and what is
 /// open for a moment.
-const OPEN_FILES_BASE: u64 = 256;
+pub(super) const OPEN_FILES_BASE: u64 = 256;
 
 /// The open files of a broker with this configuration at most, connections among them, while it hosts so
 /// many replicas.
@@ -93,6 +101,16 @@ pub fn connections_max(config: &Config, files: Option<u64>) -> usize {
     u64::from(config.limits.connections).min(half) as usize
 }
 
+/// How many log files are kept open if the process may open `files` files; `None` for no limit. The rest
+/// is reserved for client connections, other brokers, monitoring and the runtime.
+#[must_use]
+pub fn log_files_max(config: &Config, files: Option<u64>) -> Option<usize> {
+    let allowed = files?;
+    let reserve = (OPEN_FILES_BASE + HTTP_CONNECTIONS_MAX as u64).min(allowed / 4);
+    let left = allowed - connections_max(config, files) as u64 - reserve;
+    Some(usize::try_from(left).unwrap_or(usize::MAX))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -105,6 +123,15 @@ mod tests {
         assert_eq!(open_files_max(&config, 1_000) - few, 2_000);
         config.limits.connections += 5;
         assert_eq!(open_files_max(&config, 0) - few, 5);
+    }
+
+    #[test]
+    fn logs_leave_files_for_connections() {
+        let config = Config::default();
+        assert_eq!(log_files_max(&config, None), None);
+        assert_eq!(log_files_max(&config, Some(128)), Some(32));
+        assert_eq!(log_files_max(&config, Some(1024)), Some(256));
+        assert_eq!(log_files_max(&config, Some(open_files_max(&config, 1_000))), Some(2_000));
     }
 
     #[test]

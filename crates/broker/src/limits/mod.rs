@@ -10,7 +10,8 @@ mod reference;
 use std::time::Duration;
 
 pub use memory::{
-    MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, memory_bytes_max, open_files_max,
+    MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,
+    open_files_max, validations_max,
 };
 pub use reference::reference;
 
@@ -112,18 +113,28 @@ pub const FETCH_RECORDS_DEFAULT: usize = 500;
 /// The same at most.
 pub const FETCH_RECORDS_MAX: usize = 10_000;
 
-/// What one batch may inflate to for `FetchRecords`, in bytes.
+/// The most bytes of records in a `FetchRecords` response. With the other fields, the response stays
+/// below the 4 MiB that gRPC clients accept by default.
+pub const FETCH_RECORDS_BYTES_MAX: usize = (4 << 20) - (1 << 10);
+
+/// The most bytes that a batch may decompress to, when it is produced and for `FetchRecords`.
 pub const INFLATE_BYTES_MAX: usize = 64 << 20;
 
-/// What a compressed batch may inflate to whose topic is compacted: each record must have a key, and to
-/// look for it takes a few milliseconds for so much. Batches of clients come to a fraction of it.
-pub const KEYS_INFLATE_BYTES_MAX: usize = 4 << 20;
+/// The same when the batch is produced to a compacted topic: compaction must be able to read it.
+pub const KEYS_INFLATE_BYTES_MAX: usize = tidelog_raft::COMPACT_INFLATE_BYTES_MAX;
 
-/// Batches whose keys are looked for at the same time; others wait.
+/// A batch that decompresses to at most this many bytes is small: several are validated at once.
+pub const SMALL_BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// How many small batches are validated at once, at least. See [`validations_max`].
 pub const KEYS_SEARCHING_MAX: usize = 2;
 
-/// Calls of `FetchRecords` that inflate batches at the same time; others wait.
+/// How many `FetchRecords` calls and validations of large batches decompress at once; others wait.
 pub const INFLATING_MAX: usize = 1;
+
+/// Batches of one produce stream that may wait for validation; beyond, the stream is not read. This
+/// keeps one client from filling the queue in front of the others.
+pub const STREAM_VALIDATIONS_MAX: usize = 4;
 
 /// Calls of `ProduceRecords` and `FetchRecords` at a time.
 pub const RECORDS_CALLS_MAX: usize = 128;

@@ -4,8 +4,8 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use super::memory::{
-    CALL_BYTES, COMPACT_BYTES, FETCH_COPIES, FETCH_STREAM_BYTES, IN_FLIGHT_COPIES, INFLATED_BYTES,
-    MEMORY_BASE, SUBSCRIPTIONS_BYTES,
+    CALL_BYTES, COMPACT_BYTES, FETCH_COPIES, FETCH_STREAM_BYTES, IN_FLIGHT_COPIES, MEMORY_BASE,
+    OPEN_FILES_BASE, SUBSCRIPTIONS_BYTES, decompressed_bytes,
 };
 use super::*;
 use tidelog_raft::COMPACT_INFLATE_BYTES_MAX;
@@ -168,14 +168,27 @@ fn rows() -> Vec<Row> {
         ),
         row("records of `FetchRecords`", FETCH_RECORDS_MAX.to_string(), "`INVALID_REQUEST`"),
         row(
-            "a compressed batch of a compacted topic, inflated",
-            size(KEYS_INFLATE_BYTES_MAX),
-            "`MESSAGE_TOO_LARGE`",
+            "a response of `FetchRecords`, unless its only record is larger",
+            size(FETCH_RECORDS_BYTES_MAX),
+            "more calls",
+        ),
+        row("a produced batch, decompressed", size(INFLATE_BYTES_MAX), "`MESSAGE_TOO_LARGE`"),
+        row("the same in a compacted topic", size(KEYS_INFLATE_BYTES_MAX), "`MESSAGE_TOO_LARGE`"),
+        row(
+            "a produced batch that counts as small, decompressed",
+            size(SMALL_BATCH_BYTES_MAX),
+            "it is validated as a large batch",
+        ),
+        keyed(
+            "small compressed batches validated at once: half of the read threads, at least 2",
+            validations_max(&Config::default()).to_string(),
+            "storage.read_threads",
+            "they wait",
         ),
         row(
-            "batches that are inflated for that at the same time",
-            KEYS_SEARCHING_MAX.to_string(),
-            "their produce streams wait",
+            "batches of one produce stream that wait for validation",
+            STREAM_VALIDATIONS_MAX.to_string(),
+            "the stream is not read",
         ),
         row(
             "a batch inflated to be compacted",
@@ -188,7 +201,7 @@ fn rows() -> Vec<Row> {
             "`MESSAGE_TOO_LARGE`; `Fetch` still sends it",
         ),
         row(
-            "calls of `FetchRecords` that inflate at the same time",
+            "`FetchRecords` calls and large produced batches that decompress at once",
             INFLATING_MAX.to_string(),
             "they wait",
         ),
@@ -340,17 +353,26 @@ fill their windows at once; `tidelog_memory_bytes_max` among the metrics is the 
 configuration that holds. Topics that allow larger batches than the default add them for each fetch
 stream. What brokers have on their way to one another is not part of the sum: the internal listener is
 for them alone.
+
+## Open files
+
+A broker raises its limit of open files to the hard limit, and divides it. Client connections get
+`limits.connections`, but at most half. Other brokers, monitoring and the runtime get {}, but at most a
+quarter. Log files get the rest. A replica needs {OPEN_FILES_PER_REPLICA} at most, as a rule. If there are more log
+files than that share, the broker logs one warning, closes idle files and reopens them on demand. It syncs a
+file that has unsynced writes before it closes it, so a low limit costs throughput and not durability.
 ",
         size(MEMORY_BASE),
         size(UNFLUSHED_BYTES_MAX),
         size(CONNECTION_WINDOW_BYTES.into()),
         size(CALL_BYTES),
         size(FETCH_STREAM_BYTES),
-        size(INFLATED_BYTES),
+        size(decompressed_bytes(&Config::default())),
         size(FETCH_COPIES * SUBSCRIPTIONS_BYTES),
         size(COMPACT_BYTES),
         size(MEMORY_PER_REPLICA),
         size(memory_bytes_max(&Config::default())),
+        OPEN_FILES_BASE + HTTP_CONNECTIONS_MAX as u64,
     )
     .expect("a string takes all that is written");
     page

@@ -37,7 +37,9 @@ fn judge_files(allowed: Option<u64>, wanted: u64, connections: u32) -> Finding {
         Some(allowed) if allowed < wanted => Finding::warn(
             FILES,
             format!("{allowed} allowed, {wanted} are needed for {what}"),
-            format!("allow {wanted} (LimitNOFILE= of systemd, ulimit -n), or fewer connections"),
+            format!(
+                "allow {wanted} (LimitNOFILE= of systemd, ulimit -n), or fewer connections; otherwise the broker closes and reopens idle log files"
+            ),
         ),
         Some(allowed) => {
             Finding::ok(FILES, format!("{allowed} allowed, {wanted} needed for {what}"))

@@ -1,5 +1,6 @@
 //! What the log needs of a disk, so that tests and simulations can lose its power.
 
+mod bounded;
 mod lock;
 mod os;
 mod timed;
@@ -10,6 +11,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+pub use bounded::BoundedDisk;
 pub use lock::{DataLock, LockError};
 pub use os::OsDisk;
 pub use timed::TimedDisk;

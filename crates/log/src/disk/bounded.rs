@@ -1,0 +1,97 @@
+//! A disk that keeps a bounded number of file descriptors open.
+//!
+//! A broker can host more replicas than it may open files. [`BoundedDisk`] closes the descriptor behind
+//! an idle handle when another file needs one, and reopens it on the next use. Callers cannot tell:
+//!
+//! - **No fsync error is lost.** The kernel reports a failed writeback only to descriptors that were
+//!   open at the time. So a file with unsynced writes is synced before it is closed, and if that fails,
+//!   every later sync on its handle fails too.
+//! - **A handle keeps its file.** Handles follow renames of the file and of its directories. A file that
+//!   is removed or replaced has no name to reopen it by, so its descriptor stays open until the handle is
+//!   dropped. All renames and removals must go through this disk.
+//!
+//! The bound is soft: if every descriptor is in use, one more is opened. An operation on an open file
+//! takes only the lock of its own handle, and does not hold it during the I/O.
+//!
+//! Lock order: a handle's lock, then the table's. The locks of other handles are only tried.
+
+mod handle;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use self::handle::{BoundedFile, Pool};
+use super::{Disk, File, Open};
+
+/// A disk that closes idle files to stay within a number of descriptors.
+#[derive(Clone, Debug)]
+pub struct BoundedDisk {
+    pool: Arc<Pool>,
+}
+
+impl BoundedDisk {
+    /// Wraps `disk`, keeping at most `open_files_max` of its files open.
+    #[must_use]
+    pub fn new(disk: Arc<dyn Disk>, open_files_max: usize) -> Self {
+        Self { pool: Arc::new(Pool::new(disk, open_files_max)) }
+    }
+
+    /// Runs `change`, which moves `from` to `to`, or removes it if there is no `to`.
+    fn change_name(
+        &self,
+        from: &Path,
+        to: Option<&Path>,
+        change: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let handles = self.pool.table.begin_change(from, to);
+        // Hold the affected files open: until the table has the new names, they cannot be reopened. A
+        // file that fails to open here reports that to the handle's owner on the next use.
+        let _open: Vec<_> = handles.iter().map(|handle| handle.file(&self.pool)).collect();
+        let changed = change();
+        // After an error the names are uncertain, so the files stay open like removed ones.
+        self.pool.table.end_change(from, to, changed.is_ok());
+        changed
+    }
+}
+
+impl Disk for BoundedDisk {
+    fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn File>> {
+        Ok(Arc::new(BoundedFile::open(&self.pool, path, open)?))
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.pool.disk.exists(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.pool.disk.list(dir)
+    }
+
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        self.pool.disk.create_dir(dir)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.change_name(from, Some(to), || self.pool.disk.rename(from, to))
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.change_name(path, None, || self.pool.disk.remove_file(path))
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.pool.disk.remove_dir(dir)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.pool.disk.sync_dir(dir)
+    }
+
+    fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
+        self.pool.disk.free_bytes(dir)
+    }
+}

@@ -1,0 +1,238 @@
+//! File handles whose descriptors can be closed and reopened, and the choice of which one to close.
+
+use std::fmt;
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::table::{HandleId, Table};
+use crate::disk::{Disk, File, Open};
+
+/// How many open files are examined for an idle, synced one before any unused one is closed.
+const SEARCH_MAX: usize = 64;
+
+/// What the handles of one disk share.
+pub(super) struct Pool {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) table: Table,
+    open_files_max: usize,
+    next_id: AtomicU64,
+    has_warned: AtomicBool,
+}
+
+/// Which files may be closed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Victim {
+    /// Synced, and not used since the last search passed it (the CLOCK algorithm).
+    Idle,
+    /// Any file with no operation in progress.
+    Unused,
+}
+
+impl Pool {
+    pub(super) fn new(disk: Arc<dyn Disk>, open_files_max: usize) -> Self {
+        let (table, next_id, has_warned) = Default::default();
+        Self { disk, table, open_files_max, next_id, has_warned }
+    }
+
+    /// Closes files until one more may be opened, or until none can be closed.
+    fn make_room(&self) {
+        while self.table.open_files() >= self.open_files_max {
+            if !self.has_warned.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    log_files_max = self.open_files_max,
+                    "open file limit reached: closing idle log files; raise the limit to avoid reopening them"
+                );
+            }
+            let all = self.table.open_files();
+            if !self.close_one(Victim::Idle, SEARCH_MAX) && !self.close_one(Victim::Unused, all) {
+                return;
+            }
+        }
+    }
+
+    fn close_one(&self, victim: Victim, tries: usize) -> bool {
+        let mut candidates = std::iter::from_fn(|| self.table.next_open()).take(tries);
+        candidates.any(|handle| handle.try_close(self, victim))
+    }
+}
+
+impl fmt::Debug for Pool {
+    /// Leaves out the table, which lists every handle.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pool").field("open_files_max", &self.open_files_max).finish_non_exhaustive()
+    }
+}
+
+/// One opened file, with or without a descriptor.
+#[derive(Debug)]
+pub(super) struct Handle {
+    pub(super) id: HandleId,
+    reopen: Open,
+    state: Mutex<State>,
+}
+
+/// Invariant: without a descriptor, either `writes_synced == writes` or `sync_failure` is set.
+#[derive(Debug, Default)]
+struct State {
+    /// Every operation in progress holds a clone.
+    file: Option<Arc<dyn File>>,
+    recently_used: bool,
+    /// Completed writes and truncations, including failed ones.
+    writes: u64,
+    /// How many of them a successful sync has covered.
+    writes_synced: u64,
+    /// Why the sync before a close failed.
+    sync_failure: Option<io::Error>,
+}
+
+impl Handle {
+    /// The open file. It is not closed while the caller holds it.
+    pub(super) fn file(self: &Arc<Self>, pool: &Pool) -> io::Result<Arc<dyn File>> {
+        self.file_locked(&mut self.state(), pool, self.reopen)
+    }
+
+    fn file_locked(
+        self: &Arc<Self>,
+        state: &mut State,
+        pool: &Pool,
+        open: Open,
+    ) -> io::Result<Arc<dyn File>> {
+        state.recently_used = true;
+        if let Some(file) = &state.file {
+            return Ok(Arc::clone(file));
+        }
+        let path = pool.table.path(self.id).ok_or(io::ErrorKind::NotFound)?;
+        pool.make_room();
+        let file = pool.disk.open(&path, open)?;
+        pool.table.opened(self);
+        Ok(Arc::clone(state.file.insert(file)))
+    }
+
+    /// The file for a sync, and the number of writes completed so far.
+    fn file_to_sync(self: &Arc<Self>, pool: &Pool) -> io::Result<(Arc<dyn File>, u64)> {
+        let mut state = self.state();
+        if let Some(failure) = &state.sync_failure {
+            return Err(duplicate(failure));
+        }
+        Ok((self.file_locked(&mut state, pool, self.reopen)?, state.writes))
+    }
+
+    fn try_close(&self, pool: &Pool, victim: Victim) -> bool {
+        let Ok(mut state) = self.state.try_lock() else { return false };
+        let is_synced = state.writes_synced == state.writes;
+        let recently_used = std::mem::take(&mut state.recently_used);
+        if victim == Victim::Idle && (recently_used || !is_synced) {
+            return false;
+        }
+        let can_close = |file: &mut Arc<dyn File>| {
+            Arc::strong_count(file) == 1 && pool.table.path(self.id).is_some()
+        };
+        let Some(file) = state.file.take_if(can_close) else { return false };
+        if !is_synced && state.sync_failure.is_none() {
+            match file.sync_all() {
+                Ok(()) => state.writes_synced = state.writes,
+                Err(err) => state.sync_failure = Some(err),
+            }
+        }
+        drop(file);
+        pool.table.closed(self.id);
+        true
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Copies an error, keeping its errno: callers tell a full disk from a broken one by it.
+fn duplicate(err: &io::Error) -> io::Error {
+    match err.raw_os_error() {
+        Some(errno) => io::Error::from_raw_os_error(errno),
+        None => io::Error::new(err.kind(), err.to_string()),
+    }
+}
+
+/// The owner's side of a [`Handle`].
+#[derive(Debug)]
+pub(super) struct BoundedFile {
+    pool: Arc<Pool>,
+    handle: Arc<Handle>,
+}
+
+impl BoundedFile {
+    pub(super) fn open(pool: &Arc<Pool>, path: &Path, open: Open) -> io::Result<Self> {
+        let id = HandleId(pool.next_id.fetch_add(1, Ordering::Relaxed));
+        let reopen = if open == Open::Create { Open::Write } else { open };
+        let handle = Arc::new(Handle { id, reopen, state: Mutex::default() });
+        let file = Self { pool: Arc::clone(pool), handle: Arc::clone(&handle) };
+        // Register first and under the handle's lock, so that a concurrent rename waits for the open.
+        let mut state = handle.state();
+        pool.table.register(&handle, path);
+        handle.file_locked(&mut state, pool, open)?;
+        Ok(file)
+    }
+
+    fn write(&self, write: impl FnOnce(&dyn File) -> io::Result<()>) -> io::Result<()> {
+        let file = self.handle.file(&self.pool)?;
+        let written = write(&*file);
+        // Count it while `file` still prevents a close.
+        self.handle.state().writes += 1;
+        written
+    }
+
+    fn sync(&self, sync: impl FnOnce(&dyn File) -> io::Result<()>) -> io::Result<()> {
+        // Writes that complete during the sync may not be covered by it.
+        let (file, covered) = self.handle.file_to_sync(&self.pool)?;
+        sync(&*file)?;
+        let mut state = self.handle.state();
+        state.writes_synced = state.writes_synced.max(covered);
+        Ok(())
+    }
+}
+
+impl File for BoundedFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.handle.file(&self.pool)?.read_at(buffer, position)
+    }
+
+    fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
+        self.write(|file| file.write_at(slices, position))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.sync(|file| file.sync_data())
+    }
+
+    fn sync_all(&self) -> io::Result<()> {
+        self.sync(|file| file.sync_all())
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.write(|file| file.set_len(bytes))
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.handle.file(&self.pool)?.len()
+    }
+
+    fn links(&self) -> io::Result<u64> {
+        self.handle.file(&self.pool)?.links()
+    }
+
+    fn uncache(&self, range: Range<u64>) {
+        // A hint is not worth reopening the file.
+        let file = self.handle.state().file.clone();
+        if let Some(file) = file {
+            file.uncache(range);
+        }
+    }
+}
+
+impl Drop for BoundedFile {
+    fn drop(&mut self) {
+        self.pool.table.unregister(self.handle.id);
+    }
+}
