@@ -93,6 +93,11 @@ where
         let answer = self.inner.call(request);
         Either::Right(Box::pin(async move {
             let mut answer = answer.await?;
+            // A call that fails before its first response has its status in the headers ("trailers-only").
+            // gRPC requires END_STREAM on that frame, and hyper sets it only for a body that has ended.
+            if answer.body().is_end_stream() {
+                return Ok(answer);
+            }
             let held = answer.extensions_mut().remove::<Held>();
             let lease = lease.filter(|_| held.is_none());
             let guards = (held, place);
