@@ -39,6 +39,10 @@ pub use error::UnknownCode;
 /// The version of the protocol, which is the number in the name of its package.
 pub const PROTOCOL: u32 = 1;
 
+/// The response header with which a broker that is not ready marks its descriptions of the cluster.
+/// They may be out of date, so a client should prefer another broker's response.
+pub const NOT_READY_HEADER: &str = "tidelog-not-ready";
+
 /// The descriptors of the public services: an encoded `google.protobuf.FileDescriptorSet`.
 #[cfg(feature = "reflection")]
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("gen/tidelog.v1.bin");

@@ -11,6 +11,11 @@ use crate::v1::Error;
 
 const TYPE_URL: &str = "type.googleapis.com/tidelog.v1.Error";
 
+// Stock gRPC clients drop a status whose trailers exceed 8 KiB, and messages can quote user input.
+// The trailers hold the summary twice (percent-encoded and in base64) and the message once.
+const SUMMARY_BYTES_MAX: usize = 512;
+const MESSAGE_BYTES_MAX: usize = 3 << 10;
+
 /// `google.rpc.Status`.
 #[derive(Clone, PartialEq, Message)]
 struct RpcStatus {
@@ -32,9 +37,10 @@ struct Any {
 }
 
 impl From<Error> for Status {
-    fn from(error: Error) -> Self {
+    fn from(mut error: Error) -> Self {
         let code = error.error_code().map_or(Code::Unknown, grpc_code);
-        let message = error.to_string();
+        let message = truncate(error.to_string(), SUMMARY_BYTES_MAX);
+        error.message = truncate(error.message, MESSAGE_BYTES_MAX);
         let any = Any { type_url: TYPE_URL.to_owned(), value: error.encode_to_vec() };
         let details = RpcStatus { code: code.into(), message: message.clone(), details: vec![any] };
         Self::with_details(code, message, details.encode_to_vec().into())
@@ -50,6 +56,15 @@ impl Error {
         let any = details.details.into_iter().find(|any| any.type_url == TYPE_URL)?;
         Self::decode(any.value.as_slice()).ok()
     }
+}
+
+/// Shortens `text` to `bytes_max` bytes plus an ellipsis.
+fn truncate(mut text: String, bytes_max: usize) -> String {
+    if text.len() > bytes_max {
+        let end = (0..=bytes_max).rfind(|end| text.is_char_boundary(*end)).unwrap_or_default();
+        text.replace_range(end.., "...");
+    }
+    text
 }
 
 /// The gRPC code that stands for `code`. Proxies and generic clients act on it: what may be sent again
@@ -125,10 +140,38 @@ mod tests {
     }
 
     #[test]
+    fn a_long_message_fits_the_default_metadata_limit_of_clients() {
+        let status = Status::from(Error::new(ErrorCode::InvalidGroupId, "€".repeat(100_000)));
+        let mut trailers = tonic::codegen::http::HeaderMap::new();
+        status.add_header(&mut trailers).unwrap();
+        // RFC 9113, 6.5.2 counts 32 bytes of overhead per field.
+        let sizes = trailers.iter().map(|(name, value)| name.as_str().len() + value.len() + 32);
+        assert!(sizes.sum::<usize>() < 7 << 10);
+        let error = Error::from_status(&status).unwrap();
+        assert_eq!(error.error_code(), Ok(ErrorCode::InvalidGroupId));
+        assert!(error.message.ends_with("€..."), "{}", error.message);
+    }
+
+    #[test]
     fn a_foreign_status_holds_no_error() {
         assert_eq!(Error::from_status(&Status::unavailable("proxy is down")), None);
         let garbage = Status::with_details(Code::Unknown, "", vec![0xff; 9].into());
         assert_eq!(Error::from_status(&garbage), None);
+    }
+
+    #[test]
+    fn the_contract_lists_every_code_with_its_status_and_retriability() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../proto/tidelog/v1/common.proto");
+        let contract = std::fs::read_to_string(path).unwrap();
+        let (retriable, others) = contract.split_once("Codes that are not retriable").unwrap();
+        for code in ErrorCode::ALL {
+            let table = if Error::new(*code, "").retriable { retriable } else { others };
+            let start = format!("// {:>4} {} ", code.number(), code.name());
+            let row = table.lines().find_map(|line| line.strip_prefix(&start));
+            let row = row.unwrap_or_else(|| panic!("{code} is missing or in the wrong table"));
+            let listed = row.split_whitespace().next().unwrap().replace('_', "");
+            assert_eq!(listed, format!("{:?}", grpc_code(*code)).to_uppercase(), "{code}");
+        }
     }
 
     #[test]
