@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -18,8 +19,6 @@ use tidelog_types::{BrokerId, GroupId, NodeId};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
 use tracing::{error, info, warn};
 
 use crate::cluster::Cluster;
@@ -42,8 +41,11 @@ use crate::{
 /// Where the view lies in the data directory.
 const VIEW_DIR: &str = "view";
 
-/// How often health is looked at for the gRPC health service.
-const HEALTH_EVERY: Duration = Duration::from_millis(500);
+/// How often a stopping broker checks whether its calls have ended.
+const CALLS_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long connections stay open after the last call, so that its response reaches the client.
+const LINGER: Duration = Duration::from_millis(250);
 
 /// How long a broker that was dropped goes on in the background.
 const DROPPED_WITHIN: Duration = Duration::from_secs(1);
@@ -125,7 +127,6 @@ pub struct Broker {
     addresses: BTreeMap<&'static str, ListenerAddress>,
     life: Mutex<Option<JoinHandle<Result<(), RunError>>>>,
     listeners: JoinSet<()>,
-    health: HealthReporter,
     ended: watch::Receiver<Option<Arc<str>>>,
     _lock: Option<DataLock>,
 }
@@ -175,36 +176,20 @@ impl Broker {
 
         let introducer = Arc::new(Introducer::new(&config, env.software.levels, identity.as_ref()));
         let raft = SwitchingRaft::new(RaftServer::unformed(Arc::clone(&introducer) as _));
-        let core = Core::new(config, env);
-        let health = HealthReporter::new();
+        let core = Core::new(config, env, identity.is_some());
         let mut listeners = JoinSet::new();
         let mut listener = |name: ListenerName| -> Box<dyn Listener> {
             bound.remove(name.as_str()).expect("all three were bound").0
         };
-        let router = server::client_router(&core, &health);
-        let stop = stopped(&core);
+        let router = server::client_router(&core);
         let client = listener(ListenerName::Client);
-        listeners.spawn(server::serve(
-            Arc::clone(&core),
-            ListenerName::Client,
-            router,
-            client,
-            stop,
-        ));
+        listeners.spawn(server::serve(Arc::clone(&core), ListenerName::Client, router, client));
         let router = server::internal_router(&core, raft.clone());
-        let stop = stopped(&core);
         let internal = listener(ListenerName::Internal);
-        listeners.spawn(server::serve(
-            Arc::clone(&core),
-            ListenerName::Internal,
-            router,
-            internal,
-            stop,
-        ));
+        listeners.spawn(server::serve(Arc::clone(&core), ListenerName::Internal, router, internal));
         let (subject, mut http) =
             (Subject::Broker(Arc::clone(&core)), listener(ListenerName::Http));
         listeners.spawn(async move { http::serve(subject, &mut *http).await });
-        listeners.spawn(follow_health(Arc::clone(&core), health.clone()));
 
         let (tell, ended) = watch::channel(None);
         let advertised = addresses.clone();
@@ -215,15 +200,7 @@ impl Broker {
             tell.send_replace(Some(reason.unwrap_or_default().into()));
             end
         });
-        Ok(Self {
-            core,
-            addresses,
-            life: Mutex::new(Some(life)),
-            listeners,
-            health,
-            ended,
-            _lock: lock,
-        })
+        Ok(Self { core, addresses, life: Mutex::new(Some(life)), listeners, ended, _lock: lock })
     }
 
     /// Where the broker listens, by the name of the listener.
@@ -269,7 +246,7 @@ impl Broker {
     pub async fn stop(mut self, within: Duration) {
         let deadline = Instant::now() + within;
         info!(broker = self.core.config.broker().0, "stopping");
-        self.health.set_service_status("", ServingStatus::NotServing).await;
+        self.core.stop_requested.store(true, Ordering::Relaxed);
         if let Some(cluster) = self.core.running() {
             // While the streams still run: they learn of the next leader by their own answers.
             cluster.node.shutdown(within - within / STREAMS_SHARE).await;
@@ -278,6 +255,7 @@ impl Broker {
         if let Some(life) = self.life.lock().unwrap_or_else(PoisonError::into_inner).take() {
             life.abort();
         }
+        let calls_deadline = deadline.min(Instant::now() + within / STREAMS_SHARE);
         let closed = async {
             // Two of them end by themselves, the others are aborted with the set.
             let mut left = 2;
@@ -285,8 +263,10 @@ impl Broker {
                 left -= 1;
             }
         };
-        if timeout_at(deadline, closed).await.is_err() {
-            warn!("stopped before every stream had ended");
+        tokio::select! {
+            biased;
+            () = closed => {}
+            () = close_connections(&self.core, calls_deadline) => {}
         }
         self.listeners.abort_all();
         // An abort only asks: whoever starts the broker again needs its ports.
@@ -380,13 +360,25 @@ async fn bind(
     Ok((bound, ListenerAddress { bound: address, advertised }))
 }
 
-/// Completes once streams should end.
-fn stopped(core: &Core) -> impl Future<Output = ()> + Send + 'static {
-    let mut stopping = core.stopping.subscribe();
-    async move {
-        // An error says that the broker is gone: that is a stop too.
-        let _ = stopping.wait_for(|stopping| *stopping).await;
+/// Waits until `deadline` for client calls to end, then closes the connections that are still open.
+///
+/// The broker does not wait for peers to acknowledge the shutdown: an idle gRPC client may not read
+/// from its socket for seconds, and a frozen one never does.
+async fn close_connections(core: &Core, deadline: Instant) {
+    let drained = async {
+        while core.counters.calls.value() > 0 {
+            sleep(CALLS_POLL_INTERVAL).await;
+        }
+        sleep(LINGER).await;
+    };
+    let is_late = timeout_at(deadline, drained).await.is_err();
+    let calls = core.counters.calls.value();
+    if is_late && calls > 0 {
+        warn!(calls, "closing connections with calls in flight");
     }
+    core.closing.send_replace(true);
+    // The connections' tasks need a moment to end and release the broker's state.
+    sleep(LINGER).await;
 }
 
 /// Finds the cluster, opens the node, and runs until something ends it.
@@ -578,31 +570,5 @@ fn node_config(config: &Config, identity: &Identity) -> NodeConfig {
         probe_missed: raft.probe_missed.0,
         sleep_after: Some(raft.sleep_after.0).filter(|after| !after.is_zero()),
         ..NodeConfig::new(identity.node(), identity.cluster_id.clone(), config.data_dir.clone())
-    }
-}
-
-/// Keeps gRPC's health service up to date.
-async fn follow_health(core: Arc<Core>, health: HealthReporter) {
-    let services = [
-        "",
-        "tidelog.v1.LogService",
-        "tidelog.v1.MetadataService",
-        "tidelog.v1.GroupService",
-        "tidelog.v1.AdminService",
-    ];
-    let mut stopping = core.stopping.subscribe();
-    loop {
-        let ready = core.not_ready().is_none();
-        let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
-        for service in services {
-            health.set_service_status(service, status).await;
-        }
-        let tick = core.running().map(|cluster| cluster.node.cadence().tick(HEALTH_EVERY));
-        tokio::select! {
-            biased;
-            // Its sender lives as long as the core.
-            _ = stopping.changed() => {}
-            () = tick.unwrap_or_else(|| sleep(HEALTH_EVERY)) => {}
-        }
     }
 }

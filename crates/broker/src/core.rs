@@ -1,6 +1,7 @@
 //! What all parts of one broker share.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tidelog_proto::v1::Error;
 use tidelog_types::ErrorCode;
@@ -37,8 +38,14 @@ pub(crate) struct Core {
     /// Places of batches whose keys are looked for.
     pub(crate) searching: Arc<Semaphore>,
     pub(crate) phase: watch::Sender<Phase>,
+    /// Whether the data directory already belonged to a cluster when the broker started.
+    was_member: bool,
+    /// True from the start of a graceful stop, while the broker still serves and transfers leadership.
+    pub(crate) stop_requested: AtomicBool,
     /// True once streams should end.
     pub(crate) stopping: watch::Sender<bool>,
+    /// True once connections that are still open should be closed.
+    pub(crate) closing: watch::Sender<bool>,
 }
 
 /// How far the broker is.
@@ -51,7 +58,7 @@ pub(crate) enum Phase {
 }
 
 impl Core {
-    pub(crate) fn new(config: Config, env: Environment) -> Arc<Self> {
+    pub(crate) fn new(config: Config, env: Environment, was_member: bool) -> Arc<Self> {
         let (in_flight, fetched) = (config.limits.in_flight_bytes, config.limits.fetch_bytes);
         let received = config.limits.receive_bytes;
         Arc::new(Self {
@@ -66,8 +73,11 @@ impl Core {
             received: Budget::new(received.bytes()),
             inflating: Arc::new(Semaphore::new(limits::INFLATING_MAX)),
             searching: Arc::new(Semaphore::new(limits::KEYS_SEARCHING_MAX)),
-            phase: watch::Sender::new(Phase::Waiting("the broker to start".into())),
+            phase: watch::Sender::new(Phase::Waiting("the other brokers".into())),
+            was_member,
+            stop_requested: AtomicBool::new(false),
             stopping: watch::Sender::new(false),
+            closing: watch::Sender::new(false),
         })
     }
 
@@ -75,6 +85,7 @@ impl Core {
     pub(crate) fn cluster(&self) -> Result<Arc<Cluster>, Error> {
         match &*self.phase.borrow() {
             Phase::Running(cluster) => Ok(Arc::clone(cluster)),
+            Phase::Waiting(_) if self.was_member => Err(self.unavailable("starting")),
             Phase::Waiting(reason) => Err(Error::new(
                 ErrorCode::ClusterNotFormed,
                 format!("broker {} waits for {reason}", self.config.broker().0),
@@ -90,7 +101,7 @@ impl Core {
 
     /// Why the broker cannot do its work yet; `None` when it can.
     pub(crate) fn not_ready(&self) -> Option<String> {
-        if *self.stopping.borrow() {
+        if self.stop_requested.load(Ordering::Relaxed) || *self.stopping.borrow() {
             return Some("stopping".to_owned());
         }
         match self.cluster() {
@@ -98,4 +109,31 @@ impl Core {
             Ok(cluster) => cluster.not_ready(),
         }
     }
+
+    /// Whether the broker belongs to a cluster but has not loaded that cluster's metadata yet.
+    pub(crate) fn is_restarting(&self) -> bool {
+        self.was_member
+            && self.running().is_none_or(|cluster| cluster.machine().cluster().is_none())
+    }
+
+    /// The error that sends a client to another broker while this one is "starting" or "stopping".
+    pub(crate) fn unavailable(&self, state: &str) -> Error {
+        let message = format!("broker {} is {state}", self.config.broker().0);
+        Error::new(ErrorCode::BrokerNotAvailable, message).with_retry_after(limits::RETRY_AFTER)
+    }
+
+    /// Completes once streams should end.
+    pub(crate) fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
+        until_set(self.stopping.subscribe())
+    }
+
+    /// Completes once connections should be closed.
+    pub(crate) fn closed(&self) -> impl Future<Output = ()> + Send + use<> {
+        until_set(self.closing.subscribe())
+    }
+}
+
+async fn until_set(mut flag: watch::Receiver<bool>) {
+    // An error means that the broker was dropped, which counts as well.
+    let _ = flag.wait_for(|is_set| *is_set).await;
 }

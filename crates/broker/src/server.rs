@@ -1,7 +1,6 @@
 //! The two gRPC listeners: which services they show, and within which limits.
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,16 +19,18 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 use tonic_health::pb::health_server::HealthServer;
-use tonic_health::server::{HealthReporter, HealthService};
 use tower::layer::util::{Identity, Stack};
 use tower::{Layer, Service};
 use tracing::{error, warn};
 
+use crate::closable::Closable;
 use crate::controller::ControllerServer;
 use crate::core::Core;
 use crate::environment::{Listener, ListenerName};
+use crate::grpc_health::GrpcHealth;
 use crate::guard::Guarded;
 use crate::intake::IntakeLayer;
+use crate::lifecycle::LifecycleLayer;
 use crate::limits;
 use crate::services::{Api, ProduceStream, SwitchingRaft, open_fetch};
 
@@ -65,24 +66,28 @@ macro_rules! limited {
 /// What clients see.
 pub(crate) fn client_router(
     core: &Arc<Core>,
-    health: &HealthReporter,
-) -> Router<Stack<IntakeLayer, Identity>> {
+) -> Router<Stack<LifecycleLayer, Stack<IntakeLayer, Identity>>> {
     let api = Arc::new(Api::new(Arc::clone(core), ListenerName::Client));
-    let reflection = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(tidelog_proto::FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        .build_v1()
-        .expect("the descriptors were generated with the code");
-    let health = HealthServer::new(HealthService::from_health_reporter(health.clone()));
     builder()
         .layer(IntakeLayer(Arc::clone(core)))
+        .layer(LifecycleLayer(Arc::clone(core)))
         .add_routes(batch_streams(&api))
         .add_service(limited!(LogServiceServer::from_arc(Arc::clone(&api))))
         .add_service(limited!(MetadataServiceServer::from_arc(Arc::clone(&api))))
         .add_service(limited!(GroupServiceServer::from_arc(Arc::clone(&api))))
         .add_service(limited!(AdminServiceServer::from_arc(api)))
-        .add_service(health)
-        .add_service(reflection)
+        .add_service(HealthServer::new(GrpcHealth(Arc::clone(core))))
+        .add_service(reflection().build_v1().expect(DESCRIPTORS_ARE_VALID))
+        // Many tools, and Python's grpcio-reflection, only know this older version.
+        .add_service(reflection().build_v1alpha().expect(DESCRIPTORS_ARE_VALID))
+}
+
+const DESCRIPTORS_ARE_VALID: &str = "the descriptors were generated with the code";
+
+fn reflection() -> tonic_reflection::server::Builder<'static> {
+    tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(tidelog_proto::FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
 }
 
 /// The streams of `LogService` that carry batches, which go before its generated service: that would copy them.
@@ -126,13 +131,12 @@ pub(crate) fn internal_router(core: &Arc<Core>, raft: SwitchingRaft) -> Router {
         .add_service(ControllerServer(Arc::clone(core)))
 }
 
-/// Serves `router` on `listener` until `stop` completes; then lets what is open end.
+/// Serves `router` on `listener` until the broker stops; then lets what is open end.
 pub(crate) async fn serve<L>(
     core: Arc<Core>,
     name: ListenerName,
     router: Router<L>,
     listener: Box<dyn Listener>,
-    stop: impl Future<Output = ()>,
 ) where
     L: Layer<Routes> + Send + 'static,
     L::Service: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
@@ -145,7 +149,8 @@ pub(crate) async fn serve<L>(
         ListenerName::Client => limits::connections_max(&core.config, allowed_files()),
         ListenerName::Internal | ListenerName::Http => limits::INTERNAL_CONNECTIONS_MAX,
     };
-    let incoming = connections(name, listener, Arc::new(Semaphore::new(most)));
+    let stop = core.stopped();
+    let incoming = connections(core, name, listener, Arc::new(Semaphore::new(most)));
     if let Err(err) = router.serve_with_incoming_shutdown(incoming, stop).await {
         error!(%err, listener = %name, "a listener failed");
     }
@@ -157,18 +162,20 @@ fn allowed_files() -> Option<u64> {
 }
 
 fn connections(
+    core: Arc<Core>,
     name: ListenerName,
     listener: Box<dyn Listener>,
     room: Arc<Semaphore>,
 ) -> impl Stream<Item = io::Result<Guarded>> {
-    unfold((listener, room), move |(mut listener, room)| async move {
+    unfold((core, listener, room), move |(core, mut listener, room)| async move {
         loop {
             // Beyond the limit nobody is accepted: new connections wait in the system's queue.
             let permit = Arc::clone(&room).acquire_owned().await.ok()?;
             match listener.accept().await {
                 Ok(io) => {
+                    let io = Box::new(Closable::new(io, core.closed()));
                     let guarded = Guarded::new(io, permit, limits::HANDSHAKE_TIMEOUT);
-                    return Some((Ok(guarded), (listener, room)));
+                    return Some((Ok(guarded), (core, listener, room)));
                 }
                 Err(err) => {
                     warn!(%err, listener = %name, "connection was not accepted");

@@ -31,6 +31,7 @@ pub(crate) const INITIAL_WINDOW_SIZE: u16 = 4;
 pub(crate) const FLOW_CONTROL_ERROR: u32 = 3;
 
 const ACK: u8 = 1;
+const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
 /// A frame as it came.
@@ -43,6 +44,11 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
+    /// Whether this HEADERS or DATA frame is the last one of its stream.
+    pub(crate) fn ends_stream(&self) -> bool {
+        self.flags & END_STREAM != 0
+    }
+
     /// The number that the payload ends with: a window, or an error.
     pub(crate) fn number(&self) -> u32 {
         let four = self.payload.last_chunk().expect("it ends with a number");
@@ -117,6 +123,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         let block = headers.map(field).concat();
         self.send(HEADERS, END_HEADERS, stream, &block).await.unwrap();
         self.room.insert(stream, window);
+    }
+
+    /// Sends a gRPC message without fields and ends the request.
+    pub(crate) async fn finish_with_empty_message(&mut self, stream: u32) {
+        self.send(DATA, END_STREAM, stream, &[0; 5]).await.unwrap();
     }
 
     /// Sends data, whatever the windows say.

@@ -1,0 +1,110 @@
+//! How client calls behave while the broker starts, catches up or stops.
+//!
+//! - Calls that describe the cluster fail with `BROKER_NOT_AVAILABLE` while a restarted broker loads
+//!   its metadata. An empty description would claim that the cluster has not formed.
+//! - After that, a broker that is not ready answers them, because operators need an answer when the
+//!   cluster has no quorum. It marks the response, so that clients can prefer another broker's.
+//! - Long polls and idle streams end as soon as the broker stops.
+
+use std::convert::{Infallible, identity};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::StreamExt;
+use http_body_util::{BodyStream, StreamBody};
+use tidelog_proto::NOT_READY_HEADER;
+use tidelog_proto::v1::Error;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderValue, Request, Response};
+use tower::{Layer, Service};
+
+use crate::core::Core;
+
+/// Puts a [`Lifecycle`] in front of the services.
+#[derive(Clone, Debug)]
+pub(crate) struct LifecycleLayer(pub(crate) Arc<Core>);
+
+impl<S> Layer<S> for LifecycleLayer {
+    type Service = Lifecycle<S>;
+
+    fn layer(&self, inner: S) -> Lifecycle<S> {
+        Lifecycle { core: Arc::clone(&self.0), inner }
+    }
+}
+
+/// Applies the rules of this module to the calls of the inner service.
+#[derive(Clone, Debug)]
+pub(crate) struct Lifecycle<S> {
+    core: Arc<Core>,
+    inner: S,
+}
+
+type Call = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+impl<S> Service<Request<Body>> for Lifecycle<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+    S::Future: Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Call;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Call {
+        let core = Arc::clone(&self.core);
+        match request.uri().path().rsplit('/').next().unwrap_or_default() {
+            "DescribeCluster" | "DescribeTopics" | "ListTopics" | "ClusterHealth" | "CanStop" => {
+                Box::pin(describe(core, self.inner.call(request)))
+            }
+            // These can wait long for their first response. Later, the streams end by themselves.
+            "Fetch" | "FetchRecords" | "ScrubPartition" => {
+                Box::pin(interrupt_on_stop(core, self.inner.call(request), identity))
+            }
+            // So can these, and the member may have joined its group by then.
+            "Heartbeat" | "Subscribe" => {
+                let in_doubt = |error: Error| error.with_maybe_written(true);
+                Box::pin(interrupt_on_stop(core, self.inner.call(request), in_doubt))
+            }
+            // Interactive tools keep this stream open. Its responses end when its requests do.
+            "ServerReflectionInfo" => {
+                let until_stop = |body| BodyStream::new(body).take_until(core.stopped());
+                let request = request.map(|body| Body::new(StreamBody::new(until_stop(body))));
+                Box::pin(self.inner.call(request))
+            }
+            _ => Box::pin(self.inner.call(request)),
+        }
+    }
+}
+
+async fn describe(
+    core: Arc<Core>,
+    call: impl Future<Output = Result<Response<Body>, Infallible>>,
+) -> Result<Response<Body>, Infallible> {
+    if core.is_restarting() {
+        return Ok(Status::from(core.unavailable("starting")).into_http());
+    }
+    let was_ready = core.not_ready().is_none();
+    let mut response = call.await?;
+    if !was_ready || core.not_ready().is_some() {
+        response.headers_mut().insert(NOT_READY_HEADER, HeaderValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+async fn interrupt_on_stop(
+    core: Arc<Core>,
+    call: impl Future<Output = Result<Response<Body>, Infallible>>,
+    amend: fn(Error) -> Error,
+) -> Result<Response<Body>, Infallible> {
+    tokio::select! {
+        biased;
+        response = call => response,
+        () = core.stopped() => Ok(Status::from(amend(core.unavailable("stopping"))).into_http()),
+    }
+}
