@@ -162,7 +162,8 @@ impl ClientBuilder {
     ///
     /// # Errors
     /// [`Error::Unreachable`] names every address with what was wrong with it, [`Error::NotFormed`]
-    /// says for whom the brokers wait.
+    /// says for whom the brokers wait. [`Error::Refused`] with `BROKER_NOT_AVAILABLE` means that the
+    /// brokers that answered were still starting when the connect timeout expired.
     pub async fn connect(self) -> Result<Client, Error> {
         if let Some(error) = self.refused {
             return Err(error);

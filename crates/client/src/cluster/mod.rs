@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tidelog_proto::NOT_READY_HEADER;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tidelog_proto::v1::{self, DescribeClusterRequest, DescribeClusterResponse};
 use tidelog_types::ErrorCode;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -31,6 +32,9 @@ use refresh::Flights;
 
 /// How long one broker is waited for before the next is asked too.
 const HEDGE: Duration = Duration::from_millis(150);
+
+/// How long the client looks for a ready broker once it has the response of one that is not ready.
+const READY_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How a client talks to its cluster.
 #[derive(Clone, Debug)]
@@ -68,8 +72,8 @@ pub(crate) struct Cluster {
     flights: Flights,
 }
 
-/// Pause before brokers that know of no cluster are asked again.
-const UNFORMED_PAUSE: Duration = Duration::from_millis(100);
+/// Pause before brokers that are starting, or have no cluster yet, are asked again.
+const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Asks one broker about its cluster. One that has just started knows of none yet; that is a refusal
 /// like any other that may pass, so that another broker is asked.
@@ -135,21 +139,21 @@ impl Cluster {
         }
     }
 
-    /// The cluster, asking on in time while no broker belongs to one.
+    /// Describes the cluster, retrying for `within` while brokers answer but cannot serve yet.
     async fn describe_formed(&self, within: Duration) -> Result<DescribeClusterResponse, Error> {
         let deadline = Instant::now() + within;
         let mut told = None;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             match (self.describe(left).await, told) {
-                (Err(unformed @ Error::NotFormed { .. }), _)
-                    if Instant::now() + UNFORMED_PAUSE < deadline =>
+                (Err(refusal @ (Error::NotFormed { .. } | Error::Refused(_))), _)
+                    if refusal.is_retriable() && Instant::now() + CONNECT_PAUSE < deadline =>
                 {
-                    told = Some(unformed);
-                    sleep(UNFORMED_PAUSE).await;
+                    told = Some(refusal);
+                    sleep(CONNECT_PAUSE).await;
                 }
                 // The last question may have had no time for an answer: the one before says more.
-                (Err(Error::Unreachable { .. }), Some(unformed)) => return Err(unformed),
+                (Err(Error::Unreachable { .. }), Some(refusal)) => return Err(refusal),
                 (described, _) => return described,
             }
         }
@@ -198,9 +202,22 @@ impl Cluster {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        self.call(address, within, call).await.map(Response::into_inner)
+    }
+
+    /// Like [`Cluster::ask`], but keeps the response's headers.
+    async fn call<T, F>(
+        &self,
+        address: &str,
+        within: Duration,
+        call: impl FnOnce(Channel) -> F,
+    ) -> Result<Response<T>, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         let channel = self.control(address)?;
         let error = match timeout(within, call(channel)).await {
-            Ok(Ok(response)) => return Ok(response.into_inner()),
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => Error::from_status(address, &status),
             Err(_) => Error::TimedOut { address: address.to_owned(), after: within },
         };
@@ -212,7 +229,8 @@ impl Cluster {
     }
 
     /// Calls one broker after the other, without waiting long for any, until one answers. A refusal
-    /// is an answer, unless another broker may know better.
+    /// is an answer, unless another broker may know better. The response of a broker that is not ready
+    /// may be out of date, so it counts only if no ready broker answers.
     pub(crate) async fn ask_any<T, F>(
         &self,
         within: Duration,
@@ -225,25 +243,33 @@ impl Cluster {
         let mut addresses = self.addresses(None).into_iter();
         let mut asked = FuturesUnordered::new();
         let mut failed = Vec::new();
+        let (mut fallback, mut fallback_at) = (None, deadline);
         loop {
             if let Some(address) = addresses.next() {
                 let left = deadline.saturating_duration_since(Instant::now());
                 let call = &call;
                 asked.push(async move {
-                    let answer = self.ask(&address, left, call).await;
+                    let answer = self.call(&address, left, call).await;
                     (address, answer)
                 });
             } else if asked.is_empty() {
-                return Err(one_of(failed));
+                return fallback.ok_or_else(|| one_of(failed));
             }
             let (address, answer) = tokio::select! {
                 biased;
                 Some(answered) = asked.next() => answered,
+                () = sleep_until(fallback_at), if fallback.is_some() => {
+                    return fallback.ok_or_else(|| one_of(failed));
+                }
                 () = sleep(HEDGE), if addresses.len() > 0 => continue,
             };
             match answer {
                 Err(error) if error.is_retriable() => failed.push((address, error)),
-                answer => return answer,
+                Ok(response) if response.metadata().contains_key(NOT_READY_HEADER) => {
+                    fallback_at = fallback_at.min(Instant::now() + READY_BROKER_TIMEOUT);
+                    fallback.get_or_insert(response.into_inner());
+                }
+                answer => return answer.map(Response::into_inner),
             }
         }
     }

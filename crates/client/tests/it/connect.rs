@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use tidelog_client::{Client, Error};
+use tidelog_client::{Client, Error, ErrorCode};
 
-use crate::fake::Cluster;
+use crate::fake::{Cluster, PATIENCE};
 
 /// A port that nobody listens on.
 fn closed_port() -> String {
@@ -56,6 +56,30 @@ async fn another_cluster_or_none_is_told() {
     cluster.world.change(|state| state.unformed = true);
     let error = cluster.client().connect().await.unwrap_err();
     assert_eq!(error.to_string(), "the cluster has not formed: waiting for broker 2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connect_waits_for_a_broker_that_is_starting() {
+    let cluster = Cluster::start(1);
+    cluster.world.change(|state| state.starting_calls = 3);
+    cluster.client().connect_timeout(PATIENCE).connect().await.unwrap();
+
+    cluster.world.change(|state| state.starting_calls = u32::MAX);
+    let error = cluster.client().connect_timeout(Duration::from_secs(1)).connect().await;
+    assert_eq!(error.unwrap_err().code(), Some(ErrorCode::BrokerNotAvailable));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_is_not_ready_is_the_last_resort() {
+    let cluster = Cluster::start(3);
+    cluster.world.change(|state| state.not_ready = [1, 2].into());
+    let admin = cluster.client().connect().await.unwrap().admin();
+    // The client starts at a random broker each time.
+    for _ in 0..20 {
+        assert!(admin.cluster().await.unwrap().controller.is_some());
+    }
+    cluster.world.freeze(3);
+    assert_eq!(admin.cluster().await.unwrap().controller, None);
 }
 
 /// Time runs out at any moment, also just after a question.

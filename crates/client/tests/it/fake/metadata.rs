@@ -1,5 +1,6 @@
 //! What a broker tells about the cluster.
 
+use tidelog_proto::NOT_READY_HEADER;
 use tidelog_proto::v1::metadata_service_server::MetadataService;
 use tidelog_proto::v1::{self, Error, LeaderHint};
 use tidelog_types::{BrokerId, ErrorCode};
@@ -57,19 +58,28 @@ impl MetadataService for Broker {
     ) -> Result<Response<v1::DescribeClusterResponse>, Status> {
         self.world.thaw(self.id).await;
         self.world.change(|state| state.described += 1);
-        let state = self.world.state();
+        let mut state = self.world.state();
+        if state.starting_calls > 0 {
+            state.starting_calls -= 1;
+            return Err(Error::new(ErrorCode::BrokerNotAvailable, "the broker is starting").into());
+        }
         if state.unformed {
             let waiting_for = "waiting for broker 2".to_owned();
             let waits = v1::DescribeClusterResponse { waiting_for, ..Default::default() };
             return Ok(Response::new(waits));
         }
-        Ok(Response::new(v1::DescribeClusterResponse {
+        let mut response = Response::new(v1::DescribeClusterResponse {
             cluster_id: CLUSTER.to_owned(),
             broker_id: self.id,
             controller_id: Some(state.controller),
             brokers: brokers(&state),
             ..v1::DescribeClusterResponse::default()
-        }))
+        });
+        if state.not_ready.contains(&self.id) {
+            response.get_mut().controller_id = None;
+            response.metadata_mut().insert(NOT_READY_HEADER, "true".parse().unwrap());
+        }
+        Ok(response)
     }
 
     async fn describe_topics(

@@ -49,6 +49,10 @@ pub(crate) struct State {
     /// Brokers that take batches and hold the answers back.
     pub(crate) holding: bool,
     pub(crate) unformed: bool,
+    /// The number of `DescribeCluster` calls to reject as a restarting broker does.
+    pub(crate) starting_calls: u32,
+    /// Brokers that mark their descriptions of the cluster as possibly out of date.
+    pub(crate) not_ready: BTreeSet<u32>,
     /// So many creations are carried out, and their answers lost.
     pub(crate) creations_unanswered: u32,
     /// How often the cluster was asked for, which is also how a client asks for a sign of life.
