@@ -67,7 +67,7 @@ pub use runner::{
     HandlerError, HandlerErrorKind, Retry, RunError, Runner, RunnerBuilder, RunnerStats,
 };
 
-pub use trace::{InvalidTraceContext, TRACEPARENT, TraceContext};
+pub use trace::{InvalidTraceContext, TRACEPARENT, TRACESTATE, TraceContext};
 #[cfg(feature = "otlp")]
 pub use trace::{OtlpError, OtlpExport};
 

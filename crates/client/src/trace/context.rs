@@ -13,6 +13,9 @@ use std::str::FromStr;
 /// Name of the header that carries a [`TraceContext`].
 pub const TRACEPARENT: &str = "traceparent";
 
+/// Name of the header that carries vendor-specific trace data next to [`TRACEPARENT`].
+pub const TRACESTATE: &str = "tracestate";
+
 /// The only flag that version 00 knows.
 const SAMPLED: u8 = 1;
 

@@ -3,7 +3,7 @@
 //! The record carries the place of its sender in the trace as a header, [`TRACEPARENT`], by W3C's Trace
 //! Context (<https://www.w3.org/TR/trace-context/>). Whatever knows that header, in any language, may
 //! take the trace up. With the feature `otel` producers add it by themselves, and runners do their work
-//! in spans that are children of the sender's.
+//! in spans that are children of the sender's. Vendor data in the [`TRACESTATE`] header travels along.
 
 mod context;
 #[cfg(feature = "otel")]
@@ -11,7 +11,7 @@ mod otel;
 #[cfg(feature = "otlp")]
 mod otlp;
 
-pub use context::{InvalidTraceContext, TRACEPARENT, TraceContext};
+pub use context::{InvalidTraceContext, TRACEPARENT, TRACESTATE, TraceContext};
 #[cfg(feature = "otlp")]
 pub use otlp::{OtlpError, OtlpExport};
 
@@ -30,11 +30,20 @@ impl Record {
         self.without(TRACEPARENT).header(TRACEPARENT, context.to_string())
     }
 
+    /// Sets the W3C `tracestate` that accompanies [`Record::trace`], replacing any earlier one. An empty
+    /// state removes the header.
+    #[must_use]
+    pub fn trace_state(self, state: impl Into<String>) -> Self {
+        let (record, state) = (self.without(TRACESTATE), state.into());
+        if state.is_empty() { record } else { record.header(TRACESTATE, state) }
+    }
+
     /// Adds the place in the trace of the current span, unless there is one, or no such span.
     pub(crate) fn traced(self) -> Self {
         #[cfg(feature = "otel")]
-        if let Some(context) = otel::current().filter(|_| !self.has(TRACEPARENT)) {
-            return self.trace(context);
+        if let Some((context, state)) = otel::current().filter(|_| !self.has(TRACEPARENT)) {
+            let record = self.trace(context);
+            return if record.has(TRACESTATE) { record } else { record.trace_state(state) };
         }
         self
     }
@@ -47,6 +56,17 @@ impl ReadRecord {
     pub fn trace(&self) -> Option<TraceContext> {
         let header = self.headers.iter().find(|header| header.name.as_str() == TRACEPARENT)?;
         std::str::from_utf8(header.value.as_ref()?).ok()?.parse().ok()
+    }
+
+    /// The record's W3C `tracestate`, with repeated headers joined by commas. `None` if it has none,
+    /// or no valid `traceparent` that the state could belong to.
+    #[must_use]
+    pub fn trace_state(&self) -> Option<String> {
+        self.trace()?;
+        let headers = self.headers.iter().filter(|header| header.name.as_str() == TRACESTATE);
+        let values = headers.filter_map(|header| std::str::from_utf8(header.value.as_ref()?).ok());
+        let values: Vec<&str> = values.filter(|value| !value.is_empty()).collect();
+        (!values.is_empty()).then(|| values.join(","))
     }
 }
 
@@ -104,12 +124,8 @@ pub(crate) fn process(group: &str, records: &[ReadRecord]) -> Span {
     }
     #[cfg(feature = "otel")]
     match records {
-        [record] => {
-            if let Some(context) = record.trace() {
-                otel::adopt(&span, context);
-            }
-        }
-        several => otel::link(&span, several.iter().filter_map(ReadRecord::trace)),
+        [record] => otel::adopt(&span, record),
+        several => otel::link(&span, several),
     }
     span
 }

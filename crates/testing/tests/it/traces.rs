@@ -6,7 +6,7 @@ use std::time::Duration;
 use opentelemetry::trace::{SpanKind, TracerProvider};
 use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData};
 use tidelog_client::{
-    Client, HandlerError, Producer, ReadRecord, Record, StartPolicy, TraceContext,
+    Client, HandlerError, Producer, ReadRecord, Record, StartPolicy, TRACESTATE, TraceContext,
 };
 use tidelog_testing::Cluster;
 use tokio::sync::mpsc;
@@ -71,6 +71,47 @@ fn a_trace_goes_through_topics() {
     }
     // What the application set by itself stays.
     assert_eq!(told.trace().unwrap().trace_id(), 7);
+}
+
+#[test]
+fn tracestate_goes_through_topics() {
+    let provider = SdkTracerProvider::builder().build();
+    let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
+    let _subscriber = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let cluster = Cluster::start(1).await.unwrap();
+        let client = Client::builder(cluster.bootstrap()).connect().await.unwrap();
+        create(&client, "orders").await;
+        create(&client, "mails").await;
+        let producer = client.producer().build().await.unwrap();
+        let (given, mut handled) = mpsc::unbounded_channel();
+        let sender = producer.clone();
+        let handler = move |record| pass_on(record, sender.clone(), given.clone());
+        let runner = client.run("mailer", ["orders", "mails"], handler);
+        let runner = runner.start(StartPolicy::Earliest).build().await.unwrap();
+
+        let order = Record::to("orders").trace(TraceContext::new(7, 8, true).unwrap());
+        for (order, expected) in [
+            (order.clone().trace_state("a=1,b=2"), Some("a=1,b=2")),
+            (order.clone().trace_state("a=1").header(TRACESTATE, " b=2"), Some("a=1,b=2")),
+            (order.clone().trace_state("malformed"), None),
+            (order, None),
+        ] {
+            producer.send(order).await.unwrap();
+            let mail = loop {
+                let next = tokio::time::timeout(Duration::from_secs(30), handled.recv());
+                let record = next.await.unwrap().unwrap();
+                if record.topic.as_str() == "mails" {
+                    break record;
+                }
+            };
+            assert_eq!(mail.trace().unwrap().trace_id(), 7);
+            assert_eq!(mail.trace_state().as_deref(), expected);
+        }
+        runner.stop().await.unwrap();
+        cluster.stop().await;
+    });
 }
 
 /// Sends an order in a span, and a receipt with a place in a trace of its own; gives the latter, as handled.
