@@ -30,6 +30,10 @@ const (
 	records = 300
 	pause   = 10 * time.Millisecond
 	within  = time.Minute
+
+	// Brokers send messages of up to 17 MiB. With gRPC's default of 4 MiB a large record blocks the group.
+	maxMessageBytes = 17 << 20
+	largeValueBytes = 5 << 20
 )
 
 type place struct {
@@ -61,7 +65,8 @@ func reasonOf(err error) *pb.Error {
 // transient tells a connection that broke, or a broker that is busy.
 func transient(code codes.Code) bool {
 	switch code {
-	case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Internal:
+	// An expired deadline can arrive as Canceled.
+	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.ResourceExhausted, codes.Internal:
 		return true
 	}
 	return false
@@ -76,9 +81,10 @@ type cluster struct {
 func dial(brokers []string) (*cluster, error) {
 	// A broker that is frozen closes no connection: pings find it.
 	pings := grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 2 * time.Second})
+	limit := grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes))
 	c := &cluster{}
 	for _, broker := range brokers {
-		conn, err := grpc.NewClient(broker, grpc.WithTransportCredentials(insecure.NewCredentials()), pings)
+		conn, err := grpc.NewClient(broker, grpc.WithTransportCredentials(insecure.NewCredentials()), pings, limit)
 		if err != nil {
 			return nil, err
 		}
@@ -118,7 +124,9 @@ func (c *cluster) call(ctx context.Context, attempt func(context.Context, grpc.C
 }
 
 func (c *cluster) createTopic(ctx context.Context, name string) error {
-	request := &pb.CreateTopicsRequest{Topics: []*pb.NewTopic{{Name: name, Partitions: 3}}}
+	maxBatchBytes := fmt.Sprint(8 << 20)
+	configs := []*pb.ConfigValue{{Name: "max.message.bytes", Value: &maxBatchBytes}}
+	request := &pb.CreateTopicsRequest{Topics: []*pb.NewTopic{{Name: name, Partitions: 3, Configs: configs}}}
 	return c.call(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		response, err := pb.NewAdminServiceClient(conn).CreateTopics(ctx, request)
 		if err != nil {
@@ -283,6 +291,9 @@ func run(ctx context.Context) error {
 	go func() { ended <- c.consume(topic, topic, stop, got.add) }()
 	for number := range records {
 		r := record{fmt.Sprintf("user-%d", number%17), fmt.Sprintf("event %d", number)}
+		if number == records/2 {
+			r.value += strings.Repeat(" ", largeValueBytes)
+		}
 		at, err := c.produce(ctx, topic, r, func() { doubted[r] = true })
 		if err != nil {
 			return err

@@ -18,12 +18,19 @@ const OPEN_WITHIN_MS = 10_000;
 // Longer than a broker tries by itself, which is 10 s for topics.
 const ATTEMPT_MS = 12_000;
 // A broker that is frozen closes no connection: pings find it.
-const OPTIONS = { 'grpc.keepalive_time_ms': 2000, 'grpc.keepalive_timeout_ms': 2000 };
+const OPTIONS = {
+  'grpc.keepalive_time_ms': 2000,
+  'grpc.keepalive_timeout_ms': 2000,
+  // Brokers send messages of up to 17 MiB. With gRPC's default of 4 MiB a large record blocks the group.
+  'grpc.max_receive_message_length': 17 << 20,
+};
+const LARGE_VALUE_BYTES = 5 << 20;
 // What a connection that broke, or a broker that is busy, ends a call with.
 const { status } = grpc;
 const TRANSIENT = [
   status.UNAVAILABLE,
   status.DEADLINE_EXCEEDED,
+  status.CANCELLED, // An expired deadline can arrive as this.
   status.RESOURCE_EXHAUSTED,
   status.INTERNAL,
 ];
@@ -93,7 +100,8 @@ function unary(client, method, request) {
 }
 
 async function createTopic(cluster, name) {
-  const request = { topics: [{ name, partitions: 3 }] };
+  const configs = [{ name: 'max.message.bytes', value: String(8 << 20) }];
+  const request = { topics: [{ name, partitions: 3, configs }] };
   await cluster.call(AdminService, 'CreateTopics', request, ({ results: [{ error }] }) => {
     // The name is ours alone: an attempt without an answer has created it.
     if (error && error.name !== 'TOPIC_ALREADY_EXISTS') throw new Refused(error);
@@ -146,7 +154,7 @@ async function consume(cluster, group, topic, stop, handle) {
       }
     } catch (err) {
       // The member may have been expired, which a new subscription heals.
-      const again = [...TRANSIENT, status.FAILED_PRECONDITION, status.CANCELLED];
+      const again = [...TRANSIENT, status.FAILED_PRECONDITION];
       if (!again.includes(err.code)) throw err;
       console.error(`the next broker is subscribed at: ${err.message}`);
       await pause(200);
@@ -172,7 +180,7 @@ async function main() {
   const failed = consuming.then(() => {}, (err) => err);
   for (let number = 0; number < RECORDS; number += 1) {
     const key = `user-${number % 17}`;
-    const value = `event ${number}`;
+    const value = `event ${number}`.padEnd(number === RECORDS / 2 ? LARGE_VALUE_BYTES : 0);
     const place = await produce(cluster, topic, key, value, () => doubted.add(`${key} ${value}`));
     acked.set(place, `${key} ${value}`);
     await pause(PAUSE_MS);

@@ -22,10 +22,14 @@ from tidelog.v1 import log_pb2, log_pb2_grpc
 RECORDS, PAUSE_S, WITHIN_S = 300, 0.01, 60
 # A broker that is frozen closes no connection: pings find it.
 OPTIONS = [("grpc.keepalive_time_ms", 2_000), ("grpc.keepalive_timeout_ms", 2_000)]
+# Brokers send messages of up to 17 MiB. With gRPC's default of 4 MiB a large record blocks the group.
+OPTIONS += [("grpc.max_receive_message_length", 17 << 20)]
+LARGE_VALUE_BYTES = 5 << 20
 # What a connection that broke, or a broker that is busy, ends a call with.
 TRANSIENT = {
     grpc.StatusCode.UNAVAILABLE,
     grpc.StatusCode.DEADLINE_EXCEEDED,
+    grpc.StatusCode.CANCELLED,  # An expired deadline can arrive as this.
     grpc.StatusCode.RESOURCE_EXHAUSTED,
     grpc.StatusCode.INTERNAL,
 }
@@ -78,7 +82,9 @@ class Cluster:
 
 
 def create_topic(cluster, name):
-    request = admin_pb2.CreateTopicsRequest(topics=[admin_pb2.NewTopic(name=name, partitions=3)])
+    configs = [admin_pb2.ConfigValue(name="max.message.bytes", value=str(8 << 20))]
+    topic = admin_pb2.NewTopic(name=name, partitions=3, configs=configs)
+    request = admin_pb2.CreateTopicsRequest(topics=[topic])
 
     def attempt(channel):
         result = admin_pb2_grpc.AdminServiceStub(channel).CreateTopics(request, timeout=15).results[0]
@@ -176,6 +182,8 @@ def main():
     consumer.start()
     for number in range(RECORDS):
         key, value = f"user-{number % 17}".encode(), f"event {number}".encode()
+        if number == RECORDS // 2:
+            value = value.ljust(LARGE_VALUE_BYTES)
         place = produce(cluster, topic, key, value, lambda: doubted.add(value))
         acked[place] = (key, value)
         time.sleep(PAUSE_S)

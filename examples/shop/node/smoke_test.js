@@ -48,6 +48,8 @@ async function publish(log, topic, numbers) {
     const data = { order_id: randomUUID(), user_id: `user${number}`, product_id: 'product456' };
     return { event_id: randomUUID(), type: 'OrderCreated', data };
   });
+  // One event exceeds gRPC's default message limit.
+  if (numbers[0] === 0) events[0].data.note = 'x'.repeat(5 << 20);
   const records = events.map((event) => ({
     key: Buffer.from(event.data.user_id),
     value: Buffer.from(JSON.stringify(event)),
@@ -59,11 +61,13 @@ async function publish(log, topic, numbers) {
 
 async function main() {
   const bootstrap = process.argv[2];
-  const [first] = bootstrap.split(',');
-  const admin = connect(v1.AdminService, first);
-  const log = connect(v1.LogService, first);
+  const broker = bootstrap.split(',').at(-1);
+  const admin = connect(v1.AdminService, broker);
+  const log = connect(v1.LogService, broker);
   const topic = `order_events-${randomUUID()}`;
-  const { results } = await call(admin, 'CreateTopics', { topics: [{ name: topic, partitions: 3 }] });
+  const configs = [{ name: 'max.message.bytes', value: String(8 << 20) }];
+  const topics = [{ name: topic, partitions: 3, configs }];
+  const { results } = await call(admin, 'CreateTopics', { topics });
   assert.equal(results[0].result, 'created', JSON.stringify(results));
 
   const place = fs.mkdtempSync(path.join(os.tmpdir(), 'tidelog-shop-'));

@@ -23,7 +23,12 @@ const FATAL = new Set([
 ]);
 const PAUSE_MS = 200;
 // A broker that is frozen, not dead, closes no connection: pings find it.
-const OPTIONS = { 'grpc.keepalive_time_ms': 2000, 'grpc.keepalive_timeout_ms': 2000 };
+const OPTIONS = {
+  'grpc.keepalive_time_ms': 2000,
+  'grpc.keepalive_timeout_ms': 2000,
+  // Brokers send messages of up to 17 MiB. With gRPC's default of 4 MiB a large record blocks the group.
+  'grpc.max_receive_message_length': 17 << 20,
+};
 
 function connect(Service, broker) {
   return new Service(broker, grpc.credentials.createInsecure(), OPTIONS);

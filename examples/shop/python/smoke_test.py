@@ -20,8 +20,9 @@ HERE = Path(__file__).parent
 
 
 def create_topic(brokers, name):
-    with tidelog_events.connect(brokers[0]) as channel:
-        topic = admin_pb2.NewTopic(name=name, partitions=3)
+    with tidelog_events.connect(brokers[-1]) as channel:
+        configs = [admin_pb2.ConfigValue(name="max.message.bytes", value=str(8 << 20))]
+        topic = admin_pb2.NewTopic(name=name, partitions=3, configs=configs)
         request = admin_pb2.CreateTopicsRequest(topics=[topic])
         result = admin_pb2_grpc.AdminServiceStub(channel).CreateTopics(request, timeout=15).results[0]
         assert result.WhichOneof("result") == "created", result
@@ -63,6 +64,9 @@ def main():
     brokers = sys.argv[1].split(",")
     topic = f"order_events-{uuid.uuid4()}"
     create_topic(brokers, topic)
+    # The orders of this product queue behind an event above gRPC's default message limit.
+    with contextlib.closing(tidelog_events.Publisher(brokers, topic)) as publisher:
+        publisher.publish("product456", {"type": "CatalogUpdated", "data": "x" * (5 << 20)})
     with tempfile.TemporaryDirectory() as place, processes() as start:
         orders, inventory = Path(place, "orders"), Path(place, "inventory")
         common = ["--bootstrap", sys.argv[1], "--topic", topic]

@@ -26,6 +26,8 @@ OPTIONS = [
     ("grpc.keepalive_time_ms", 2_000),
     ("grpc.keepalive_timeout_ms", 2_000),
     ("grpc.min_reconnect_backoff_ms", 1_000),
+    # Brokers send messages of up to 17 MiB. With gRPC's default of 4 MiB a large record blocks the group.
+    ("grpc.max_receive_message_length", 17 << 20),
 ]
 
 

@@ -38,12 +38,17 @@ public final class Example {
   private static final Duration PAUSE = Duration.ofMillis(10);
   private static final Duration WITHIN = Duration.ofMinutes(1);
   private static final Duration OPEN_WITHIN = Duration.ofSeconds(10);
+  private static final int LARGE_VALUE_BYTES = 5 << 20;
+
+  /** Brokers send up to 17 MiB. With gRPC's default of 4 MiB a large record blocks the group. */
+  private static final int MAX_MESSAGE_BYTES = 17 << 20;
 
   /** What a connection that broke, or a broker that is busy, ends a call with. */
   private static final Set<Status.Code> TRANSIENT =
       Set.of(
           Status.Code.UNAVAILABLE,
           Status.Code.DEADLINE_EXCEEDED,
+          Status.Code.CANCELLED, // An expired deadline can arrive as this.
           Status.Code.RESOURCE_EXHAUSTED,
           Status.Code.INTERNAL);
 
@@ -93,6 +98,7 @@ public final class Example {
       channels =
           Stream.of(bootstrap.split(","))
               .map(ManagedChannelBuilder::forTarget)
+              .map(builder -> builder.maxInboundMessageSize(MAX_MESSAGE_BYTES))
               .map(builder -> builder.usePlaintext().keepAliveTime(10, TimeUnit.SECONDS))
               .map(builder -> builder.keepAliveTimeout(2, TimeUnit.SECONDS).build())
               .toList();
@@ -128,7 +134,12 @@ public final class Example {
     }
 
     void createTopic(String name) throws InterruptedException {
-      Admin.NewTopic topic = Admin.NewTopic.newBuilder().setName(name).setPartitions(3).build();
+      Admin.ConfigValue.Builder config =
+          Admin.ConfigValue.newBuilder()
+              .setName("max.message.bytes")
+              .setValue(String.valueOf(8 << 20));
+      Admin.NewTopic topic =
+          Admin.NewTopic.newBuilder().setName(name).setPartitions(3).addConfigs(config).build();
       Admin.CreateTopicsRequest request =
           Admin.CreateTopicsRequest.newBuilder().addTopics(topic).build();
       call(
@@ -289,7 +300,7 @@ public final class Example {
     public void onError(Throwable failure) {
       // The member may have been expired, which a new subscription heals.
       Status.Code code = Status.fromThrowable(failure).getCode();
-      boolean again = code == Status.Code.FAILED_PRECONDITION || code == Status.Code.CANCELLED;
+      boolean again = code == Status.Code.FAILED_PRECONDITION;
       if (!again && !isTransient(failure)) {
         ended.completeExceptionally(failure);
         return;
@@ -335,7 +346,8 @@ public final class Example {
     Consumer consumer = new Consumer(cluster, topic, topic, read::put);
     consumer.subscribe();
     for (int number = 0; number < RECORDS; number++) {
-      Event event = new Event("user-" + number % 17, "event " + number);
+      String padding = " ".repeat(number == RECORDS / 2 ? LARGE_VALUE_BYTES : 0);
+      Event event = new Event("user-" + number % 17, "event " + number + padding);
       acked.put(cluster.produce(topic, event, () -> doubted.add(event)), event);
       Thread.sleep(PAUSE.toMillis());
     }
