@@ -1,52 +1,131 @@
-//! The examples in other languages, against a cluster. Each brings a smoke test that kills a process of
-//! its own and checks what is left.
+//! Clients in other languages, against a real broker: every RPC's error path, and the examples.
 //!
-//! They need their language's gRPC library: `TIDELOG_PYTHON` names an interpreter that has `grpcio` and
-//! `grpcio-tools` (default `python3`), `TIDELOG_NODE_MODULES` a folder with `@grpc/grpc-js` and
-//! `@grpc/proto-loader` (default: that of the example). Without them the tests say so and pass; where the
-//! variable is set they fail.
+//! These tests need other toolchains, so they are ignored by default and fail if one is missing:
+//!
+//! ```text
+//! examples/shop/install DIR
+//! TIDELOG_PYTHON=DIR/python/bin/python TIDELOG_NODE_MODULES=DIR/node/node_modules \
+//!     cargo test -p tidelog --test e2e -- --ignored languages::
+//! ```
 
+use std::future::ready;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures_util::stream::Empty;
+use tempfile::TempDir;
+use tidelog_proto::framing::PRODUCE;
+use tonic::Status;
+use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
 
 use crate::stage::Stage;
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python with grpcio: see examples/shop/install"]
+async fn python_sees_the_error_of_every_rpc() {
+    let settings = "limits.calls = 32".parse().unwrap();
+    let mut stage = Stage::with(1, |setup| setup.settings = settings).await;
+    stage.start_all().await;
+    let mut test = python();
+    test.arg("tests/clients/python/test_errors.py");
+    test.env("TIDELOG_BOOTSTRAP", stage.cluster.bootstrap().join(","));
+    succeed(test).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python with grpcio: see examples/shop/install"]
+async fn python_example_reads_what_it_produced() {
+    let stubs = python_stubs().await;
+    let mut example = python();
+    example.env("PYTHONPATH", stubs.path()).arg("examples/languages/python/example.py");
+    run_example(example, Bootstrap::Variable).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python with grpcio: see examples/shop/install"]
+async fn python_services_keep_the_stock_right() {
+    let stubs = python_stubs().await;
+    let mut test = python();
+    test.env("PYTHONPATH", stubs.path()).arg("examples/shop/python/smoke_test.py");
+    run_example(test, Bootstrap::Argument).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Node with @grpc/grpc-js: see examples/shop/install"]
+async fn node_example_reads_what_it_produced() {
+    let mut example = node();
+    example.args(["examples/languages/node/example.js", "proto"]);
+    run_example(example, Bootstrap::Variable).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Node with @grpc/grpc-js: see examples/shop/install"]
+async fn node_service_tells_each_order_once() {
+    let mut test = node();
+    test.arg("examples/shop/node/smoke_test.js");
+    run_example(test, Bootstrap::Argument).await;
+}
+
+/// How an example receives its bootstrap addresses.
+enum Bootstrap {
+    Variable,
+    Argument,
+}
+
+/// Runs an example that checks its own results, including a record above 4 MiB. Its first bootstrap
+/// address fails every call with CANCELLED, so the example must move on to the real brokers.
+async fn run_example(mut example: Command, passed_as: Bootstrap) {
+    let stage = Stage::ready().await;
+    let (cancelling, cancelled) = start_cancelling_server();
+    let bootstrap = format!("{cancelling},{}", stage.cluster.bootstrap().join(","));
+    match passed_as {
+        Bootstrap::Variable => example.env("TIDELOG_BOOTSTRAP", bootstrap),
+        Bootstrap::Argument => example.arg(bootstrap),
+    };
+    succeed(example).await;
+    assert!(cancelled.load(Ordering::Relaxed) > 0, "the example never saw CANCELLED");
+}
+
+/// Starts a server that fails every call as tonic does when a deadline expires. Returns its address
+/// and its count of calls.
+fn start_cancelling_server() -> (String, Arc<AtomicUsize>) {
+    let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = incoming.local_addr().unwrap().to_string();
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&calls);
+    // Without a router in front, this service receives the calls of all methods.
+    let service = PRODUCE.served_by(0, move |_| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        ready(Err::<Empty<_>, _>(Status::cancelled("Timeout expired")))
+    });
+    tokio::spawn(Server::builder().serve_with_incoming(service, incoming));
+    (address, calls)
+}
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
 }
 
-/// Whether the language has what the example needs; a probe that fails is told.
-fn is_there(mut probe: Command, required_by: &str) -> bool {
-    let found = probe.output().is_ok_and(|output| output.status.success());
-    if !found {
-        assert!(std::env::var_os(required_by).is_none(), "{probe:?} fails, {required_by} is set");
-        println!("skipped: {probe:?} fails, so its gRPC library is not there");
-    }
-    found
+fn python() -> Command {
+    let mut python = Command::new(std::env::var_os("TIDELOG_PYTHON").unwrap_or("python3".into()));
+    python.current_dir(root()).env("PYTHONDONTWRITEBYTECODE", "1");
+    python
 }
 
-/// Runs a smoke test to its end, on a cluster of its own.
-async fn smoke(mut test: Command) {
-    let stage = Stage::ready().await;
-    test.arg(stage.cluster.bootstrap().join(","));
-    let output = tokio::task::spawn_blocking(move || test.output()).await.unwrap().unwrap();
-    let (stdout, stderr) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    println!("{stdout}");
-    assert!(output.status.success(), "{}\n{stdout}\n{stderr}", output.status);
+fn node() -> Command {
+    let modules = std::env::var_os("TIDELOG_NODE_MODULES").unwrap_or_default();
+    let mut node = Command::new("node");
+    node.current_dir(root()).env("NODE_PATH", modules);
+    node
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn python_services_keep_the_stock_right() {
-    let python = std::env::var("TIDELOG_PYTHON").unwrap_or_else(|_| "python3".to_owned());
-    let mut probe = Command::new(&python);
-    probe.args(["-c", "import grpc, grpc_tools"]);
-    if !is_there(probe, "TIDELOG_PYTHON") {
-        return;
-    }
+async fn python_stubs() -> TempDir {
     let stubs = tempfile::tempdir().unwrap();
     let proto = root().join("proto");
-    let mut generate = Command::new(&python);
+    let mut generate = python();
     generate.args(["-m", "grpc_tools.protoc", "-I"]).arg(&proto);
     for option in ["--python_out", "--grpc_python_out"] {
         generate.arg(format!("{option}={}", stubs.path().display()));
@@ -54,28 +133,16 @@ async fn python_services_keep_the_stock_right() {
     for file in std::fs::read_dir(proto.join("tidelog/v1")).unwrap() {
         generate.arg(file.unwrap().path());
     }
-    let generated = generate.output().unwrap();
-    assert!(generated.status.success(), "{generated:#?}");
-
-    let mut test = Command::new(&python);
-    // Nothing is written beside the sources.
-    test.env("PYTHONPATH", stubs.path()).env("PYTHONDONTWRITEBYTECODE", "1");
-    test.arg(root().join("examples/shop/python/smoke_test.py"));
-    smoke(test).await;
+    succeed(generate).await;
+    stubs
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn node_service_tells_each_order_once() {
-    let example = root().join("examples/shop/node");
-    let modules = std::env::var_os("TIDELOG_NODE_MODULES").unwrap_or_default();
-    let node = |argument: &str| {
-        let mut command = Command::new("node");
-        command.current_dir(&example).env("NODE_PATH", &modules).arg(argument);
-        command
-    };
-    let mut probe = node("-e");
-    probe.arg("require('@grpc/grpc-js'); require('@grpc/proto-loader')");
-    if is_there(probe, "TIDELOG_NODE_MODULES") {
-        smoke(node("smoke_test.js")).await;
-    }
+/// Runs a command to its end and fails the test unless it succeeds.
+async fn succeed(mut command: Command) {
+    let shown = format!("{command:?}");
+    let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap();
+    let output = output.unwrap_or_else(|err| panic!("cannot run {shown}: {err}"));
+    println!("{}", String::from_utf8_lossy(&output.stdout));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{shown}: {}\n{stderr}", output.status);
 }
