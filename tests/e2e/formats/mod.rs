@@ -35,6 +35,9 @@ const KEYS: usize = 4;
 const ON_DISK: [&str; 5] =
     ["segment\t", "start point\t", "votes\t", "metadata snapshot\t", "group snapshot\t"];
 
+/// The codecs of the stored batches. A new codec needs a new folder, like a new format.
+const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
+
 /// Bytes at the beginning of a file of the log that say what it is and in which format.
 const HEAD_BYTES: usize = 12;
 
@@ -94,7 +97,8 @@ async fn what_is_written_now_is_among_them() {
 fn formats() -> String {
     let told = run(&["version"]).succeeded().stdout;
     let is_on_disk = |line: &&str| ON_DISK.iter().any(|name| line.starts_with(name));
-    told.lines().filter(is_on_disk).map(|line| format!("{line}\n")).collect()
+    let codecs = format!("codecs\t{}", CODECS.join(" "));
+    told.lines().filter(is_on_disk).chain([&codecs[..]]).map(|line| format!("{line}\n")).collect()
 }
 
 /// Has a new cluster write something of every kind, and asks it.
@@ -105,7 +109,7 @@ async fn write(stage: &Stage) -> String {
     ask(stage, &["topic", "create", "gone"], b"");
     ask(stage, &["topic", "delete", "gone", "--yes"], b"");
     ask(stage, &["topic", "config", "orders", "--set", "retention.ms=-1"], b"");
-    for codec in ["none", "lz4", "zstd"] {
+    for codec in CODECS {
         let lines: String = (0..40).map(|n| format!("{codec} order {n}: a dozen eggs\n")).collect();
         let args = ["produce", "orders", "-k", codec, "-H", "kind=order", "-z", codec];
         ask(stage, &args, lines.as_bytes());

@@ -1,7 +1,12 @@
 //! The produce stream: batches in, in the order of arrival; answers out, in order per partition.
 //!
-//! A batch's bytes are checked and queued as the framing gives them, without a copy. One task polls
-//! the whole stream: requests, outcomes and deadlines.
+//! A batch is admitted (`admission`), queued at its partition in the order of arrival (`order`), and
+//! answered once a quorum has it. Its bytes are not copied unless its header must be corrected. One task
+//! polls the whole stream: requests, outcomes and deadlines.
+
+mod admission;
+mod errors;
+mod order;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,27 +16,26 @@ use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, Stream, StreamExt};
 use tidelog_proto::v1::produce_response::Result as Answer;
 use tidelog_proto::v1::{Appended, Error, ProduceRequest, ProduceResponse};
-use tidelog_raft::{Leadership, PendingAppend, ProposeError};
-use tidelog_types::batch::{self, Info};
+use tidelog_raft::{PendingAppend, ProposeError};
+use tidelog_types::batch::{Batch, Info};
 use tidelog_types::{ErrorCode, GroupId, TOPIC_NAME_BYTES_MAX, Term, failpoint};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Status;
 
+use self::admission::Reserved;
+pub(super) use self::errors::propose_error;
+use self::errors::{append_error, exhausted};
+use self::order::{Admitted, Validations};
 use super::fetch::fresh_view;
 use super::produce_lanes::Lanes;
-use super::{Api, time, unfinished};
+use super::{Api, time};
 use crate::access::{Operation, Resource};
-use crate::budget::Permit;
 use crate::cluster::Cluster;
-use crate::hosted::{Replica, Takes};
+use crate::hosted::Replica;
 use crate::limits;
 
 /// Requests taken in before answers are looked at again.
 const REQUESTS_PER_TURN: usize = 64;
-
-/// The pause that is asked for when the leader cannot write for a moment.
-const LEADER_BUSY: std::time::Duration = std::time::Duration::from_millis(10);
 
 /// How long an ack is held for `limits.partition_rate_max`. A batch that would wait longer is not taken: so the rate
 /// holds however many producers there are, and a stop of the broker waits no longer than this.
@@ -42,9 +46,7 @@ pub(crate) struct ProduceStream {
     api: Api,
     /// `None` once the client has ended it, or the broker stops.
     requests: Option<BoxStream<'static, Result<ProduceRequest, Status>>>,
-    /// A batch whose keys are looked for. Until that is done no other is taken in: batches keep their order.
-    /// A task of its own: a client that takes no answers keeps this stream from going on, and would keep its place.
-    searching: JoinSet<(ProduceRequest, Result<(), Error>)>,
+    validations: Validations,
     lanes: Lanes<ProduceResponse>,
     stopping: Option<BoxFuture<'static, ()>>,
     failed: Option<Status>,
@@ -63,7 +65,7 @@ impl ProduceStream {
         Self {
             api,
             requests: Some(requests.boxed()),
-            searching: JoinSet::new(),
+            validations: Validations::default(),
             lanes: Lanes::default(),
             stopping: Some(stopping.boxed()),
             failed: None,
@@ -80,23 +82,14 @@ impl ProduceStream {
             if self.lanes.waiting() >= limits::PRODUCE_STREAM_BATCHES_MAX {
                 return;
             }
-            match self.searching.poll_join_next(cx) {
-                Poll::Pending => return,
-                Poll::Ready(None) => {}
-                Poll::Ready(Some(found)) => {
-                    let (request, found) = found.expect("it panics nowhere, and nobody aborts it");
-                    self.accept(request, Some(found));
-                    continue;
-                }
+            if self.validations.poll_ready(cx).is_pending() {
+                return;
             }
             let Some(requests) = &mut self.requests else { return };
             match requests.poll_next_unpin(cx) {
                 Poll::Pending => return,
                 Poll::Ready(None) => self.requests = None,
-                Poll::Ready(Some(Ok(request))) => match must_inflate(&self.api, &request) {
-                    true => drop(self.searching.spawn(search(self.api.clone(), request))),
-                    false => self.accept(request, None),
-                },
+                Poll::Ready(Some(Ok(request))) => self.accept(request),
                 Poll::Ready(Some(Err(status))) => {
                     self.requests = None;
                     self.failed = Some(status);
@@ -107,17 +100,16 @@ impl ProduceStream {
         cx.waker().wake_by_ref();
     }
 
-    /// Queues a batch, with what came of looking for its keys, if that was done.
-    fn accept(&mut self, request: ProduceRequest, keys: Option<Result<(), Error>>) {
+    /// Admits a batch and reserves the place of its response.
+    fn accept(&mut self, request: ProduceRequest) {
         let (api, id) = (self.api.clone(), request.correlation_id);
-        let has_keys = keys.is_some();
-        let taken = match keys {
-            Some(Err(error)) => Err(Refused::Because(error)),
-            _ => take(&api, &request, has_keys),
-        };
+        let admitted = self.admit(&request);
         let outcome = async move {
-            let answer = match taken {
-                Ok(taken) => taken.outcome(&api).await,
+            let answer = match admitted {
+                Ok(admitted) => match admitted.taken().await {
+                    Ok(taken) => taken.outcome(&api).await,
+                    Err(error) => Err(error),
+                },
                 Err(refused) => Err(refused.explain(&api).await),
             };
             if let Err(error) = &answer {
@@ -131,6 +123,19 @@ impl ProduceStream {
         let topic = if known { request.topic } else { String::new() };
         self.lanes.push(topic, request.partition, outcome.boxed());
     }
+
+    fn admit(&mut self, request: &ProduceRequest) -> Result<Admitted, Refused> {
+        let api = &self.api;
+        let deadline = Instant::now() + deadline(request.timeout_ms)?;
+        api.allow(Operation::Write, Resource::Topic(&request.topic))?;
+        let cluster = api.core.cluster()?;
+        let group = match cluster.find(&request.topic, request.partition, &request.topic_id) {
+            Ok(group) => group,
+            Err(error) => return Err(Refused::Unknown(cluster, error)),
+        };
+        let reserved = Reserved::new(api, cluster, group, request.batch.clone(), deadline)?;
+        Ok(self.validations.admit(api, reserved)?)
+    }
 }
 
 impl Stream for ProduceStream {
@@ -142,16 +147,14 @@ impl Stream for ProduceStream {
             Poll::Ready(Some(answer)) => Poll::Ready(Some(Ok(answer))),
             Poll::Pending => Poll::Pending,
             // What was taken in is answered before the stream ends.
-            Poll::Ready(None) if self.requests.is_some() || !self.searching.is_empty() => {
-                Poll::Pending
-            }
+            Poll::Ready(None) if self.requests.is_some() => Poll::Pending,
             Poll::Ready(None) => Poll::Ready(self.failed.take().map(Err)),
         }
     }
 }
 
 /// A batch on its way into the log, in its place.
-pub(super) struct Taken {
+struct Taken {
     cluster: Arc<Cluster>,
     replica: Arc<Replica>,
     /// In which this broker led when it took the batch.
@@ -202,91 +205,22 @@ impl Refused {
     }
 }
 
-/// Whether a batch must be inflated to see whether its records have the keys that its topic needs. Of one that is not taken
-/// for another reason nobody looks for keys.
-fn must_inflate(api: &Api, request: &ProduceRequest) -> bool {
-    let view = batch::BatchView::new(&request.batch);
-    if !view.is_ok_and(|view| view.codec() != batch::Codec::None) {
-        return false;
-    }
-    let takes = || {
-        api.allow(Operation::Write, Resource::Topic(&request.topic)).ok()?;
-        let cluster = api.core.cluster().ok()?;
-        let group = cluster.find(&request.topic, request.partition, &request.topic_id).ok()?;
-        cluster.serving(group, api.listener).ok().map(|(replica, _)| replica.takes())
-    };
-    takes().is_some_and(|it| it.needs_keys && request.batch.len() <= it.batch_bytes_max)
-}
-
-/// Looks for the key of each record, beside the threads that serve everybody.
-async fn search(api: Api, request: ProduceRequest) -> (ProduceRequest, Result<(), Error>) {
-    let place = Arc::clone(&api.core.searching).acquire_owned().await;
-    let batch = request.batch.clone();
-    let found = api.core.env.blocking(move || {
-        // Work that was begun goes on when the stream goes away, so the place goes with it.
-        let _place = place;
-        // Damage must not look like a missing key: the client sends a damaged batch again.
-        batch::verify_crc(&batch).map_err(refused)?;
-        find_keys(&batch)
-    });
-    let found = found.await.unwrap_or_else(|err| Err(unfinished(err)));
-    (request, found)
-}
-
-fn find_keys(batch: &[u8]) -> Result<(), Error> {
-    batch::check_keys(batch, limits::KEYS_INFLATE_BYTES_MAX).map_err(refused)
-}
-
-fn refused(err: batch::BatchError) -> Error {
-    Error::new(err.error_code(), err.to_string())
-}
-
-/// Checks one batch and puts it into its partition's queue, in its place.
-fn take(api: &Api, request: &ProduceRequest, has_keys: bool) -> Result<Taken, Refused> {
-    let deadline = Instant::now() + deadline(request.timeout_ms)?;
-    api.allow(Operation::Write, Resource::Topic(&request.topic))?;
-    let cluster = api.core.cluster()?;
-    let group = match cluster.find(&request.topic, request.partition, &request.topic_id) {
-        Ok(group) => group,
-        Err(error) => return Err(Refused::Unknown(cluster, error)),
-    };
-    Ok(enqueue(api, &cluster, group, request.batch.clone(), deadline, has_keys)?)
-}
-
 /// A batch's time, out of its request.
 pub(super) fn deadline(timeout_ms: u32) -> Result<std::time::Duration, Error> {
     time(timeout_ms, limits::PRODUCE_TIMEOUT_DEFAULT, limits::TIMEOUT_MAX, "timeout_ms")
 }
 
-/// Checks one batch and queues it at the partition that this broker leads. `has_keys`: each record is known to have one.
-pub(super) fn enqueue(
+/// Validates one batch and appends it to a partition that this broker leads.
+pub(super) async fn append(
     api: &Api,
     cluster: &Arc<Cluster>,
     group: GroupId,
     batch: bytes::Bytes,
     deadline: Instant,
-    has_keys: bool,
-) -> Result<Taken, Error> {
-    let (replica, Leadership { term, .. }) = cluster.serving(group, api.listener)?;
-    let Some(partition) = replica.partition() else {
-        return Err(cluster.not_leader(group, api.listener));
-    };
-    let Takes { batch_bytes_max, needs_keys } = replica.takes();
-    let info = batch::check(&batch, &batch::Limits { batch_bytes_max }).map_err(refused)?;
-    if needs_keys && !has_keys {
-        find_keys(&batch)?;
-    }
-    let core = &api.core;
-    let permit = Permit::take(&core.in_flight, &replica.share, batch.len()).ok_or_else(|| {
-        core.counters.produce_throttled.add(1);
-        exhausted("bytes in flight are used up (limits.in_flight_bytes, or the partition's share)")
-    })?;
-    let held =
-        hold(&replica, batch.len()).inspect_err(|_| core.counters.produce_throttled.add(1))?;
-    let pending = partition.enqueue(batch, info, permit);
-    let pending = pending.map_err(|err| propose_error(api, cluster, group, &err))?;
-    let cluster = Arc::clone(cluster);
-    Ok(Taken { cluster, replica, term, pending, info, taken: Instant::now(), deadline, held })
+) -> Result<Appended, Error> {
+    let reserved = Reserved::new(api, Arc::clone(cluster), group, batch, deadline)?;
+    let batch = reserved.validate(api).await?;
+    Taken::enqueue(api, reserved, batch)?.outcome(api).await
 }
 
 /// Counts a batch against the rate of its partition; gives until when those before it have used that up. The batch is
@@ -302,27 +236,44 @@ fn hold(replica: &Replica, bytes: usize) -> Result<Option<Instant>, Error> {
 }
 
 impl Taken {
+    /// Queues a validated batch at its partition. The order of the calls is the order in the log.
+    fn enqueue(api: &Api, reserved: Reserved, batch: Batch) -> Result<Self, Error> {
+        let Reserved { cluster, replica, term, permit, deadline, .. } = reserved;
+        let Some(partition) = replica.partition() else {
+            return Err(cluster.not_leader(replica.group, api.listener));
+        };
+        let (info, batch) = (batch.info(), batch.into_bytes());
+        let held = hold(&replica, batch.len());
+        let held = held.inspect_err(|_| api.core.counters.produce_throttled.add(1))?;
+        let pending = partition.enqueue(batch, info, permit);
+        let pending = pending.map_err(|err| propose_error(api, &cluster, replica.group, &err))?;
+        Ok(Self { cluster, replica, term, pending, info, taken: Instant::now(), deadline, held })
+    }
+
     /// What becomes of the batch, by its deadline.
-    pub(super) async fn outcome(self, api: &Api) -> Result<Appended, Error> {
+    async fn outcome(self, api: &Api) -> Result<Appended, Error> {
         let Self { cluster, replica, term, pending, info, taken, deadline, held } = self;
         let outcome = timeout_at(deadline, pending).await;
         api.core.counters.produce_times.record(taken.elapsed());
         let late = |_| {
-            let message =
-                format!("no quorum of partition {} has written it in time", replica.group);
+            let message = format!(
+                "no quorum of {}/{} wrote the batch in time",
+                replica.topic, replica.group.partition
+            );
             Error::new(ErrorCode::RequestTimedOut, message)
         };
         let outcome = outcome.map_err(late)?;
-        if let Err(ProposeError::Rejected(
-            ErrorCode::OutOfOrderSequence | ErrorCode::UnknownProducerId,
-        )) = outcome
+        if let Err(
+            ProposeError::Rejected(ErrorCode::UnknownProducerId)
+            | ProposeError::Sequence { code: ErrorCode::OutOfOrderSequence, .. },
+        ) = outcome
         {
             // A leader that was deposed and has not noticed lacks batches that were acked.
             // Boxed, or every batch would carry the room for it.
             let confirmed = Box::pin(confirm(api, &cluster, &replica, term));
             timeout_at(deadline, confirmed).await.map_err(late)??;
         }
-        let appended = outcome.map_err(|err| propose_error(api, &cluster, replica.group, &err))?;
+        let appended = outcome.map_err(|err| append_error(api, &cluster, &replica, &info, &err))?;
         let counters = &api.core.counters;
         counters.produce_batches.add(1);
         counters.produce_records.add(info.count.into());
@@ -352,45 +303,4 @@ async fn confirm(api: &Api, cluster: &Cluster, replica: &Replica, term: Term) ->
     let partition = replica.partition().ok_or_else(deposed)?;
     fresh_view(api, cluster, partition).await?;
     if replica.leadership().is_some_and(|now| now.term == term) { Ok(()) } else { Err(deposed()) }
-}
-
-fn exhausted(message: &str) -> Error {
-    Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
-}
-
-/// The wire's error for what a partition said.
-pub(super) fn propose_error(
-    api: &Api,
-    cluster: &Cluster,
-    group: GroupId,
-    err: &ProposeError,
-) -> Error {
-    match err {
-        ProposeError::NotLeader { .. } => cluster.not_leader(group, api.listener),
-        ProposeError::Rejected(code) => {
-            Error::new(*code, format!("partition {group} refuses the batch"))
-        }
-        ProposeError::Retry => {
-            Error::new(ErrorCode::LeaderNotAvailable, err.to_string()).with_retry_after(LEADER_BUSY)
-        }
-        ProposeError::Overloaded => exhausted(&err.to_string()),
-        ProposeError::StorageFull => {
-            let (broker, floor) = (api.core.config.broker().0, api.core.config.storage.free_min);
-            let message = format!(
-                "broker {broker} has no room on its disk, or less than storage.free_min = {floor}, and takes \
-                 no records until it has more"
-            );
-            Error::new(ErrorCode::StorageFull, message).with_retry_after(limits::RETRY_AFTER)
-        }
-        // Another one leads soon.
-        ProposeError::DiskHangs => Error::new(ErrorCode::LeaderNotAvailable, err.to_string())
-            .with_retry_after(limits::RETRY_AFTER),
-        ProposeError::Unknown => Error::new(
-            ErrorCode::RequestTimedOut,
-            format!("leadership of partition {group} moved before the outcome was known"),
-        ),
-        other => {
-            Error::new(ErrorCode::UnknownServerError, other.to_string()).with_maybe_written(true)
-        }
-    }
 }

@@ -1,6 +1,8 @@
 //! Structured records, for scripts and languages without an encoder: any broker takes them, encodes
 //! and decodes, and goes to the leader for them.
 
+mod forward;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +18,14 @@ use tidelog_proto::v1::{
 };
 use tidelog_raft::ReadPause;
 use tidelog_types::batch::{self, Builder, Codec, NewRecord};
-use tidelog_types::{ErrorCode, GroupId, Kind, Offset, Timestamp};
+use tidelog_types::{ErrorCode, GroupId, Kind, Offset, ProducerEpoch, ProducerId, Timestamp};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tonic::transport::Channel;
 
+use self::forward::Forward;
 use super::fetch::{fresh_view, read_error, resolve, serving};
 use super::partitioner::by_key;
-use super::produce::{deadline, enqueue};
+use super::produce::{append, deadline};
 use super::{Api, at_most, invalid, size, told, unfinished};
 use crate::access::{Operation, Resource};
 use crate::budget::Loan;
@@ -41,8 +44,8 @@ const RESPONSE_BYTES_LEAST: usize = 64 << 10;
 /// How long a fetch may look for a leader.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a forwarded call gets on top, so that the leader's own answer arrives.
-const FORWARD_GRACE: Duration = Duration::from_millis(500);
+/// The producer id, epoch and base sequence of an idempotent write.
+type Sequence = (ProducerId, ProducerEpoch, i32);
 
 /// A place among the calls with structured records: each may inflate a batch.
 fn enter(api: &Api) -> Result<Place, Error> {
@@ -63,6 +66,7 @@ pub(super) async fn produce(
         return Err(invalid("there is no record"));
     }
     at_most(request.records.len(), limits::PRODUCE_RECORDS_MAX, "records")?;
+    let sequence = sequence(&request)?;
     let _place = enter(api)?;
     let until = Instant::now() + deadline(request.timeout_ms)?;
     api.allow(Operation::Write, Resource::Topic(&request.topic))?;
@@ -81,7 +85,8 @@ pub(super) async fn produce(
         let (cluster, request) = (&cluster, &request);
         async move {
             let records: Vec<_> = indexes.iter().map(|n| &request.records[*n]).collect();
-            let written = write(api, cluster, &request.topic, partition, &records, until).await;
+            let written =
+                write(api, cluster, &request.topic, partition, &records, sequence, until).await;
             (indexes, written)
         }
     });
@@ -96,6 +101,21 @@ pub(super) async fn produce(
         }
     }
     Ok(ProduceRecordsResponse { results })
+}
+
+/// The sequence of an idempotent request.
+fn sequence(request: &ProduceRecordsRequest) -> Result<Option<Sequence>, Error> {
+    let Some(sequence) = &request.sequence else { return Ok(None) };
+    if request.partition.is_none() {
+        return Err(invalid("sequence requires partition: sequences are counted per partition"));
+    }
+    let producer = sequence.producer.and_then(|producer| producer.parts());
+    let (id, epoch) = producer
+        .ok_or_else(|| invalid("sequence.producer must be an identity from InitProducer"))?;
+    match sequence.base_sequence {
+        base @ 0.. => Ok(Some((id, epoch, base))),
+        base => Err(invalid(format!("sequence.base_sequence is {base}, it must not be negative"))),
+    }
 }
 
 /// The partition of each record.
@@ -116,14 +136,21 @@ async fn write(
     topic: &str,
     partition: u32,
     records: &[&Record],
+    sequence: Option<Sequence>,
     until: Instant,
 ) -> Result<i64, Error> {
-    let batch = encode(records, cluster.node.now())?;
+    let batch = encode(records, sequence, cluster.node.now())?;
     let group = cluster.find(topic, partition, "")?;
     loop {
-        let written = match leader_elsewhere(api, cluster, group, Duration::ZERO) {
-            None => write_here(api, cluster, group, batch.clone(), until).await,
-            Some(leader) => forward(leader, topic, partition, records, until).await,
+        let leader = leader_elsewhere(api, cluster, group, Duration::ZERO);
+        let forward =
+            leader.map(|it| Forward { leader: client(it), topic, group, deadline: until });
+        let written = match forward {
+            None => {
+                append(api, cluster, group, batch.clone(), until).await.map(|it| it.base_offset)
+            }
+            Some(forward) if sequence.is_some() => forward.batch(batch.clone()).await,
+            Some(forward) => forward.records(records).await,
         };
         match written {
             Err(error) if may_try_again(&error, until) => sleep(AGAIN_AFTER).await,
@@ -137,17 +164,6 @@ fn may_try_again(error: &Error, until: Instant) -> bool {
         matches!(code.kind(), Kind::Retry | Kind::Redirect) && code != ErrorCode::ResourceExhausted
     });
     retriable && !error.maybe_written && Instant::now() + AGAIN_AFTER < until
-}
-
-async fn write_here(
-    api: &Api,
-    cluster: &Arc<Cluster>,
-    group: GroupId,
-    batch: Bytes,
-    until: Instant,
-) -> Result<i64, Error> {
-    let appended = enqueue(api, cluster, group, batch, until, false)?.outcome(api).await?;
-    Ok(appended.base_offset)
 }
 
 /// A connection to the leader for a call that may wait so long, when it is another broker and the call
@@ -176,37 +192,7 @@ fn client(channel: Channel) -> LogServiceClient<Channel> {
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX)
 }
 
-async fn forward(
-    leader: Channel,
-    topic: &str,
-    partition: u32,
-    records: &[&Record],
-    until: Instant,
-) -> Result<i64, Error> {
-    let left = until.saturating_duration_since(Instant::now());
-    let request = ProduceRecordsRequest {
-        topic: topic.to_owned(),
-        partition: Some(partition),
-        records: records.iter().map(|record| (*record).clone()).collect(),
-        timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1),
-    };
-    let unknown = |message: String| Error::new(ErrorCode::RequestTimedOut, message);
-    let mut client = client(leader);
-    let call = timeout_at(until + FORWARD_GRACE, client.produce_records(request)).await;
-    let answer = call
-        .map_err(|_| unknown("the leader did not answer in time".to_owned()))?
-        // A connection that broke may have carried the records over.
-        .map_err(|status| {
-            Error::from_status(&status).unwrap_or_else(|| unknown(status.message().to_owned()))
-        })?;
-    match answer.into_inner().results.into_iter().next().and_then(|first| first.result) {
-        Some(Written::Offset(base)) => Ok(base),
-        Some(Written::Error(error)) => Err(error),
-        None => Err(unknown("the leader's answer is empty".to_owned())),
-    }
-}
-
-fn encode(records: &[&Record], now: Timestamp) -> Result<Bytes, Error> {
+fn encode(records: &[&Record], sequence: Option<Sequence>, now: Timestamp) -> Result<Bytes, Error> {
     let refused = |err: batch::BatchError| Error::new(err.error_code(), err.to_string());
     let mut builder = Builder::new();
     for record in records {
@@ -227,7 +213,7 @@ fn encode(records: &[&Record], now: Timestamp) -> Result<Bytes, Error> {
         }
         builder.push(&new).map_err(refused)?;
     }
-    builder.finish(Codec::None, None).map_err(refused)
+    builder.finish(Codec::None, sequence).map_err(refused)
 }
 
 // Reading.
@@ -331,6 +317,7 @@ impl Wanted {
             "max_records",
         )?;
         let bytes = size(request.max_bytes, default, most, "max_bytes")?;
+        let bytes = bytes.min(limits::FETCH_RECORDS_BYTES_MAX);
         let wait = super::time(
             request.max_wait_ms,
             Duration::ZERO,
@@ -442,6 +429,7 @@ fn decode(
 }
 
 /// What a record takes in the memory of an answer: more than its bytes, where there are many and small ones.
+/// Always more than the record takes on the wire, so a bound on the sum also bounds the encoded response.
 fn record_bytes(record: &batch::Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let header = |header: &batch::Header| {

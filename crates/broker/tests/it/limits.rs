@@ -57,6 +57,7 @@ async fn requests_beyond_a_limit_get_a_typed_error_and_harm_nobody() {
         partition: Some(0),
         records: vec![Record { value: Some(Bytes::from_static(b"x")), ..Record::default() }; count],
         timeout_ms: 0,
+        sequence: None,
     };
     answers.push(("no records", log.produce_records(records(0)).await.unwrap_err()));
     answers.push(("records", log.produce_records(records(10_001)).await.unwrap_err()));

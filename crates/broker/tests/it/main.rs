@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 
+mod admission;
 mod cluster;
 mod connections;
 mod groups;
@@ -12,6 +13,7 @@ mod produce_and_fetch;
 mod rates;
 mod raw;
 mod records;
+mod structured;
 mod subscribe;
 mod topics;
 mod unanswered;

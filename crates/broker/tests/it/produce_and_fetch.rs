@@ -216,6 +216,7 @@ async fn structured_records_go_in_and_out_through_any_broker() {
                 record(Some("k1"), Some("b")),
             ],
             timeout_ms: 0,
+            sequence: None,
         };
         let answer = cluster.log(by).await.produce_records(request).await.unwrap().into_inner();
         let offset = |n: usize| match answer.results[n].result.as_ref().unwrap() {

@@ -88,6 +88,7 @@ fn one_record(partition: u32) -> ProduceRecordsRequest {
         partition: Some(partition),
         records: vec![Record { value, ..Record::default() }],
         timeout_ms: TIMEOUT_MS,
+        sequence: None,
     }
 }
 

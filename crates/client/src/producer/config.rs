@@ -26,6 +26,10 @@ pub enum Compression {
     Lz4,
     /// Zstandard: smaller, and slower.
     Zstd,
+    /// Gzip: slow. The cluster must be at feature level 6.
+    Gzip,
+    /// Snappy: about as fast as LZ4. The cluster must be at feature level 6.
+    Snappy,
 }
 
 #[derive(Clone, Debug)]
@@ -65,6 +69,8 @@ impl Config {
             Compression::None => Codec::None,
             Compression::Lz4 => Codec::Lz4,
             Compression::Zstd => Codec::Zstd,
+            Compression::Gzip => Codec::Gzip,
+            Compression::Snappy => Codec::Snappy,
         }
     }
 
@@ -91,6 +97,8 @@ impl Config {
             Compression::None => true,
             Compression::Lz4 => cfg!(feature = "lz4"),
             Compression::Zstd => cfg!(feature = "zstd"),
+            Compression::Gzip => cfg!(feature = "gzip"),
+            Compression::Snappy => cfg!(feature = "snappy"),
         };
         if !compiled {
             let value = format!("{:?}", self.compression).to_lowercase();
@@ -210,7 +218,11 @@ impl ProducerBuilder {
             ("compression.type", "none") => config.compression = Compression::None,
             ("compression.type", "lz4") => config.compression = Compression::Lz4,
             ("compression.type", "zstd") => config.compression = Compression::Zstd,
-            ("compression.type", _) => return Err(refuse(key, value, "must be none, lz4 or zstd")),
+            ("compression.type", "gzip") => config.compression = Compression::Gzip,
+            ("compression.type", "snappy") => config.compression = Compression::Snappy,
+            ("compression.type", _) => {
+                return Err(refuse(key, value, "must be none, gzip, snappy, lz4 or zstd"));
+            }
             ("acks", "all" | "-1") | ("enable.idempotence", "true") => {}
             ("acks", _) => return Err(refuse(key, value, "must be all: an ack means a quorum")),
             ("enable.idempotence", _) => return Err(refuse(key, value, "must be true")),

@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
-use tidelog_types::{ErrorCode, Offset, ProducerId, Term, Timestamp, batch, canary};
+use tidelog_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Term, Timestamp, batch, canary};
 
 use super::overlay::Overlay;
 use super::producers::{Claim, PRODUCER_KEPT_MS_MIN, ProducerTable, Remembered, Verdict, judge};
@@ -131,6 +131,14 @@ impl Sequencer {
         }
     }
 
+    /// The producer's newest epoch and the next sequence expected in it, counting the batches on their
+    /// way. `None` if the partition does not know the producer.
+    #[must_use]
+    pub fn expected(&self, producer: ProducerId) -> Option<(ProducerEpoch, i32)> {
+        let applied = || self.producers.find(producer).map(|it| (it.epoch, it.sequence_next()));
+        self.overlay.newest(producer).or_else(applied)
+    }
+
     /// Closes the open entry; `None` when it is empty or the sequencer does not run.
     ///
     /// The entry must be proposed before the next one and settled by its ordinal.
@@ -219,10 +227,7 @@ impl Sequencer {
     /// Kafka's rules, against applied state and what is on its way.
     fn check(&self, claim: &Claim, now: Timestamp) -> Result<(), Decision> {
         let applied = self.producers.find(claim.producer);
-        let newest = self
-            .overlay
-            .newest(claim.producer)
-            .or_else(|| applied.map(|producer| (producer.epoch, producer.sequence_next())));
+        let newest = self.expected(claim.producer);
         // Who has been silent for long may be forgotten before this batch is appended, and then comes as a new one.
         let is_kept = self.overlay.contains(claim.producer)
             || applied.is_some_and(|it| now.0 - it.append_time().0 < PRODUCER_KEPT_MS_MIN);

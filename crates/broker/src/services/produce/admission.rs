@@ -1,0 +1,141 @@
+//! Admission of produced batches: who may write, whether there is room, and whether the batch is valid.
+//!
+//! A batch takes its share of the in-flight budget first, so batches that wait for validation count
+//! against the broker's memory limit. Uncompressed batches are validated on the spot. Compressed ones are
+//! validated on the blocking threads, because decompression can take longer than Raft heartbeats can wait.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tidelog_proto::v1::Error;
+use tidelog_types::batch::{self, Batch, BatchError, Codec, Info, Rules};
+use tidelog_types::{ErrorCode, FeatureLevel, GroupId, Term};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+
+use super::errors::{exhausted, invalid_batch};
+use crate::budget::Permit;
+use crate::cluster::Cluster;
+use crate::hosted::{Replica, Takes};
+use crate::limits;
+use crate::services::{Api, unfinished};
+
+/// A batch that has room at the partition's leader, but is not validated yet.
+pub(super) struct Reserved {
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) replica: Arc<Replica>,
+    /// The term in which this broker led when the batch arrived.
+    pub(super) term: Term,
+    pub(super) permit: Permit,
+    pub(super) deadline: Instant,
+    batch: Bytes,
+    codec: Codec,
+    rules: Rules,
+}
+
+impl Reserved {
+    /// Checks that this broker leads `group` and accepts a batch of this size and codec, and reserves
+    /// room for it.
+    pub(super) fn new(
+        api: &Api,
+        cluster: Arc<Cluster>,
+        group: GroupId,
+        batch: Bytes,
+        deadline: Instant,
+    ) -> Result<Self, Error> {
+        let (replica, leadership) = cluster.serving(group, api.listener)?;
+        let rules = rules(replica.takes());
+        if batch.len() > rules.batch_bytes_max {
+            let (bytes, bytes_max) = (batch.len(), rules.batch_bytes_max);
+            return Err(invalid_batch(BatchError::TooLarge { bytes, bytes_max }));
+        }
+        // Validation reports a malformed header, after the checksum.
+        let codec = Info::read(&batch).map_or(Codec::None, |info| info.codec);
+        require_feature_level(&cluster, codec)?;
+        let core = &api.core;
+        let permit = Permit::take(&core.in_flight, &replica.share, batch.len()).ok_or_else(|| {
+            core.counters.produce_throttled.add(1);
+            exhausted("bytes in flight are used up (limits.in_flight_bytes, or the partition's share)")
+        })?;
+        Ok(Self { cluster, replica, term: leadership.term, permit, deadline, batch, codec, rules })
+    }
+
+    pub(super) fn is_compressed(&self) -> bool {
+        self.codec != Codec::None
+    }
+
+    /// Validates an uncompressed batch on the calling thread.
+    pub(super) fn validate_uncompressed(&self) -> Result<Batch, Error> {
+        assert!(!self.is_compressed(), "async workers never decompress");
+        batch::validate(self.batch.clone(), &self.rules).map_err(invalid_batch)
+    }
+
+    /// Validates any batch before its deadline.
+    pub(super) async fn validate(&self, api: &Api) -> Result<Batch, Error> {
+        if !self.is_compressed() {
+            return self.validate_uncompressed();
+        }
+        timeout_at(self.deadline, self.validate_compressed(api)).await.unwrap_or_else(|_| {
+            let message = "the batch timed out while it waited to be decompressed and validated";
+            Err(Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(false))
+        })
+    }
+
+    /// Nearly all batches are small, and several of those are validated at once. The rare large one
+    /// starts again in the single slot that has memory for it.
+    async fn validate_compressed(&self, api: &Api) -> Result<Batch, Error> {
+        let mut small = self.rules;
+        small.decompressed_bytes_max = limits::SMALL_BATCH_BYTES_MAX;
+        let validated = match self.validate_in(api, &api.core.searching, small).await? {
+            Err(BatchError::TooLarge { .. }) => {
+                self.validate_in(api, &api.core.inflating, self.rules).await?
+            }
+            validated => validated,
+        };
+        validated.map_err(|err| match err {
+            // The size of the compressed batch was checked before.
+            BatchError::TooLarge { bytes_max, .. } => Error::new(
+                ErrorCode::MessageTooLarge,
+                format!(
+                    "the batch decompresses to more than {bytes_max} bytes: send smaller batches"
+                ),
+            ),
+            err => invalid_batch(err),
+        })
+    }
+
+    async fn validate_in(
+        &self,
+        api: &Api,
+        slots: &Arc<Semaphore>,
+        rules: Rules,
+    ) -> Result<Result<Batch, BatchError>, Error> {
+        let slot = Arc::clone(slots).acquire_owned().await;
+        let batch = self.batch.clone();
+        let validated = api.core.env.blocking(move || {
+            // The work continues if its caller gives up, so the work holds the slot.
+            let _slot = slot;
+            batch::validate(batch, &rules)
+        });
+        validated.await.map_err(unfinished)
+    }
+}
+
+/// A batch may decompress to as much as compaction, or else a reader with default settings, can handle.
+fn rules(Takes { batch_bytes_max, needs_keys }: Takes) -> Rules {
+    let decompressed_bytes_max =
+        if needs_keys { limits::KEYS_INFLATE_BYTES_MAX } else { limits::INFLATE_BYTES_MAX };
+    let mut rules = Rules::new(batch_bytes_max, decompressed_bytes_max);
+    rules.needs_keys = needs_keys;
+    rules
+}
+
+/// Older brokers replicate gzip and snappy batches but cannot decompress them. As leaders they could not
+/// serve such records to `FetchRecords` or `Subscribe`, and they could not compact them.
+fn require_feature_level(cluster: &Cluster, codec: Codec) -> Result<(), Error> {
+    if !matches!(codec, Codec::Gzip | Codec::Snappy) {
+        return Ok(());
+    }
+    let required = cluster.machine().require(FeatureLevel::CODECS, codec.name());
+    required.map_err(|refusal| Error::new(ErrorCode::UnsupportedCompression, refusal.message))
+}

@@ -1,0 +1,106 @@
+//! The errors that a producer gets when its batch is not appended.
+
+use std::time::Duration;
+
+use tidelog_proto::v1::Error;
+use tidelog_raft::ProposeError;
+use tidelog_types::batch::{BatchError, Info};
+use tidelog_types::{ErrorCode, GroupId};
+
+use crate::cluster::Cluster;
+use crate::hosted::Replica;
+use crate::limits;
+use crate::services::{Api, topic_name};
+
+/// The pause that is asked for when the leader cannot write for a moment.
+const LEADER_BUSY: Duration = Duration::from_millis(10);
+
+pub(super) fn invalid_batch(err: BatchError) -> Error {
+    Error::new(err.error_code(), err.to_string())
+}
+
+pub(super) fn exhausted(message: &str) -> Error {
+    Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
+}
+
+/// The error for a batch that its partition did not append.
+pub(super) fn append_error(
+    api: &Api,
+    cluster: &Cluster,
+    replica: &Replica,
+    batch: &Info,
+    err: &ProposeError,
+) -> Error {
+    let (code, problem) = match *err {
+        ProposeError::Rejected(code @ ErrorCode::UnknownProducerId) => {
+            (code, "the partition has no state for this producer, expected sequence 0".to_owned())
+        }
+        ProposeError::Sequence { code, epoch, next_sequence } => {
+            let problem = match code {
+                ErrorCode::DuplicateSequence => format!(
+                    "the batch was already written but its offset is no longer known, expected sequence {next_sequence}"
+                ),
+                _ if batch.producer_epoch > epoch => {
+                    "expected sequence 0 for a new epoch".to_owned()
+                }
+                _ if batch.producer_epoch < epoch => {
+                    format!(
+                        "the epoch is fenced, expected epoch {} and sequence {next_sequence}",
+                        epoch.0
+                    )
+                }
+                _ => format!("expected sequence {next_sequence}"),
+            };
+            (code, problem)
+        }
+        _ => return propose_error(api, cluster, replica.group, err),
+    };
+    let message = format!(
+        "{}/{}: producer {} sent epoch {} and sequence {}: {problem}",
+        replica.topic,
+        replica.group.partition,
+        batch.producer_id.0,
+        batch.producer_epoch.0,
+        batch.base_sequence,
+    );
+    Error::new(code, message).with_maybe_written(code == ErrorCode::DuplicateSequence)
+}
+
+/// The wire's error for what a partition said.
+pub(in crate::services) fn propose_error(
+    api: &Api,
+    cluster: &Cluster,
+    group: GroupId,
+    err: &ProposeError,
+) -> Error {
+    let name = || format!("{}/{}", topic_name(&cluster.machine(), group), group.partition);
+    match err {
+        ProposeError::NotLeader { .. } => cluster.not_leader(group, api.listener),
+        ProposeError::Rejected(ErrorCode::ResourceExhausted) => {
+            exhausted(&format!("{} already tracks the maximum number of active producers", name()))
+        }
+        ProposeError::Rejected(code) => Error::new(*code, format!("{} rejected the batch", name())),
+        ProposeError::Retry => {
+            Error::new(ErrorCode::LeaderNotAvailable, err.to_string()).with_retry_after(LEADER_BUSY)
+        }
+        ProposeError::Overloaded => exhausted(&err.to_string()),
+        ProposeError::StorageFull => {
+            let (broker, floor) = (api.core.config.broker().0, api.core.config.storage.free_min);
+            let message = format!(
+                "broker {broker} has no room on its disk, or less than storage.free_min = {floor}, and takes \
+                 no records until it has more"
+            );
+            Error::new(ErrorCode::StorageFull, message).with_retry_after(limits::RETRY_AFTER)
+        }
+        // Another one leads soon.
+        ProposeError::DiskHangs => Error::new(ErrorCode::LeaderNotAvailable, err.to_string())
+            .with_retry_after(limits::RETRY_AFTER),
+        ProposeError::Unknown => Error::new(
+            ErrorCode::RequestTimedOut,
+            format!("leadership of {} moved before the outcome was known", name()),
+        ),
+        other => {
+            Error::new(ErrorCode::UnknownServerError, other.to_string()).with_maybe_written(true)
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Keeps the batches of a produce stream in order while some of them are being validated.
+//!
+//! Each waiting batch has a task, which validates the batch, waits for the previous task, and then queues
+//! the batch at its partition. The tasks do not depend on the stream being polled. Otherwise a client that
+//! stops reading responses would hold on to validation slots and to the in-flight budget.
+
+use std::task::{Context, Poll};
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tidelog_proto::v1::Error;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use super::Taken;
+use super::admission::Reserved;
+use crate::limits;
+use crate::services::{Api, unfinished};
+
+/// The batches of one stream that have room but are not queued at their partitions yet.
+#[derive(Default)]
+pub(super) struct Validations {
+    /// Never aborted: a batch could overtake an aborted predecessor.
+    tasks: FuturesUnordered<JoinHandle<()>>,
+    /// Closes when the newest task has queued or refused its batch.
+    newest_done: Option<oneshot::Receiver<()>>,
+}
+
+/// The result of admitting a batch.
+pub(super) enum Admitted {
+    Now(Taken),
+    Later(oneshot::Receiver<Result<Taken, Error>>),
+}
+
+impl Validations {
+    /// Ready when the stream may read another request.
+    pub(super) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while !self.tasks.is_empty() && self.tasks.poll_next_unpin(cx).is_ready() {}
+        if self.tasks.len() < limits::STREAM_VALIDATIONS_MAX {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    }
+
+    /// Validates a batch and queues it at its partition, after all batches admitted before it.
+    pub(super) fn admit(&mut self, api: &Api, reserved: Reserved) -> Result<Admitted, Error> {
+        if self.tasks.is_empty() && !reserved.is_compressed() {
+            let batch = reserved.validate_uncompressed()?;
+            return Taken::enqueue(api, reserved, batch).map(Admitted::Now);
+        }
+        let (done, newest_done) = oneshot::channel();
+        let previous_done = self.newest_done.replace(newest_done);
+        let (result, later) = oneshot::channel();
+        let api = api.clone();
+        self.tasks.push(tokio::spawn(async move {
+            let validated = reserved.validate(&api).await;
+            // Wait even if the batch is invalid: the next task waits only for this one.
+            if let Some(previous_done) = previous_done {
+                // The sender signals by being dropped.
+                let _ = previous_done.await;
+            }
+            let taken = validated.and_then(|batch| Taken::enqueue(&api, reserved, batch));
+            drop(done);
+            // The stream may have ended.
+            let _ = result.send(taken);
+        }));
+        Ok(Admitted::Later(later))
+    }
+}
+
+impl Admitted {
+    /// The batch, once it is queued at its partition.
+    pub(super) async fn taken(self) -> Result<Taken, Error> {
+        match self {
+            Self::Now(taken) => Ok(taken),
+            Self::Later(later) => later.await.unwrap_or_else(|_| {
+                let failed = std::io::Error::other("the task that validated the batch failed");
+                Err(unfinished(failed).with_maybe_written(true))
+            }),
+        }
+    }
+}
