@@ -28,7 +28,7 @@ struct Facts {
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ProduceFailure {
-    /// The topic or partition does not exist, or the broker refused the batch.
+    /// The topic or partition does not exist, the topic was re-created, or the broker refused the batch.
     #[error(transparent)]
     Client(#[from] Error),
     /// The delivery timeout passed.

@@ -362,7 +362,7 @@ impl Task {
         match code {
             Some(ErrorCode::DuplicateSequence) => {
                 if let Some(batch) = self.window.take_oldest() {
-                    fail(batch, ProduceFailure::OffsetUnknown);
+                    batch.promise.keep(Err(ProduceError::new(ProduceFailure::OffsetUnknown, true)));
                 }
             }
             Some(

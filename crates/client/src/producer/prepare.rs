@@ -127,7 +127,7 @@ async fn find_leader(
             Ok(()) => {
                 unknown_for = 0;
                 if metadata.topic(&partition.topic).is_some_and(|topic| topic.id != topic_id) {
-                    return Err(Error::UnknownTopic { topic: partition.topic.clone() });
+                    return Err(Error::TopicRecreated { topic: partition.topic.clone() });
                 }
             }
             // The topic may be about to be made again.

@@ -452,6 +452,7 @@ async fn a_topic_created_anew_is_another_topic() {
     cluster.world.create(TOPIC, 2);
     let error = producer.send(record(3)).await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::UnknownTopicOrPartition), "{error}");
+    assert_eq!(error.to_string(), "topic orders was deleted and re-created while it was in use");
     write(&producer, 4..6).await;
     assert_eq!(cluster.world.values(TOPIC, 0), values(4..6));
 }
