@@ -153,13 +153,18 @@ async fn write(
             Some(forward) => forward.records(records).await,
         };
         match written {
-            Err(error) if may_try_again(&error, until) => sleep(AGAIN_AFTER).await,
+            Err(error) if may_try_again(api, &error, until) => sleep(AGAIN_AFTER).await,
             other => return other,
         }
     }
 }
 
-fn may_try_again(error: &Error, until: Instant) -> bool {
+fn may_try_again(api: &Api, error: &Error, until: Instant) -> bool {
+    // Only the broker that forwarded a call can send it to the new leader, and a stopped broker no
+    // longer learns of new leaders. Retrying here would stall the call until its deadline.
+    if !api.may_forward() || *api.core.stopping.borrow() {
+        return false;
+    }
     let retriable = error.error_code().map_or(error.retriable, |code| {
         matches!(code.kind(), Kind::Retry | Kind::Redirect) && code != ErrorCode::ResourceExhausted
     });
@@ -265,7 +270,7 @@ async fn fetch_of(
             }
         };
         match read {
-            Err(error) if may_try_again(&error, until) => sleep(AGAIN_AFTER).await,
+            Err(error) if may_try_again(api, &error, until) => sleep(AGAIN_AFTER).await,
             other => return other,
         }
     }

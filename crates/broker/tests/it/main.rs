@@ -6,6 +6,7 @@ mod admission;
 mod cluster;
 mod connections;
 mod groups;
+mod grpc;
 mod life;
 mod limits;
 mod metrics;
