@@ -47,6 +47,7 @@ mod log_level;
 mod more_partitions;
 mod moves;
 mod network;
+mod open_files;
 mod overload;
 mod patience;
 mod pauses;

@@ -35,7 +35,7 @@ pub(crate) struct Core {
     pub(crate) received: Arc<Budget>,
     /// Places of calls that inflate batches.
     pub(crate) inflating: Arc<Semaphore>,
-    /// Places of batches whose keys are looked for.
+    /// Slots for validating small compressed batches.
     pub(crate) searching: Arc<Semaphore>,
     pub(crate) phase: watch::Sender<Phase>,
     /// Whether the data directory already belonged to a cluster when the broker started.
@@ -61,6 +61,7 @@ impl Core {
     pub(crate) fn new(config: Config, env: Environment, was_member: bool) -> Arc<Self> {
         let (in_flight, fetched) = (config.limits.in_flight_bytes, config.limits.fetch_bytes);
         let received = config.limits.receive_bytes;
+        let validations_max = limits::validations_max(&config);
         Arc::new(Self {
             config,
             env,
@@ -72,7 +73,7 @@ impl Core {
             fetched: Budget::new(fetched.bytes()),
             received: Budget::new(received.bytes()),
             inflating: Arc::new(Semaphore::new(limits::INFLATING_MAX)),
-            searching: Arc::new(Semaphore::new(limits::KEYS_SEARCHING_MAX)),
+            searching: Arc::new(Semaphore::new(validations_max)),
             phase: watch::Sender::new(Phase::Waiting("the other brokers".into())),
             was_member,
             stop_requested: AtomicBool::new(false),

@@ -83,6 +83,7 @@ fn next_step(error: &Error) -> Option<String> {
         Error::UnknownTopic { topic } => {
             return Some(format!("create it: tidelog topic create {topic}"));
         }
+        Error::TopicRecreated { .. } => "run the command again to use the new topic",
         Error::UnknownPartition { topic, .. } => {
             return Some(format!("look at them: tidelog topic describe {topic}"));
         }

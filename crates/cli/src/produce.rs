@@ -60,6 +60,8 @@ impl From<Codec> for Compression {
     fn from(codec: Codec) -> Self {
         match codec {
             Codec::None => Self::None,
+            Codec::Gzip => Self::Gzip,
+            Codec::Snappy => Self::Snappy,
             Codec::Lz4 => Self::Lz4,
             Codec::Zstd => Self::Zstd,
         }

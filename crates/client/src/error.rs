@@ -44,6 +44,13 @@ pub enum Error {
         /// The name.
         topic: TopicName,
     },
+    /// The topic was deleted, and a different topic now has its name. A producer writes its next record
+    /// to the new topic. A reader must be built again.
+    #[error("topic {topic} was deleted and re-created while it was in use")]
+    TopicRecreated {
+        /// The name.
+        topic: TopicName,
+    },
     /// The topic has no such partition.
     #[error("topic {topic} has {partitions} partitions, none of them is {partition}")]
     UnknownPartition {
@@ -108,6 +115,7 @@ impl Error {
             | Self::NotFormed { .. } => Kind::Retry,
             Self::Refused(refusal) => refusal.kind(),
             Self::UnknownTopic { .. }
+            | Self::TopicRecreated { .. }
             | Self::UnknownPartition { .. }
             | Self::NotAssigned { .. }
             | Self::InvalidTopic(_)
@@ -145,9 +153,9 @@ impl Error {
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused(refusal) => refusal.code,
-            Self::UnknownTopic { .. } | Self::UnknownPartition { .. } => {
-                Some(ErrorCode::UnknownTopicOrPartition)
-            }
+            Self::UnknownTopic { .. }
+            | Self::TopicRecreated { .. }
+            | Self::UnknownPartition { .. } => Some(ErrorCode::UnknownTopicOrPartition),
             Self::NotFormed { .. } => Some(ErrorCode::ClusterNotFormed),
             _ => None,
         }

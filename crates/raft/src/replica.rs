@@ -66,7 +66,7 @@ pub struct RaftStatus {
     pub silent: BTreeMap<NodeId, Duration>,
     /// The last entry that this replica has held and lost, while it elects nobody for the lack of it.
     pub lost: Option<LogIndex>,
-    /// Why the engine has stopped, if it has.
+    /// The failure that stopped the engine. `None` while it runs and after an orderly shutdown.
     pub stopped: Option<String>,
 }
 
@@ -217,6 +217,7 @@ impl Replica {
             stopped: metrics
                 .running_state
                 .err()
+                .filter(|fatal| !matches!(fatal, Fatal::Stopped))
                 .map(|fatal| fatal.to_string())
                 .or_else(|| self.failure()),
         }

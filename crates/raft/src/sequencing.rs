@@ -22,7 +22,7 @@ use tidelog_state::partition::{
     Answer, BatchAnswer, Command, Decision, Sequencer, Settlement, State,
 };
 use tidelog_types::batch::Info;
-use tidelog_types::{Term, Timestamp};
+use tidelog_types::{ErrorCode, Term, Timestamp};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 use tracing::{debug, error};
@@ -292,7 +292,12 @@ impl Sequencing {
                 Ok(Appended { base_offset, append_time, duplicate: true })
             }
             Decision::Hold => Err(ProposeError::Retry),
-            Decision::Reject(code) => Err(ProposeError::Rejected(code)),
+            Decision::Reject(code) => Err(match sequencer.expected(info.producer_id) {
+                Some((epoch, next_sequence)) if code != ErrorCode::ResourceExhausted => {
+                    ProposeError::Sequence { code, epoch, next_sequence }
+                }
+                _ => ProposeError::Rejected(code),
+            }),
         };
         reply.send(answer);
     }

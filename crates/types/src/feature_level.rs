@@ -26,6 +26,9 @@ impl FeatureLevel {
     /// New replicas go to brokers that answer.
     pub const PLACEMENT: Self = Self(5);
 
+    /// Batches may be compressed with gzip or snappy.
+    pub const CODECS: Self = Self(6);
+
     /// What the level is about; `None` when it is newer than this build.
     #[must_use]
     pub fn feature(self) -> Option<&'static Feature> {
@@ -58,7 +61,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without a gap. A new one is added here, and what it allows asks the
 /// metadata whether it holds.
-pub const FEATURES: [Feature; 5] = [
+pub const FEATURES: [Feature; 6] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -83,6 +86,11 @@ pub const FEATURES: [Feature; 5] = [
         level: FeatureLevel::PLACEMENT,
         name: "placement",
         allows: "new partitions that keep off brokers which do not answer",
+    },
+    Feature {
+        level: FeatureLevel::CODECS,
+        name: "codecs",
+        allows: "batches compressed with gzip or snappy",
     },
 ];
 

@@ -127,6 +127,7 @@ impl Cluster {
             partition: Some(partition),
             records: (0..records).map(record).collect(),
             timeout_ms: 0,
+            sequence: None,
         };
         self.log(by).await.produce_records(request).await.unwrap();
     }

@@ -95,6 +95,7 @@ async fn produce(cluster: &Cluster, partition: u32, records: usize) {
         partition: Some(partition),
         records: (0..records).map(record).collect(),
         timeout_ms: 0,
+        sequence: None,
     };
     cluster.log(1).await.produce_records(request).await.unwrap();
 }
@@ -195,6 +196,7 @@ async fn records_are_read_for_credit_only_and_sent_in_pieces_that_any_client_tak
             partition: Some(0),
             records: vec![record],
             timeout_ms: 0,
+            sequence: None,
         };
         cluster.log(1).await.produce_records(request).await.unwrap();
     }

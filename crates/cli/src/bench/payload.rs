@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rand::RngCore;
+use rand::{Rng, RngCore};
 
 /// Different payloads, so that nothing compresses across records of a batch.
 const PAYLOADS: usize = 64;
+
+/// Bytes of different text values: many batches' worth, so that a codec never meets a value twice.
+const TEXT_BYTES: usize = 16 << 20;
 
 /// Random values, made once: cheap to clone and to give out.
 #[derive(Clone, Debug)]
@@ -24,9 +27,28 @@ impl Payloads {
         Self((0..PAYLOADS).map(|_| payload()).collect())
     }
 
+    /// Values of this size that compress like JSON events: fixed field names, random numbers.
+    pub(super) fn text(bytes: u32) -> Self {
+        let (bytes, mut random) = (bytes as usize, rand::rng());
+        let mut payload = || {
+            let mut text = Vec::with_capacity(bytes);
+            while text.len() < bytes {
+                let (order, cents) = (random.random::<u32>(), random.random::<u16>());
+                let event =
+                    format!(r#"{{"order":{order},"status":"paid","amount_cents":{cents}}},"#);
+                text.extend_from_slice(event.as_bytes());
+            }
+            text.truncate(bytes);
+            text.into()
+        };
+        // An odd count, so that each partition gets all values when records go round-robin.
+        let count = (TEXT_BYTES / bytes.max(100)).max(PAYLOADS) | 1;
+        Self((0..count).map(|_| payload()).collect())
+    }
+
     /// The value of a record.
     pub(super) fn of(&self, number: u64) -> Bytes {
-        self.0[number as usize % PAYLOADS].clone()
+        self.0[number as usize % self.0.len()].clone()
     }
 }
 

@@ -21,6 +21,7 @@ use super::verify::{Start, Sums};
 use super::watched::watched;
 use crate::args::Globals;
 use crate::connect::connect;
+use crate::produce::Codec;
 use crate::{Failure, parse_duration};
 
 /// Arguments of `tidelog bench produce`.
@@ -37,6 +38,9 @@ pub(crate) struct ProduceArgs {
     /// How long a producer waits for more records before it sends a batch; else 5ms
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     linger: Option<Duration>,
+    /// Codec of batches. With a codec, values are compressible text instead of random bytes
+    #[arg(short = 'z', long, value_name = "CODEC", default_value = "none")]
+    compression: Codec,
     /// Read everything back that was written, and compare count and checksum of each partition; nobody
     /// else may write to the topic meanwhile
     #[arg(long)]
@@ -68,11 +72,15 @@ async fn measure(
         false => None,
     };
     let clients = args.load.connect(globals).await?;
-    let payloads = Payloads::random(args.load.size);
+    let payloads = match args.compression {
+        Codec::None => Payloads::random(args.load.size),
+        _ => Payloads::text(args.load.size),
+    };
     let plan = Plan {
         records: Some(args.records),
         rate: args.rate,
         linger: args.linger,
+        compression: args.compression.into(),
         ..Plan::new(topic)
     };
     let sources = plan.start(&clients, |_, _| Acks {

@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tidelog_client::{Client, PartitionId, ProduceError, Producer, Record, RecordMetadata};
+use tidelog_client::{
+    Client, Compression, PartitionId, ProduceError, Producer, Record, RecordMetadata,
+};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -62,6 +64,7 @@ pub(super) struct Plan {
     pub(super) rate: Option<u64>,
     /// How long a producer waits for more records before it sends a batch; `None` as producers do.
     pub(super) linger: Option<Duration>,
+    pub(super) compression: Compression,
     /// Is raised with every ack.
     pub(super) counter: Arc<Counter>,
     /// Ends it early: no new record is sent, and every ack still due is awaited.
@@ -75,6 +78,7 @@ impl Plan {
             records: None,
             rate: None,
             linger: None,
+            compression: Compression::None,
             counter: Arc::default(),
             stop: Arc::default(),
         }
@@ -88,7 +92,7 @@ impl Plan {
     ) -> Result<Sources<C>, Failure> {
         let mut producers = Vec::new();
         for client in clients {
-            let builder = client.producer();
+            let builder = client.producer().compression(self.compression);
             let builder = match self.linger {
                 Some(linger) => builder.linger(linger),
                 None => builder,

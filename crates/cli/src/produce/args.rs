@@ -55,6 +55,10 @@ pub(crate) struct ProduceArgs {
 pub(crate) enum Codec {
     /// Not compressed
     None,
+    /// Gzip: slow
+    Gzip,
+    /// Snappy: fast
+    Snappy,
     /// LZ4: fast
     Lz4,
     /// Zstandard: small

@@ -209,7 +209,7 @@ impl<O: Outlet> Fetcher<O> {
         if facts.is_none_or(|facts| facts.id == self.topic_id) {
             return Ok(());
         }
-        Err(self.client(Error::UnknownTopic { topic: self.name.topic.clone() }))
+        Err(self.client(Error::TopicRecreated { topic: self.name.topic.clone() }))
     }
 
     fn client(&self, error: Error) -> ReadError {

@@ -270,7 +270,10 @@ impl Morgue {
 }
 
 fn is_gone(error: &ProduceError) -> bool {
-    matches!(error.failure(), ProduceFailure::Client(Error::UnknownTopic { .. }))
+    matches!(
+        error.failure(),
+        ProduceFailure::Client(Error::UnknownTopic { .. } | Error::TopicRecreated { .. })
+    )
 }
 
 fn is_too_large(error: &ProduceError) -> bool {

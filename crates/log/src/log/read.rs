@@ -13,7 +13,7 @@ use super::env::Read;
 use super::look::{CHUNK_BYTES_MAX, Room};
 use super::state::State;
 use crate::error::Error;
-use crate::segment::{CHUNK_BYTES, Segment};
+use crate::segment::{CHUNK_BYTES, Segment, newest_in_batch};
 
 /// A batch in memory, as it was appended: not stamped.
 struct Unstamped {
@@ -181,7 +181,7 @@ impl Log {
                 if info.next_offset() > end {
                     return false;
                 }
-                if info.max_timestamp >= timestamp && info.next_offset() > within.start {
+                if info.next_offset() > within.start && newest_in_batch(info, bytes) >= timestamp {
                     found = record_at(info, bytes, timestamp, within.start);
                 }
                 if found.is_some() {

@@ -15,7 +15,7 @@ use super::recycle::Spares;
 use crate::entry::{Body, Entry, Header};
 use crate::envelope::Table;
 use crate::frontier::Frontier;
-use crate::segment::{Head, Segment};
+use crate::segment::{Head, Segment, newest_in_batch};
 use crate::start::StartPoint;
 
 /// A queue as short as this keeps its room.
@@ -47,7 +47,7 @@ impl Held {
         if self.header.void {
             return None;
         }
-        self.batches.iter().map(|info| info.max_timestamp).max()
+        self.batches.iter().zip(&self.body).map(|(info, part)| newest_in_batch(info, part)).max()
     }
 
     pub(super) fn entry(&self) -> Entry {

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use tidelog_state::partition::Command;
 use tidelog_types::batch::Info;
-use tidelog_types::{ErrorCode, NodeId, Offset, Timestamp};
+use tidelog_types::{ErrorCode, NodeId, Offset, ProducerEpoch, Timestamp};
 use tokio::sync::oneshot;
 
 /// Where an appended batch lies.
@@ -47,6 +47,16 @@ pub enum ProposeError {
     /// The disk of the leader does not answer; nothing was written.
     #[error("the leader's disk does not answer")]
     DiskHangs,
+    /// The batch does not follow the last one of a known producer; this attempt wrote nothing.
+    #[error("{code}: expected epoch {} and sequence {next_sequence}", epoch.0)]
+    Sequence {
+        /// Whether the batch is out of order, an old duplicate, or of a fenced epoch.
+        code: ErrorCode,
+        /// The producer's newest epoch.
+        epoch: ProducerEpoch,
+        /// The next sequence in that epoch.
+        next_sequence: i32,
+    },
 }
 
 /// Whoever waits for the outcome of a batch.

@@ -142,6 +142,17 @@ async fn the_room_of_a_batch_is_free_once_it_is_written_though_nobody_waits_for_
     assert_eq!(pending.await.unwrap().base_offset, Offset(0));
 }
 
+/// Brokers report a failed replica as `KAFKA_STORAGE_ERROR`, which would blame the disk for a shutdown.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_orderly_shutdown_is_not_a_failure() {
+    let cluster = Cluster::start(1, PartitionConfig::default()).await;
+    let leader = cluster.leader().await;
+    let partition = cluster.partition(leader).clone();
+    cluster.running[&leader].node.shutdown(PATIENCE).await;
+    until("the engine has ended", || partition.leadership().has_changed().is_err()).await;
+    assert_eq!(partition.raft_status().stopped, None);
+}
+
 /// Who sends a batch says how many records are in it; whether that is so only a reader finds out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_that_claim_more_records_than_an_entry_can_count_stop_nobody() {
