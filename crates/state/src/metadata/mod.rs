@@ -5,6 +5,7 @@
 //! votes in a partition's group now is known by that group alone; its leader reports it, so that a
 //! node that is no more needed learns of it.
 
+mod admission;
 mod broker;
 mod change;
 mod command;
@@ -37,7 +38,7 @@ pub use machine::{Applied, Machine, PRODUCER_IDS_PER_BLOCK};
 pub use outcome::{Outcome, Refusal, Reply, decode_reply, encode_reply};
 pub use outlook::{Outlook, outlook};
 pub use placement::place;
-pub use plan::{Grounds, Load, Plan, evacuate, rebalance, widen};
+pub use plan::{Grounds, Load, Plan, change_replication_factor, evacuate, rebalance, widen};
 pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use software::Software;
 pub use topic::{

@@ -32,7 +32,8 @@ impl Machine {
         for one in moves {
             self.check_move(one)?;
             if !seen.insert(one.group) {
-                let message = format!("partition {} is named twice", self.shown(one.group));
+                let message =
+                    format!("partition {} is named twice", self.partition_name(one.group));
                 return Err(Refusal::new(ErrorCode::InvalidRequest, message));
             }
         }
@@ -116,7 +117,7 @@ impl Machine {
     fn check_move(&self, PartitionMove { group, replicas }: &PartitionMove) -> Result<(), Refusal> {
         let live = self.topics.get(&group.topic).filter(|topic| topic.state == TopicState::Live);
         let topic = live.ok_or_else(|| unknown_topic(group.topic))?;
-        let name = self.shown(*group);
+        let name = self.partition_name(*group);
         let Some(partition) = topic.partitions.get(group.partition.0 as usize) else {
             let (topic, count) = (&topic.name, topic.partitions.len());
             let message = format!("topic {topic} has {count} partitions, there is no {name}");
@@ -162,7 +163,9 @@ impl Machine {
         brokers.iter().filter_map(|id| self.brokers.get(id)).map(Broker::node).collect()
     }
 
-    pub(super) fn shown(&self, group: GroupId) -> String {
+    /// A partition's name for messages, such as `orders/0`, or its id if the topic is unknown.
+    #[must_use]
+    pub fn partition_name(&self, group: GroupId) -> String {
         match self.topics.get(&group.topic) {
             Some(topic) => format!("{}/{}", topic.name, group.partition),
             None => group.to_string(),

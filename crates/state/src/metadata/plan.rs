@@ -3,9 +3,13 @@
 //! A plan is a list of moves and changes nothing. It is made from the metadata, and from what only
 //! brokers know: who may be given replicas, and how many bytes partitions have.
 
+mod replication_factor;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tidelog_types::{BrokerId, GroupId, NodeId, TopicId};
+
+pub use replication_factor::change_replication_factor;
 
 use super::{Broker, Machine, PartitionMove};
 

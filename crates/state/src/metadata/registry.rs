@@ -185,7 +185,7 @@ impl Machine {
             Some((group, partition)) => refused(format!(
                 "{} has {} replicas, and without broker {id} {others} brokers take any: add a \
                  broker, or move it to fewer",
-                self.shown(group),
+                self.partition_name(group),
                 partition.replicas.len()
             )),
         }
@@ -222,7 +222,7 @@ impl Machine {
         let on = self.live_partitions().filter(|(_, partition)| partition.brokers().contains(&id));
         let on: Vec<GroupId> = on.map(|(group, _)| group).collect();
         if let Some(first) = on.first().filter(|_| !canary!(RemovedWhileNeeded)) {
-            let (first, more) = (self.shown(*first), on.len() - 1);
+            let (first, more) = (self.partition_name(*first), on.len() - 1);
             let more = if more > 0 { format!(" and of {more} more") } else { String::new() };
             let message = format!("broker {id} still holds a replica of {first}{more}");
             return Err(Refusal::new(ErrorCode::ReassignmentInProgress, message));

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_state::metadata::{
     BrokerSpec, ClusterId, Command, Grounds, LeaderReport, Machine, Outlook, Partition, Plan,
-    evacuate, outlook, rebalance, widen,
+    Refusal, change_replication_factor, evacuate, outlook, rebalance, widen,
 };
 use tidelog_types::{
-    BrokerId, FeatureLevel, GroupId, Incarnation, LogIndex, LogPosition, Term, Timestamp, TopicId,
+    BrokerId, ErrorCode, FeatureLevel, GroupId, Incarnation, LogIndex, LogPosition, Term,
+    Timestamp, TopicId,
 };
 
 use crate::dice::{Dice, seeds};
@@ -264,4 +265,73 @@ fn what_is_foretold_is_what_is_done() {
     let told = &outlook(&after, &from, &live, &live)[&BrokerId(2)];
     assert_eq!(told.moving, counts(&before, <[_]>::to_vec)[1] as u32);
     assert_eq!(told.replicas, 0);
+}
+
+/// Plans a replication factor for topic `t0`, with these brokers alive.
+fn plan_factor(machine: &Machine, factor: u32, live: &BTreeSet<BrokerId>) -> Result<Plan, Refusal> {
+    let grounds = Grounds { takers: live, bytes: &BTreeMap::new(), moves_max: 1 };
+    change_replication_factor(machine, machine.topic_by_name("t0").unwrap(), factor, live, grounds)
+}
+
+fn with_factor(machine: &Machine, factor: u32) -> Machine {
+    plan(machine, &BTreeMap::new(), |machine, _| {
+        plan_factor(machine, factor, &all(machine)).unwrap()
+    })
+}
+
+fn replicas_of(machine: &Machine, topic: &str) -> Vec<Vec<BrokerId>> {
+    let partitions = &machine.topic_by_name(topic).unwrap().partitions;
+    partitions.iter().map(|partition| partition.replicas.clone()).collect()
+}
+
+#[test]
+fn a_new_replication_factor_keeps_leaders_and_balance_and_other_topics() {
+    let before = cluster(&[None; 6], &[24, 6], &[]);
+    for factor in 1..=6 {
+        let after = with_factor(&before, factor);
+        for (old, new) in replicas_of(&before, "t0").iter().zip(replicas_of(&after, "t0")) {
+            assert_eq!((new.len(), new[0]), (factor as usize, old[0]));
+            let kept = new.iter().filter(|id| old.contains(id)).count();
+            assert_eq!(kept, old.len().min(new.len()), "{old:?} to {new:?} copies too much");
+        }
+        let held = counts(&after, <[_]>::to_vec);
+        assert!(spread(&held) <= 2, "factor {factor}: {held:?}");
+        assert_eq!(replicas_of(&after, "t1"), replicas_of(&before, "t1"));
+        assert_eq!(plan_factor(&after, factor, &all(&after)).unwrap().moves, []);
+    }
+}
+
+#[test]
+fn a_new_replication_factor_spreads_replicas_over_racks() {
+    let racks = [Some("a"), Some("a"), Some("a"), Some("b"), Some("b")];
+    let before = cluster(&racks, &[20], &[]);
+    for (factor, per_rack) in [(2, 1), (4, 2)] {
+        for replicas in replicas_of(&with_factor(&before, factor), "t0") {
+            let in_a = replicas.iter().filter(|id| id.0 <= 3).count();
+            assert_eq!(in_a, per_rack, "{replicas:?}");
+        }
+    }
+}
+
+#[test]
+fn a_lower_replication_factor_removes_dead_and_joining_replicas_first() {
+    let machine = cluster(&[None; 3], &[6], &[None]);
+    let live = BTreeSet::from([1, 3, 4].map(BrokerId));
+    let moves = plan_factor(&machine, 2, &live).unwrap().moves;
+    assert_eq!(moves.len(), 6);
+    assert!(moves.iter().all(|one| !one.replicas.contains(&BrokerId(2))), "{moves:?}");
+
+    let undone = with_factor(&with_factor(&machine, 4), 3);
+    assert_eq!(replicas_of(&undone, "t0"), replicas_of(&machine, "t0"));
+}
+
+#[test]
+fn a_replication_factor_needs_enough_live_brokers() {
+    let machine = cluster(&[None; 3], &[2], &[None]);
+    let live = BTreeSet::from([1, 2, 3].map(BrokerId));
+    for (factor, words) in [(0, "1 to 15"), (16, "1 to 15"), (4, "t0/0 can have at most 3")] {
+        let refusal = plan_factor(&machine, factor, &live).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::InvalidReplicationFactor);
+        assert!(refusal.message.contains(words), "{refusal}");
+    }
 }

@@ -1,0 +1,197 @@
+//! Rules that a broker checks before it proposes a command.
+//!
+//! These rules are not part of [`Machine::apply`]. Logs hold commands that break them, and older
+//! brokers accept such commands, so rejecting one while applying it would make replicas diverge.
+//! The price is that two concurrent requests can each pass and together break a rule. A rule here
+//! must therefore only catch mistakes: no invariant may depend on it.
+
+use tidelog_types::ErrorCode;
+
+use super::config::resolve;
+use super::{
+    Command, ConfigChange, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue, Machine, Refusal,
+};
+
+impl Machine {
+    /// Checks that a command from a client doesn't set configs that contradict each other.
+    ///
+    /// A contradiction that already exists doesn't block changes to other configs. Unknown topics and
+    /// invalid keys or values pass this check, because applying the command rejects them.
+    ///
+    /// # Errors
+    /// `INVALID_CONFIG` if `min.compaction.lag.ms` would exceed `max.compaction.lag.ms`, in a topic
+    /// or in the cluster's defaults.
+    pub fn admit(&self, command: &Command) -> Result<(), Refusal> {
+        match command {
+            Command::CreateTopic { configs, .. } => {
+                let pairs = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
+                self.admit_topic_configs(&ConfigOverrides::default(), pairs)
+            }
+            Command::SetConfigs { scope: ConfigScope::Topic(id), changes } => {
+                let Some(topic) = self.topic(*id) else { return Ok(()) };
+                self.admit_topic_configs(&topic.configs, pairs(changes))
+            }
+            Command::SetConfigs { scope: ConfigScope::Cluster, changes } => {
+                self.admit_defaults(changes)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn admit_topic_configs<'a>(
+        &self,
+        before: &ConfigOverrides,
+        changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<(), Refusal> {
+        let Some(after) = changed(before, changes) else { return Ok(()) };
+        let lags = |topic| CompactionLags::resolve(&self.configs, topic);
+        lags(before).check_change_to(lags(&after)).map_err(invalid_config)
+    }
+
+    /// Checks the defaults, and then every topic: a topic may set one lag and inherit the other.
+    fn admit_defaults(&self, changes: &[ConfigChange]) -> Result<(), Refusal> {
+        let Some(after) = changed(&self.configs, pairs(changes)) else { return Ok(()) };
+        let check = |topic: &ConfigOverrides| {
+            let lags = |defaults| CompactionLags::resolve(defaults, topic);
+            lags(&self.configs).check_change_to(lags(&after))
+        };
+        check(&ConfigOverrides::default()).map_err(invalid_config)?;
+        self.live_topics().try_for_each(|topic| {
+            check(&topic.configs)
+                .map_err(|problem| invalid_config(format!("topic {}: {problem}", topic.name)))
+        })
+    }
+}
+
+/// The effective `min.compaction.lag.ms` and `max.compaction.lag.ms`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct CompactionLags {
+    min_ms: i64,
+    max_ms: i64,
+}
+
+impl CompactionLags {
+    fn resolve(defaults: &ConfigOverrides, topic: &ConfigOverrides) -> Self {
+        let mut lags = Self::default();
+        for entry in resolve(defaults, topic) {
+            match (entry.key, entry.value) {
+                (ConfigKey::MinCompactionLagMs, ConfigValue::Number(ms)) => lags.min_ms = ms,
+                (ConfigKey::MaxCompactionLagMs, ConfigValue::Number(ms)) => lags.max_ms = ms,
+                _ => {}
+            }
+        }
+        lags
+    }
+
+    fn check_change_to(self, after: Self) -> Result<(), String> {
+        let Self { min_ms, max_ms } = after;
+        if after == self || min_ms <= max_ms {
+            return Ok(());
+        }
+        Err(format!(
+            "min.compaction.lag.ms ({min_ms}) must not exceed max.compaction.lag.ms ({max_ms})"
+        ))
+    }
+}
+
+/// The configs after the changes, or `None` if a change is invalid.
+fn changed<'a>(
+    before: &ConfigOverrides,
+    changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+) -> Option<ConfigOverrides> {
+    let mut after = before.clone();
+    after.change(changes).is_ok().then_some(after)
+}
+
+fn pairs(changes: &[ConfigChange]) -> impl Iterator<Item = (&str, Option<&str>)> {
+    changes.iter().map(|change| (change.key.as_str(), change.value.as_deref()))
+}
+
+fn invalid_config(message: String) -> Refusal {
+    Refusal::new(ErrorCode::InvalidConfig, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use tidelog_types::{BrokerId, FeatureLevel, Incarnation, LogPosition, Timestamp, TopicId};
+
+    use super::*;
+    use crate::metadata::{BrokerSpec, ClusterId};
+
+    const MIN: &str = "min.compaction.lag.ms";
+    const MAX: &str = "max.compaction.lag.ms";
+    const ORDERS: TopicId = TopicId(300);
+
+    fn apply(machine: &mut Machine, command: &Command) {
+        let last = machine.applied().unwrap_or_default();
+        let next = LogPosition { index: last.index.next(), ..last };
+        machine.apply(next, command, Timestamp(0)).reply.unwrap();
+    }
+
+    fn cluster() -> Machine {
+        let broker = BrokerSpec {
+            id: BrokerId(1),
+            incarnation: Incarnation(1),
+            rack: None,
+            addresses: Vec::new(),
+            software: None,
+        };
+        let (cluster, level) = (ClusterId(1), FeatureLevel::FIRST);
+        let mut machine = Machine::new();
+        apply(&mut machine, &Command::FormCluster { cluster, level, brokers: vec![broker] });
+        machine.feature_level = FeatureLevel::COMPACTION;
+        machine
+    }
+
+    fn create(configs: &[(&str, &str)]) -> Command {
+        Command::CreateTopic {
+            topic: ORDERS,
+            name: "orders".to_owned(),
+            partitions: None,
+            replication_factor: None,
+            configs: configs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
+            rotation: 0,
+            unreachable: Vec::new(),
+        }
+    }
+
+    fn set(scope: ConfigScope, key: &str, value: Option<&str>) -> Command {
+        let change = ConfigChange { key: key.to_owned(), value: value.map(str::to_owned) };
+        Command::SetConfigs { scope, changes: vec![change] }
+    }
+
+    #[test]
+    fn a_new_topic_needs_a_min_lag_of_at_most_the_max() {
+        let machine = cluster();
+        assert_eq!(machine.admit(&create(&[(MIN, "5"), (MAX, "5")])), Ok(()));
+        let refusal = machine.admit(&create(&[(MAX, "5"), (MIN, "6")])).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::InvalidConfig);
+        assert_eq!(refusal.message, format!("{MIN} (6) must not exceed {MAX} (5)"));
+    }
+
+    #[test]
+    fn inherited_lags_count_in_both_directions() {
+        let (mut machine, topic) = (cluster(), ConfigScope::Topic(ORDERS));
+        apply(&mut machine, &create(&[(MIN, "100")]));
+        let refusal = machine.admit(&set(ConfigScope::Cluster, MAX, Some("50"))).unwrap_err();
+        assert!(refusal.message.starts_with("topic orders: "), "{refusal}");
+
+        apply(&mut machine, &set(topic, MAX, Some("200")));
+        let lower_default = set(ConfigScope::Cluster, MAX, Some("50"));
+        assert_eq!(machine.admit(&lower_default), Ok(()));
+        apply(&mut machine, &lower_default);
+        assert!(machine.admit(&set(topic, MAX, None)).is_err(), "it would inherit 50");
+        assert!(machine.admit(&set(ConfigScope::Cluster, MIN, Some("51"))).is_err());
+    }
+
+    #[test]
+    fn a_stored_contradiction_is_replayed_and_blocks_no_other_change() {
+        let (mut machine, topic) = (cluster(), ConfigScope::Topic(ORDERS));
+        apply(&mut machine, &create(&[(MIN, "100"), (MAX, "5")]));
+        for scope in [topic, ConfigScope::Cluster] {
+            assert_eq!(machine.admit(&set(scope, "retention.ms", Some("1000"))), Ok(()));
+        }
+        assert!(machine.admit(&set(topic, MIN, Some("99"))).is_err());
+        assert_eq!(machine.admit(&set(topic, MIN, None)), Ok(()));
+    }
+}

@@ -1,0 +1,124 @@
+//! Plans the moves that change a topic's replication factor.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use tidelog_types::{BrokerId, ErrorCode};
+
+use super::{Board, Grounds, Plan};
+use crate::metadata::{Machine, Partition, REPLICATION_FACTOR_MAX, Refusal, Topic};
+
+/// Plans the moves that give every partition of `topic` exactly `factor` replicas.
+///
+/// Replicas are only added or only removed, so no more data is copied than necessary. A new replica
+/// goes to the rack with the fewest replicas of the partition, and there to the least loaded broker.
+/// Replicas are removed in this order:
+///
+/// 1. on a broker that is not in `live`,
+/// 2. still catching up,
+/// 3. on a broker that takes no new replicas, because it is draining or low on disk space,
+/// 4. in the rack with the most replicas of the partition,
+/// 5. not the preferred leader,
+/// 6. on the most loaded broker.
+///
+/// The plan covers the whole topic, whatever `grounds.moves_max` is.
+///
+/// # Errors
+/// If the factor is out of range, a partition hasn't elected its first leader, or too few brokers can
+/// take a replica.
+pub fn change_replication_factor(
+    machine: &Machine,
+    topic: &Topic,
+    factor: u32,
+    live: &BTreeSet<BrokerId>,
+    grounds: Grounds<'_>,
+) -> Result<Plan, Refusal> {
+    check_request(topic, factor)?;
+    let factor = factor as usize;
+    let mut board = Board::new(machine, grounds);
+    for at in 0..board.places.len() {
+        let group = board.places[at].group;
+        let Some(partition) = machine.partition(group).filter(|_| group.topic == topic.id) else {
+            continue;
+        };
+        while board.places[at].replicas.len() > factor {
+            let position = board.least_useful(at, partition, live);
+            board.remove(at, position);
+        }
+        while board.places[at].replicas.len() < factor {
+            let new = board.best_for(at, None);
+            board.add(at, new.ok_or_else(|| board.too_few_brokers(at, factor, machine))?);
+        }
+    }
+    Ok(board.plan())
+}
+
+fn check_request(topic: &Topic, factor: u32) -> Result<(), Refusal> {
+    if !(1..=REPLICATION_FACTOR_MAX).contains(&factor) {
+        let message =
+            format!("the replication factor must be 1 to {REPLICATION_FACTOR_MAX}, not {factor}");
+        return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
+    }
+    if let Some(partition) = topic.partitions.iter().position(Partition::is_creating) {
+        let message = format!("{}/{partition} has not elected its first leader yet", topic.name);
+        return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
+    }
+    Ok(())
+}
+
+impl Board<'_> {
+    /// The position of the replica to remove next.
+    fn least_useful(&self, at: usize, partition: &Partition, live: &BTreeSet<BrokerId>) -> usize {
+        let usefulness = |(position, id): &(usize, &BrokerId)| {
+            let is_voter = partition.voters.iter().any(|node| node.broker == **id);
+            let load = self.loads.get(id).map(|load| (load.replicas, load.bytes));
+            let in_rack = self.in_rack_of(at, **id, None);
+            let is_preferred_leader = *position == 0;
+            let (is_live, takes_replicas) = (live.contains(id), load.is_some());
+            (
+                is_live,
+                is_voter,
+                takes_replicas,
+                Reverse(in_rack),
+                is_preferred_leader,
+                Reverse(load),
+            )
+        };
+        let replicas = self.places[at].replicas.iter().enumerate();
+        replicas.min_by_key(usefulness).expect("a partition has a replica").0
+    }
+
+    /// Removes a replica. If it was the preferred leader, the next replica takes that role.
+    fn remove(&mut self, at: usize, position: usize) {
+        let (old, bytes) = (self.places[at].replicas[position], self.places[at].bytes);
+        self.change(at, |replicas| replicas.retain(|id| *id != old));
+        let leaders = u64::from(position == 0);
+        if let Some(load) = self.loads.get_mut(&old) {
+            load.replicas -= 1;
+            load.bytes -= bytes;
+            load.leaders -= leaders;
+        }
+        if let Some(load) = self.loads.get_mut(&self.places[at].replicas[0]) {
+            load.leaders += leaders;
+        }
+    }
+
+    /// Explains why a partition that already uses every eligible broker cannot reach `factor`.
+    fn too_few_brokers(&self, at: usize, factor: usize, machine: &Machine) -> Refusal {
+        let place = &self.places[at];
+        let name = machine.partition_name(place.group);
+        let deleting = place.barred.iter().filter(|id| self.loads.contains_key(id)).count();
+        let possible = place.replicas.len() + deleting;
+        if possible >= factor {
+            let message =
+                format!("a broker is still deleting its old replica of {name}: try again");
+            return Refusal::new(ErrorCode::ReassignmentInProgress, message);
+        }
+        let message = format!(
+            "cannot raise the replication factor to {factor}: {name} can have at most {possible} \
+             replicas, because a new replica needs a live broker that is not draining and has free \
+             disk space"
+        );
+        Refusal::new(ErrorCode::InvalidReplicationFactor, message)
+    }
+}
