@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tidelog_proto::v1::{Error, LeaderHint};
 use tidelog_raft::{CommandError, Leadership, Metadata, Node, PeerStatus, Progress, Role};
-use tidelog_state::metadata::{Broker, Command, Machine, Outcome, Software, decode_reply};
+use tidelog_state::metadata::{Broker, Command, Machine, Outcome, Refusal, Software, decode_reply};
 use tidelog_types::{BrokerId, ErrorCode, GroupId, LogIndex, NodeId, PartitionId, TopicId};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -237,15 +237,15 @@ impl Cluster {
     pub(crate) fn not_leader(&self, group: GroupId, listener: ListenerName) -> Error {
         // A leader that is not ready, or lost its quorum, knows no better one.
         let hint = self.hint(group, listener).filter(|hint| hint.broker() != self.me.broker);
-        let me = self.me.broker;
+        let (me, name) = (self.me.broker, self.machine.borrow().partition_name(group));
         let message = match &hint {
             Some(hint) => {
                 format!(
-                    "broker {me} does not lead partition {group}, broker {} does",
+                    "broker {me} does not lead partition {name}, broker {} does",
                     hint.broker_id
                 )
             }
-            None => format!("partition {group} has no leader that broker {me} knows of"),
+            None => format!("partition {name} has no leader that broker {me} knows of"),
         };
         Error::new(ErrorCode::NotLeader, message).with_leader(hint)
     }
@@ -297,7 +297,7 @@ impl Cluster {
         let response = self.ask_controller(&request, deadline).await?;
         let reply = decode_reply(&response.reply)
             .map_err(|err| Error::new(ErrorCode::UnknownServerError, err.to_string()))?;
-        let outcome = reply.map_err(|refusal| Error::new(refusal.code, refusal.message))?;
+        let outcome = reply.map_err(rejected)?;
         self.reach(LogIndex(response.applied), deadline).await?;
         Ok(outcome)
     }
@@ -408,6 +408,11 @@ impl Cluster {
             format!("broker {} at {address}: {}", leader.broker, status.message())
         })
     }
+}
+
+/// Converts the metadata's rejection of a command to the error for the client.
+pub(crate) fn rejected(refusal: Refusal) -> Error {
+    Error::new(refusal.code, refusal.message)
 }
 
 /// The answer of the metadata group to some other command: a bug.

@@ -26,7 +26,7 @@ use tracing::{error, info, warn};
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::config::{Config, LimitsConfig};
 use crate::hosted::{Replica, ReplicaState, Takes};
-use crate::repair;
+use crate::{log_names, repair};
 
 /// Replicas opened at a time: new ones share syncs. Fewer: more syncs. More: reads from disk wait longer behind them.
 const OPENED_AT_A_TIME: usize = 64;
@@ -55,6 +55,8 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
             is_fresh = news.is_ok();
             machine = cluster.machine();
         }
+        // Publish the names first, so that the log names a new replica from its first line on.
+        log_names::publish(&machine);
         let done = reconcile(&cluster, &config, &machine, is_fresh).await;
         if !done {
             sleep(AGAIN_AFTER).await;
@@ -318,8 +320,8 @@ async fn delete(cluster: &Arc<Cluster>, machine: &Machine) -> bool {
     if topics.is_empty() {
         return false;
     }
-    for topic in &topics {
-        info!(id = %topic, "deleted the replicas of a topic");
+    for topic in topics.iter().filter_map(|id| machine.topic(*id)) {
+        info!(topic = %topic.name, id = %topic.id, "deleted the replicas of a topic");
     }
     let report = Command::ReportDeleted { node: cluster.me, topics };
     let reported = cluster.propose(&report, Instant::now() + REPORT_TIMEOUT).await;

@@ -196,7 +196,7 @@ impl AdminService for Api {
 
 impl Api {
     /// A place among the calls of this service.
-    fn enter(&self) -> Result<Place, Error> {
+    pub(super) fn enter(&self) -> Result<Place, Error> {
         let calls = &self.core.counters.admin_calls;
         calls.enter(limits::ADMIN_CALLS_MAX as u64).ok_or_else(|| {
             let message = "too many calls of the admin service at a time";
@@ -331,6 +331,9 @@ impl Api {
         let report = cluster.node.scrub(group, rate).await;
         let report =
             report.ok_or_else(|| out("the replica left its group meanwhile".to_owned()))?;
+        let damaged = report.mended.len() + report.stepped_out.len() + report.left.len();
+        let (topic, partition) = (asked.topic, asked.partition);
+        info!(topic, partition, bytes = report.bytes, damaged, "scrubbed a replica on request");
         Ok(ScrubPartitionResponse {
             bytes: report.bytes,
             mended: report.mended,

@@ -29,7 +29,10 @@ impl Api {
         let command = Command::DrainBroker { broker, draining };
         match cluster.propose(&command, deadline).await? {
             Outcome::BrokerDrains { replicas } => {
-                info!(%broker, draining, replicas, "a broker is to be drained, or no more");
+                match draining {
+                    true => info!(%broker, replicas, "drain started"),
+                    false => info!(%broker, replicas, "drain cancelled"),
+                }
                 Ok(DrainBrokerResponse { replicas })
             }
             other => Err(unexpected(&other)),

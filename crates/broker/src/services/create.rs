@@ -15,7 +15,7 @@ use tracing::info;
 use super::admin::admin_deadline;
 use super::{Api, at_most, invalid};
 use crate::access::{Operation, Resource};
-use crate::cluster::{Cluster, unexpected};
+use crate::cluster::{Cluster, rejected, unexpected};
 use crate::limits;
 
 impl Api {
@@ -47,13 +47,16 @@ impl Api {
         let name = new.name.clone();
         // Where the metadata have a leader the others are up as well, and it shows who is not: new replicas keep off those.
         cluster.catch_up(deadline).await?;
+        let configs = format_changes(&config_changes(new.configs.clone()));
         let command = self.creation(cluster, new)?;
+        cluster.machine().admit(&command).map_err(rejected)?;
         if validate_only {
             let outcome = self.rehearse(&cluster.machine(), &command)?;
             return created(outcome).map(|topic| CreatedTopic { id: String::new(), ..topic });
         }
         let topic = created(cluster.propose(&command, deadline).await?)?;
-        info!(topic = name, id = topic.id, partitions = topic.partitions, "created a topic");
+        let CreatedTopic { id, partitions, replication_factor } = &topic;
+        info!(topic = name, id, partitions, replication_factor, configs, "created a topic");
         Ok(topic)
     }
 
@@ -76,7 +79,7 @@ impl Api {
     /// What the command would come to, on a copy of the machine.
     pub(super) fn rehearse(&self, machine: &Machine, command: &Command) -> Result<Outcome, Error> {
         let outcome = machine.rehearse(command, self.core.env.node.clock.now());
-        outcome.map_err(|refusal| Error::new(refusal.code, refusal.message))
+        outcome.map_err(rejected)
     }
 
     pub(super) async fn partitions_created(
@@ -179,16 +182,31 @@ impl Api {
         self.allow(Operation::Alter, Resource::Topic(&wanted.topic))?;
         cluster.catch_up(deadline).await?;
         let topic = cluster.find_fresh(&wanted.topic, 0, "").await?.topic;
-        let change = |config: ConfigValue| ConfigChange { key: config.name, value: config.value };
-        let changes = wanted.configs.into_iter().map(change).collect();
+        let changes = config_changes(wanted.configs);
+        let configs = format_changes(&changes);
         let command = Command::SetConfigs { scope: ConfigScope::Topic(topic), changes };
+        cluster.machine().admit(&command).map_err(rejected)?;
         if validate_only {
             return self.rehearse(&cluster.machine(), &command).map(|_| ());
         }
         cluster.propose(&command, deadline).await?;
-        info!(topic = wanted.topic, "changed configs of a topic");
+        info!(topic = wanted.topic, configs, "changed configs of a topic");
         Ok(())
     }
+}
+
+/// Converts the config changes of a request.
+pub(super) fn config_changes(configs: Vec<ConfigValue>) -> Vec<ConfigChange> {
+    let change = |config: ConfigValue| ConfigChange { key: config.name, value: config.value };
+    configs.into_iter().map(change).collect()
+}
+
+/// Formats config changes for the log, as in `retention.ms=1000 segment.ms=(unset)`.
+pub(super) fn format_changes(changes: &[ConfigChange]) -> String {
+    let format = |ConfigChange { key, value }: &ConfigChange| {
+        format!("{key}={}", value.as_deref().unwrap_or("(unset)"))
+    };
+    changes.iter().map(format).collect::<Vec<_>>().join(" ")
 }
 
 fn created(outcome: Outcome) -> Result<CreatedTopic, Error> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_proto::v1::{ClusterHealthResponse, HealthStatus, TopicPartition};
+use tidelog_proto::v1::{ClusterHealthResponse, HealthStatus, OneWayLink, TopicPartition};
 use tidelog_raft::Role;
 use tidelog_state::metadata::Partition;
 use tidelog_types::{BrokerId, GroupId, NodeId, PartitionId};
@@ -18,6 +18,9 @@ const LAG_ENTRIES_MAX: u64 = 10_000;
 
 /// Partitions that are looked at before others have their turn.
 const PARTITIONS_AT_A_TIME: u32 = 256;
+
+/// One-way links that the summary names. The response lists all of them.
+const SUMMARY_LINKS_MAX: usize = 4;
 
 /// Partitions of one kind: all counted, some named.
 #[derive(Default)]
@@ -85,9 +88,11 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
     let ids = |nodes: BTreeSet<NodeId>| nodes.iter().map(|node| node.broker.0).collect::<Vec<_>>();
     let (low, off) = (ids(cluster.node.low_on_space()), ids(cluster.node.clocks_off()));
     let controller = cluster.controller().filter(|node| live.contains(&node.broker));
+    let one_way = one_way_links(cluster);
+    let has_broker_problem = !dead.is_empty() || !low.is_empty() || !off.is_empty();
     let status = if controller.is_none() || leaderless.count > 0 {
         HealthStatus::Unavailable
-    } else if !dead.is_empty() || !low.is_empty() || !off.is_empty() || under.count > 0 {
+    } else if has_broker_problem || !one_way.is_empty() || under.count > 0 {
         HealthStatus::Degraded
     } else {
         HealthStatus::Healthy
@@ -97,7 +102,7 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
         status: status.into(),
         summary: format!(
             "{} of {brokers} brokers are alive; of {partitions} partitions {} have no leader and {} \
-             miss a replica{}{}{}",
+             miss a replica{}{}{}{}",
             brokers - dead.len(),
             leaderless.count,
             under.count,
@@ -111,6 +116,7 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
                 1 => "; the clock of 1 broker is far off".to_owned(),
                 off => format!("; the clocks of {off} brokers are far off"),
             },
+            summarize_links(&one_way),
             if controller.is_none() { "; the metadata group has no leader" } else { "" }
         ),
         broker_id: cluster.me.broker.0,
@@ -123,7 +129,25 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
         under_replicated: under.named,
         low_on_space_broker_ids: low,
         clock_off_broker_ids: off,
+        one_way_links: one_way,
         ..ClusterHealthResponse::default()
+    }
+}
+
+fn one_way_links(cluster: &Cluster) -> Vec<OneWayLink> {
+    let links = cluster.node.one_way_links().into_iter();
+    links.map(|link| OneWayLink { from_broker_id: link.from.0, to_broker_id: link.to.0 }).collect()
+}
+
+/// The part of the summary that names broken directions. It is empty if there are none.
+fn summarize_links(links: &[OneWayLink]) -> String {
+    let describe = |OneWayLink { from_broker_id, to_broker_id }: &OneWayLink| {
+        format!("; broker {from_broker_id} cannot connect to broker {to_broker_id}")
+    };
+    let named: String = links.iter().take(SUMMARY_LINKS_MAX).map(describe).collect();
+    match links.len().saturating_sub(SUMMARY_LINKS_MAX) {
+        0 => named,
+        more => format!("{named} (and {more} more)"),
     }
 }
 
@@ -158,4 +182,18 @@ pub(crate) fn is_under_replicated(
         *node != cluster.me && last.saturating_sub(matched) > LAG_ENTRIES_MAX
     };
     status.voters.iter().any(behind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_names_the_first_broken_directions() {
+        let link = |to_broker_id| OneWayLink { from_broker_id: 1, to_broker_id };
+        let links: Vec<_> = (2..=7).map(link).collect();
+        assert_eq!(summarize_links(&[]), "");
+        assert_eq!(summarize_links(&links[..1]), "; broker 1 cannot connect to broker 2");
+        assert!(summarize_links(&links).ends_with("connect to broker 5 (and 2 more)"));
+    }
 }

@@ -36,7 +36,7 @@ impl Api {
         if !request.validate_only {
             for item in &request.items {
                 let (topic, partition, replicas) = (&item.topic, item.partition, &item.replicas);
-                info!(topic, partition, ?replicas, "a partition is to be on these brokers");
+                info!(topic, partition, ?replicas, "reassigned a partition");
             }
         }
         Ok(MovePartitionsResponse { changed })

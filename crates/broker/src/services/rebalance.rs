@@ -56,13 +56,16 @@ impl Api {
         if !request.validate_only && !plan.moves.is_empty() {
             let partitions = plan.moves.len();
             cluster.propose(&Command::MovePartitions { moves: plan.moves }, deadline).await?;
-            info!(partitions, "partitions move so that brokers carry the same");
+            info!(partitions, "rebalance started");
+            for PlannedMove { topic, partition, replicas, .. } in &response.moves {
+                info!(topic, partition, ?replicas, "reassigned a partition");
+            }
         }
         Ok(response)
     }
 }
 
-fn planned_move(machine: &Machine, bytes: &Bytes, one: &PartitionMove) -> PlannedMove {
+pub(super) fn planned_move(machine: &Machine, bytes: &Bytes, one: &PartitionMove) -> PlannedMove {
     let ids = |replicas: &[BrokerId]| replicas.iter().map(|id| id.0).collect();
     let before = machine.partition(one.group).map(|partition| ids(&partition.replicas));
     PlannedMove {
@@ -87,7 +90,7 @@ fn planned_load(id: BrokerId, (before, after): &(Load, Load)) -> PlannedLoad {
 }
 
 /// The bytes of each partition's log: the most that any broker has of it.
-async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
+pub(super) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
     let others = cluster.live_brokers().into_iter().filter(|id| *id != cluster.me.broker);
     let told = join_all(others.map(|other| hosted_there(cluster, other))).await;
     let mut bytes = Bytes::new();

@@ -17,13 +17,14 @@ use tidelog_raft::{RecoverError, Standing};
 use tidelog_state::metadata::{Command, Machine, MembersReport};
 use tidelog_types::{BrokerId, GroupId, LogPosition, NodeId, Term};
 use tokio::time::{Instant, timeout_at};
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::admin::admin_deadline;
 use super::{Api, at_most, invalid, no_broker, topic_name};
 use crate::access::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::limits;
+use crate::mover::shown;
 
 /// Groups that begin anew at a time.
 const AT_A_TIME: usize = 16;
@@ -55,6 +56,7 @@ impl Api {
                 let within = deadline.saturating_duration_since(Instant::now());
                 let refused = |err: RecoverError| invalid(err.to_string());
                 let _turn = cluster.node.take_turn(within).map_err(refused)?;
+                info!(lost = shown(&lost), partitions = groups.len(), "unsafe recovery started");
                 let done = fence_and_go_on(&cluster, groups, &lost, deadline).await;
                 // Who is not told waits until the time is up.
                 drop(survey(&cluster, &lost, Some(Duration::ZERO), &[]).await);

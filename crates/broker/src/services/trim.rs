@@ -6,6 +6,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_types::{ErrorCode, Offset};
 use tokio::time::timeout_at;
+use tracing::info;
 
 use super::admin::admin_deadline;
 use super::produce::propose_error;
@@ -64,6 +65,7 @@ impl Api {
         if to > before.log_start {
             let trimmed = partition.trim(to).await;
             trimmed.map_err(|err| propose_error(self, cluster, group, &err))?;
+            info!(topic = name, partition = number, from = %before.log_start, %to, "trimmed a partition");
         }
         Ok(partition.now().progress.log_start)
     }

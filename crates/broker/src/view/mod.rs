@@ -27,6 +27,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 pub use map::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put};
+pub(crate) use rows::describe_configs;
 pub use sled_map::SledMaps;
 
 use crate::environment::Environment;

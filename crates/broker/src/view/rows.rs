@@ -73,8 +73,8 @@ fn joining(machine: &Machine, partition: &tidelog_state::metadata::Partition) ->
     target.filter(|node| !partition.voters.contains(node)).map(|node| node.broker.0).collect()
 }
 
-fn describe_topic(machine: &Machine, topic: &Topic) -> v1::TopicDescription {
-    let configs = machine.describe_configs(ConfigScope::Topic(topic.id));
+/// The effective configs of a topic or of the cluster, with their sources.
+pub(crate) fn describe_configs(machine: &Machine, scope: ConfigScope) -> Vec<v1::ConfigEntry> {
     let config = |entry: &tidelog_state::metadata::ConfigEntry| v1::ConfigEntry {
         name: entry.key.name().to_owned(),
         value: entry.value.to_string(),
@@ -84,6 +84,10 @@ fn describe_topic(machine: &Machine, topic: &Topic) -> v1::TopicDescription {
             ConfigSource::Topic => v1::ConfigSource::Topic.into(),
         },
     };
+    machine.describe_configs(scope).iter().flatten().map(config).collect()
+}
+
+fn describe_topic(machine: &Machine, topic: &Topic) -> v1::TopicDescription {
     let partition = |(number, partition): (usize, &tidelog_state::metadata::Partition)| {
         v1::PartitionDescription {
             partition: number as u32,
@@ -101,6 +105,6 @@ fn describe_topic(machine: &Machine, topic: &Topic) -> v1::TopicDescription {
         id: topic.id.to_string(),
         create_time_ms: topic.created.0,
         partitions: topic.partitions.iter().enumerate().map(partition).collect(),
-        configs: configs.iter().flatten().map(config).collect(),
+        configs: describe_configs(machine, ConfigScope::Topic(topic.id)),
     }
 }

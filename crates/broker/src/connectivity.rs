@@ -1,0 +1,64 @@
+//! Logs when another broker goes down or comes back, and when a link starts or stops working in only
+//! one direction. Every broker logs what it observes itself, once per change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_types::BrokerId;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::cluster::Cluster;
+
+/// How often links are checked. A change of liveness is noticed at once.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Logs changes until the broker stops.
+pub(crate) async fn log_changes(cluster: Arc<Cluster>) {
+    let mut liveness = cluster.node.liveness_changes();
+    let mut down_since = BTreeMap::new();
+    let mut one_way = BTreeSet::new();
+    loop {
+        log_brokers(&cluster, &mut down_since);
+        log_links(&cluster, &mut one_way);
+        tokio::select! {
+            biased;
+            changed = liveness.changed() => if changed.is_err() { return },
+            () = cluster.node.cadence().tick(POLL_INTERVAL) => {}
+        }
+    }
+}
+
+fn log_brokers(cluster: &Cluster, down_since: &mut BTreeMap<BrokerId, Instant>) {
+    for broker in cluster.dead_brokers() {
+        down_since.entry(broker).or_insert_with(|| {
+            warn!(%broker, "broker is down or unreachable");
+            Instant::now()
+        });
+    }
+    if down_since.is_empty() {
+        return;
+    }
+    let (machine, live) = (cluster.machine(), cluster.live_brokers());
+    down_since.retain(|broker, since| {
+        let is_back = live.contains(broker);
+        if is_back {
+            info!(%broker, down_ms = since.elapsed().as_millis() as u64, "broker is back");
+        }
+        !is_back && machine.broker(*broker).is_some()
+    });
+}
+
+fn log_links(cluster: &Cluster, known: &mut BTreeSet<(BrokerId, BrokerId)>) {
+    let links = cluster.node.one_way_links();
+    let current: BTreeSet<_> = links.iter().map(|link| (link.from, link.to)).collect();
+    for (from, to) in current.difference(known) {
+        warn!(%from, %to, "broker cannot connect to a peer that can connect to it");
+    }
+    // The link may also have failed in the other direction, so don't claim that it works again.
+    for (from, to) in known.difference(&current) {
+        info!(%from, %to, "link between brokers is no longer one-way");
+    }
+    *known = current;
+}

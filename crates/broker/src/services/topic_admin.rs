@@ -1,0 +1,112 @@
+//! `TopicAdminService`: the replication factor of a topic, and the cluster-wide topic defaults.
+//!
+//! Both use metadata commands that every broker version applies, so neither needs a feature level.
+
+use std::sync::Arc;
+
+use tidelog_proto::v1::topic_admin_service_server::TopicAdminService;
+use tidelog_proto::v1::{
+    AlterTopicDefaultsRequest, AlterTopicDefaultsResponse, ConfigEntry,
+    DescribeTopicDefaultsRequest, DescribeTopicDefaultsResponse, Error,
+    SetReplicationFactorRequest, SetReplicationFactorResponse,
+};
+use tidelog_state::metadata::{Command, ConfigScope, Grounds, change_replication_factor};
+use tonic::{Request, Response, Status};
+use tracing::info;
+
+use super::admin::admin_deadline;
+use super::create::{config_changes, format_changes};
+use super::rebalance::{bytes_of_partitions, planned_move};
+use super::{Api, unfinished};
+use crate::access::{Operation, Resource};
+use crate::cluster::{Cluster, rejected, unknown_topic};
+use crate::drainer::takers;
+use crate::view::describe_configs;
+
+#[tonic::async_trait]
+impl TopicAdminService for Api {
+    async fn set_replication_factor(
+        &self,
+        request: Request<SetReplicationFactorRequest>,
+    ) -> Result<Response<SetReplicationFactorResponse>, Status> {
+        let _permit = self.enter()?;
+        Ok(Response::new(self.change_replicas(request.into_inner()).await?))
+    }
+
+    async fn describe_topic_defaults(
+        &self,
+        _request: Request<DescribeTopicDefaultsRequest>,
+    ) -> Result<Response<DescribeTopicDefaultsResponse>, Status> {
+        let _permit = self.enter()?;
+        self.allow(Operation::Describe, Resource::Cluster)?;
+        let configs = topic_defaults(&*self.core.cluster()?);
+        Ok(Response::new(DescribeTopicDefaultsResponse { configs }))
+    }
+
+    async fn alter_topic_defaults(
+        &self,
+        request: Request<AlterTopicDefaultsRequest>,
+    ) -> Result<Response<AlterTopicDefaultsResponse>, Status> {
+        let _permit = self.enter()?;
+        Ok(Response::new(self.change_defaults(request.into_inner()).await?))
+    }
+}
+
+impl Api {
+    async fn change_replicas(
+        &self,
+        request: SetReplicationFactorRequest,
+    ) -> Result<SetReplicationFactorResponse, Error> {
+        let (name, factor) = (&request.topic, request.replication_factor);
+        self.allow(Operation::Alter, Resource::Topic(name))?;
+        let deadline = admin_deadline(request.timeout_ms)?;
+        let cluster = self.core.cluster()?;
+        let bytes = bytes_of_partitions(&cluster).await;
+        cluster.catch_up(deadline).await?;
+        let id = cluster.find(name, 0, "")?.topic;
+        let (machine, live) = (cluster.machine(), cluster.live_brokers());
+        let topic = machine.topic(id).cloned().ok_or_else(|| unknown_topic(name))?;
+        let takers = takers(&cluster, &machine, &live);
+        let snapshot = Arc::clone(&machine);
+        // Planning visits every partition of the cluster, so keep it off the async workers.
+        let planned = self.core.env.blocking(move || {
+            let grounds = Grounds { takers: &takers, bytes: &bytes, moves_max: usize::MAX };
+            (change_replication_factor(&snapshot, &topic, factor, &live, grounds), bytes)
+        });
+        let (plan, bytes) = planned.await.map_err(unfinished)?;
+        let moves = plan.map_err(rejected)?.moves;
+        let described = moves.iter().map(|one| planned_move(&machine, &bytes, one)).collect();
+        if !request.validate_only && !moves.is_empty() {
+            let partitions = moves.len();
+            cluster.propose(&Command::MovePartitions { moves }, deadline).await?;
+            info!(topic = name, factor, partitions, "changed the replication factor");
+        }
+        Ok(SetReplicationFactorResponse { moves: described })
+    }
+
+    async fn change_defaults(
+        &self,
+        request: AlterTopicDefaultsRequest,
+    ) -> Result<AlterTopicDefaultsResponse, Error> {
+        self.allow(Operation::Alter, Resource::Cluster)?;
+        let deadline = admin_deadline(request.timeout_ms)?;
+        let cluster = self.core.cluster()?;
+        cluster.catch_up(deadline).await?;
+        let changes = config_changes(request.configs);
+        let configs = format_changes(&changes);
+        let command = Command::SetConfigs { scope: ConfigScope::Cluster, changes };
+        let machine = cluster.machine();
+        machine.admit(&command).map_err(rejected)?;
+        if request.validate_only {
+            self.rehearse(&machine, &command)?;
+        } else {
+            cluster.propose(&command, deadline).await?;
+            info!(configs, "changed the topic defaults");
+        }
+        Ok(AlterTopicDefaultsResponse { configs: topic_defaults(&cluster) })
+    }
+}
+
+fn topic_defaults(cluster: &Cluster) -> Vec<ConfigEntry> {
+    describe_configs(&cluster.machine(), ConfigScope::Cluster)
+}
