@@ -125,7 +125,7 @@ impl Admin {
     }
 }
 
-fn planned_move(planned: v1::PlannedMove) -> Result<PlannedMove, Error> {
+pub(super) fn planned_move(planned: v1::PlannedMove) -> Result<PlannedMove, Error> {
     let ids = |ids: Vec<u32>| ids.into_iter().map(BrokerId).collect();
     let topic = topic_name("any", &planned.topic)?;
     Ok(PlannedMove {

@@ -199,15 +199,24 @@ impl Admin {
     /// # Errors
     /// When that broker does not answer.
     pub async fn out_of_service(&self, address: &str) -> Result<Vec<TopicPartition>, Error> {
+        let replicas = self.hosted_replicas(address).await?;
+        replicas.iter().filter(|replica| replica.out_of_service).map(partition_of).collect()
+    }
+
+    /// Returns the log size in bytes of each replica in service on the broker at `address`.
+    ///
+    /// # Errors
+    /// If that broker does not respond.
+    pub async fn replica_sizes(&self, address: &str) -> Result<Vec<(TopicPartition, u64)>, Error> {
+        let replicas = self.hosted_replicas(address).await?;
+        let in_service = replicas.iter().filter(|replica| !replica.out_of_service);
+        in_service.map(|replica| Ok((partition_of(replica)?, replica.log_bytes))).collect()
+    }
+
+    async fn hosted_replicas(&self, address: &str) -> Result<Vec<v1::HostedReplica>, Error> {
         let request = v1::DescribeReplicasRequest {};
         let ask = |channel| async move { admin(channel).describe_replicas(request).await };
-        let answer = self.cluster.ask(address, self.cluster.request_timeout(), ask).await?;
-        let out = answer.replicas.into_iter().filter(|replica| replica.out_of_service);
-        let named = out.map(|replica| {
-            let named = v1::TopicPartition { topic: replica.topic, partition: replica.partition };
-            TopicPartition::try_from(&named)
-        });
-        named.collect::<Result<_, _>>().map_err(Error::from)
+        Ok(self.cluster.ask(address, self.cluster.request_timeout(), ask).await?.replicas)
     }
 
     /// Changes what the broker at `address` logs, until it stops. Gives what it logged before.
@@ -220,6 +229,11 @@ impl Admin {
         let answer = self.cluster.ask(address, self.cluster.request_timeout(), ask).await?;
         Ok(answer.previous_filter)
     }
+}
+
+fn partition_of(replica: &v1::HostedReplica) -> Result<TopicPartition, Error> {
+    let named = v1::TopicPartition { topic: replica.topic.clone(), partition: replica.partition };
+    Ok(TopicPartition::try_from(&named)?)
 }
 
 fn describe_rafts(channel: Channel, partitions: Vec<v1::TopicPartition>) -> Answers<DescribedRaft> {

@@ -275,6 +275,8 @@ pub struct Health {
     pub low_on_space: Vec<BrokerId>,
     /// Brokers whose wall clock is more than an hour off those of most others: they go by the others'.
     pub clocks_off: Vec<BrokerId>,
+    /// Pairs of brokers that can connect in only one direction.
+    pub one_way_links: Vec<OneWayLink>,
     /// How many partitions there are.
     pub partitions: u32,
     /// Partitions without a leader; the first 1,000.
@@ -285,6 +287,16 @@ pub struct Health {
     pub under_replicated: Vec<TopicPartition>,
     /// How many partitions have a replica missing or far behind.
     pub under_replicated_count: u32,
+}
+
+/// A broken direction between two brokers. The opposite direction works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OneWayLink {
+    /// The broker that cannot open a connection.
+    pub from: BrokerId,
+    /// The broker that it cannot connect to.
+    pub to: BrokerId,
 }
 
 /// A broker that is gone, and what becomes of its replicas. Beyond its id nothing is known while the
@@ -546,6 +558,7 @@ impl Health {
             rebuild_after: health.rebuild_after_ms.map(Duration::from_millis),
             low_on_space: brokers(health.low_on_space_broker_ids),
             clocks_off: brokers(health.clock_off_broker_ids),
+            one_way_links: health.one_way_links.into_iter().map(OneWayLink::from).collect(),
             partitions: health.partitions,
             leaderless: partitions(&health.leaderless)?,
             leaderless_count: health.leaderless_count,
@@ -553,6 +566,12 @@ impl Health {
             under_replicated_count: health.under_replicated_count,
             summary: health.summary,
         })
+    }
+}
+
+impl From<v1::OneWayLink> for OneWayLink {
+    fn from(link: v1::OneWayLink) -> Self {
+        Self { from: BrokerId(link.from_broker_id), to: BrokerId(link.to_broker_id) }
     }
 }
 

@@ -12,6 +12,7 @@ mod groups;
 mod moves;
 mod recover;
 mod stop;
+mod topic_admin;
 mod topics;
 mod trim;
 
@@ -30,8 +31,8 @@ use tonic::{Response, Status};
 pub use brokers::{PlannedLoad, PlannedMove, Rebalance};
 pub use facts::{
     BrokerFacts, ClusterFacts, ConfigFacts, ConfigSource, CreatedTopic, Health, HealthStatus,
-    LeaderFacts, ListedOffset, Listener, NewTopic, OffsetAt, OutageFacts, PartitionFacts,
-    RaftFacts, ReplicaFacts, ScrubFacts, SoftwareFacts, TopicFacts, TopicSummary,
+    LeaderFacts, ListedOffset, Listener, NewTopic, OffsetAt, OneWayLink, OutageFacts,
+    PartitionFacts, RaftFacts, ReplicaFacts, ScrubFacts, SoftwareFacts, TopicFacts, TopicSummary,
 };
 pub use features::{FeatureFacts, Finalized};
 

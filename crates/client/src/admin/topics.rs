@@ -303,8 +303,16 @@ impl Admin {
     where
         R: Send + 'static,
     {
+        self.change_over(|channel, timeout_ms| call(admin(channel), timeout_ms)).await
+    }
+
+    /// Like [`Admin::change`], for a call to any service on the channel.
+    pub(super) async fn change_over<R: Send + 'static>(
+        &self,
+        call: impl Fn(Channel, u32) -> Answer<R>,
+    ) -> Result<R, Error> {
         let call = |channel, _: &[usize], timeout_ms| {
-            let answer = call(admin(channel), timeout_ms);
+            let answer = call(channel, timeout_ms);
             async move { Ok(answer.await?.map(|answer| vec![answer])) }.boxed()
         };
         let mut results = self.at_controller(1, call, |answer, _| Ok(answer)).await?;
