@@ -18,6 +18,7 @@ use clap::Subcommand;
 pub(crate) use brokers::look as brokers;
 pub(crate) use health::look as health;
 pub(crate) use info::look as info;
+pub(crate) use rebalance::{MOVES, Move};
 
 use crate::Failure;
 use crate::args::Globals;
@@ -33,10 +34,12 @@ pub(crate) enum ClusterCommand {
     /// Tell whether a broker may be stopped without harm; exit with 10 if it is needed
     CanStop(can_stop::CanStopArgs),
     /// List the brokers
+    #[command(visible_alias = "ls")]
     Brokers,
     /// Move all replicas of a broker to others, while they are used
     Drain(drain::DrainArgs),
     /// Take a drained broker out of the cluster, for good
+    #[command(visible_alias = "rm")]
     Remove(remove::RemoveArgs),
     /// Spread replicas and leaders evenly over the brokers
     Rebalance(rebalance::RebalanceArgs),

@@ -52,11 +52,19 @@ pub(crate) struct HealthView {
     rebuild_after_ms: Option<u64>,
     low_on_space: Vec<u32>,
     clocks_off: Vec<u32>,
+    one_way_links: Vec<OneWayLink>,
     partitions: u32,
     leaderless_count: u32,
     under_replicated_count: u32,
     leaderless: Vec<String>,
     under_replicated: Vec<String>,
+}
+
+/// Broker `from` cannot connect to broker `to`, although the opposite direction works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+struct OneWayLink {
+    from: u32,
+    to: u32,
 }
 
 pub(super) async fn run(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure> {
@@ -118,6 +126,7 @@ impl From<Health> for HealthView {
             _ => "unavailable",
         };
         let names = |list: &[TopicPartition]| list.iter().map(ToString::to_string).collect();
+        let links = health.one_way_links.iter();
         Self {
             healthy: health.status == HealthStatus::Healthy,
             status,
@@ -129,6 +138,9 @@ impl From<Health> for HealthView {
             rebuild_after_ms: health.rebuild_after.map(|after| after.as_millis() as u64),
             low_on_space: health.low_on_space.into_iter().map(|broker| broker.0).collect(),
             clocks_off: health.clocks_off.into_iter().map(|broker| broker.0).collect(),
+            one_way_links: links
+                .map(|link| OneWayLink { from: link.from.0, to: link.to.0 })
+                .collect(),
             partitions: health.partitions,
             leaderless_count: health.leaderless_count,
             under_replicated_count: health.under_replicated_count,
@@ -173,9 +185,20 @@ impl HealthView {
         let page = Page::new()
             .verdict(self.healthy, format!("{}: {}", self.status, self.summary))
             .facts(facts.into_iter().filter(|(_, names)| !names.is_empty()));
+        let page = self.one_way_links.iter().fold(page, |page, link| page.sentence(link.line()));
         self.outages
             .iter()
             .fold(page, |page, outage| page.sentence(outage.line(self.rebuild_after_ms, now, zone)))
+    }
+}
+
+impl OneWayLink {
+    fn line(self) -> String {
+        let Self { from, to } = self;
+        format!(
+            "broker {from} cannot connect to broker {to}, but the opposite direction works: check \
+             firewalls and the internal address of broker {to}"
+        )
     }
 }
 
@@ -200,6 +223,16 @@ mod tests {
         let shown = format!("{:?}", bad.page(now(), Zone::Utc));
         assert!(shown.contains("dead brokers") && shown.contains("\"2 3\""), "{shown}");
         assert_eq!(bad.exit(), ExitCode::from(10));
+    }
+
+    #[test]
+    fn a_broken_direction_is_named_in_text_and_json() {
+        let one_way_links = vec![OneWayLink { from: 1, to: 2 }];
+        let health = HealthView { status: "degraded", one_way_links, ..HealthView::default() };
+        let text = health.page(now(), Zone::Utc).to_plain();
+        assert!(text.contains("\nbroker 1 cannot connect to broker 2, "), "{text}");
+        let json = serde_json::to_value(&health).unwrap();
+        assert_eq!(json["one_way_links"], serde_json::json!([{"from": 1, "to": 2}]));
     }
 
     #[test]

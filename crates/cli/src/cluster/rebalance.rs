@@ -21,7 +21,8 @@ pub(crate) struct RebalanceArgs {
     dry_run: bool,
 }
 
-const MOVES: &[Column] = &[
+/// The columns of [`Move::cells`].
+pub(crate) const MOVES: &[Column] = &[
     Column::text("PARTITION"),
     Column::text("REPLICAS"),
     Column::text("THEN"),
@@ -42,8 +43,9 @@ struct Plan {
     brokers: Vec<Load>,
 }
 
+/// A planned change of a partition's replicas.
 #[derive(Debug, Serialize)]
-struct Move {
+pub(crate) struct Move {
     topic: String,
     partition: u32,
     before: Vec<u32>,
@@ -98,7 +100,7 @@ impl Plan {
 }
 
 impl Move {
-    fn new(planned: &PlannedMove) -> Self {
+    pub(crate) fn new(planned: &PlannedMove) -> Self {
         Self {
             topic: planned.partition.topic.to_string(),
             partition: planned.partition.partition.0,
@@ -108,7 +110,7 @@ impl Move {
         }
     }
 
-    fn cells(&self) -> Vec<String> {
+    pub(crate) fn cells(&self) -> Vec<String> {
         vec![
             format!("{}/{}", self.topic, self.partition),
             ids(&self.before),

@@ -12,6 +12,7 @@ use crate::moment::parse_duration;
 #[derive(Debug, Subcommand)]
 pub(crate) enum PartitionCommand {
     /// List partitions with their leaders and replicas
+    #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Move the leadership of a partition to another replica
     TransferLeader(TransferArgs),

@@ -1,10 +1,13 @@
 //! The words of `tidelog topic`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use tidelog_types::TopicName;
 
-use super::units::plain;
+use super::config_value::normalize;
 use crate::backup::{ExportArgs, ImportArgs};
+use crate::moment::parse_duration;
 use crate::position::To;
 
 /// Create, list, describe, configure and delete topics.
@@ -12,23 +15,38 @@ use crate::position::To;
 pub(crate) enum TopicCommand {
     /// Create topics
     Create(CreateArgs),
-    /// List all topics
+    /// List all topics with their size
+    #[command(visible_alias = "ls", after_help = LIST_HELP)]
     List,
     /// Describe topics with their partitions and configuration
     Describe(DescribeArgs),
     /// Delete topics and all their records
+    #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
     /// Give a topic more partitions
     AddPartitions(AddPartitionsArgs),
+    /// Change the number of replicas of every partition of a topic
+    SetReplicationFactor(SetReplicationFactorArgs),
     /// Delete the oldest records of a topic
     Trim(TrimArgs),
     /// Show or change the configuration of a topic
     Config(ConfigArgs),
+    /// Show or change the configuration that topics inherit from the cluster
+    #[command(after_help = DEFAULTS_HELP)]
+    Defaults(ConfigChanges),
     /// Write topics to files, with their records and configs
     Export(ExportArgs),
     /// Make a topic of a file that export wrote, and compare the two
     Import(ImportArgs),
 }
+
+const LIST_HELP: &str = "\
+SIZE is the size of one copy of the topic; -o wide adds the total of all replicas. Piped output \
+has only the first four columns: pass -o table or -o json to get sizes there.";
+
+const DEFAULTS_HELP: &str = "\
+A default applies to every topic, existing or future, that does not set the config itself. The \
+command asks before it changes existing topics.";
 
 /// Arguments of `topic create`.
 #[derive(Args, Debug)]
@@ -79,6 +97,25 @@ pub(crate) struct AddPartitionsArgs {
     pub(crate) total: u32,
 }
 
+/// Arguments of `topic set-replication-factor`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+The cluster picks the brokers by rack and load, and copies the data while the topic stays in use. \
+The command asks before it removes replicas.")]
+pub(crate) struct SetReplicationFactorArgs {
+    /// Name of the topic
+    pub(crate) topic: TopicName,
+    /// New number of replicas per partition
+    #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) factor: u32,
+    /// Show the new replicas without changing anything
+    #[arg(long, conflicts_with = "wait")]
+    pub(crate) dry_run: bool,
+    /// Wait up to this long for the change to complete
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(crate) wait: Option<Duration>,
+}
+
 /// Arguments of `topic trim`.
 #[derive(Args, Debug)]
 pub(crate) struct TrimArgs {
@@ -97,6 +134,13 @@ pub(crate) struct TrimArgs {
 pub(crate) struct ConfigArgs {
     /// Name of the topic
     pub(crate) topic: TopicName,
+    #[command(flatten)]
+    pub(crate) changes: ConfigChanges,
+}
+
+/// The flags that `topic config` and `topic defaults` share.
+#[derive(Args, Debug)]
+pub(crate) struct ConfigChanges {
     /// Set a value, as retention.ms=7d or retention.bytes=1GiB; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) set: Vec<(String, String)>,
@@ -105,9 +149,17 @@ pub(crate) struct ConfigArgs {
     pub(crate) delete: Vec<String>,
 }
 
+impl ConfigChanges {
+    /// Each config with its new value, or with `None` to delete it.
+    pub(super) fn to_vec(&self) -> Vec<(String, Option<String>)> {
+        let set = self.set.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
+        set.chain(self.delete.iter().map(|key| (key.clone(), None))).collect()
+    }
+}
+
 fn key_value(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), plain(key, value))),
+    match text.split_once('=').map(|(key, value)| (key.trim(), value)) {
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), normalize(key, value))),
         _ => Err(format!("{text:?} is not KEY=VALUE")),
     }
 }

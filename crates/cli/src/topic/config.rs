@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use super::args::ConfigArgs;
+use super::config_value::warn_if_ignored;
 use super::load::describe;
 use super::view::{ConfigView, config_table};
 use crate::args::Globals;
@@ -12,11 +13,10 @@ use crate::{Failure, Page};
 /// Changes the configuration if that is asked for, all changes or none, and shows it as it is then.
 pub(super) async fn run(globals: &Globals, args: &ConfigArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
-    let set = args.set.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
-    let delete = args.delete.iter().map(|key| (key.clone(), None));
-    let changes: Vec<_> = set.chain(delete).collect();
+    let changes = args.changes.to_vec();
     if !changes.is_empty() {
         client.admin().alter_configs(&args.topic, changes).await?;
+        warn_if_ignored(args.changes.set.iter().map(|(key, _)| key));
     }
     let (_, topic) = describe(&client, std::slice::from_ref(&args.topic)).await?.remove(0);
     let configs: Vec<ConfigView> = topic?.configs;

@@ -8,6 +8,7 @@ use tidelog_client::{Error, ErrorCode};
 use tidelog_types::TopicName;
 
 use super::args::CreateArgs;
+use super::config_value::warn_if_ignored;
 use crate::args::Globals;
 use crate::connect::connect;
 use crate::outcomes::Outcomes;
@@ -55,6 +56,7 @@ pub(super) async fn run(globals: &Globals, args: &CreateArgs) -> Result<ExitCode
         }
     }
     if !created.is_empty() {
+        warn_if_ignored(args.configs.iter().map(|(key, _)| key));
         globals.output().items("topic.create", &created, |_| {
             Page::new().table(COLUMNS, created.iter().map(Created::cells))
         })?;

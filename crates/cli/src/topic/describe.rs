@@ -1,27 +1,13 @@
-//! `tidelog topic list` and `tidelog topic describe`.
+//! `tidelog topic describe`.
 
 use std::process::ExitCode;
 
 use super::args::DescribeArgs;
-use super::load::{describe, describe_with_offsets};
-use super::view::{TOPIC_COLUMNS, TopicView};
+use super::load::describe_with_offsets;
 use crate::args::Globals;
 use crate::connect::connect;
 use crate::outcomes::Outcomes;
 use crate::{Failure, Page};
-
-/// Lists all topics.
-pub(super) async fn list(globals: &Globals) -> Result<ExitCode, Failure> {
-    let client = connect(globals).await?;
-    let mut all = Vec::new();
-    for (_, topic) in describe(&client, &[]).await? {
-        all.push(topic?);
-    }
-    globals.output().items("topic.list", &all, |_| {
-        Page::new().table(TOPIC_COLUMNS, all.iter().map(TopicView::cells))
-    })?;
-    Ok(ExitCode::SUCCESS)
-}
 
 /// Describes some topics; those that do not exist do not hide the others.
 pub(super) async fn run(globals: &Globals, args: &DescribeArgs) -> Result<ExitCode, Failure> {

@@ -41,7 +41,13 @@ pub(crate) async fn describe(client: &Client, names: &[TopicName]) -> Result<Des
     Ok(described.map(|(name, topic)| (name, view(topic))).collect())
 }
 
-/// The same with the offsets that leaders tell.
+/// Describes all topics, without their offsets. Skips a topic that is deleted meanwhile.
+pub(super) async fn describe_all(client: &Client) -> Result<Vec<TopicView>, Failure> {
+    let topics = describe(client, &[]).await?.into_iter().map(|(_, topic)| topic);
+    topics.filter(|topic| !topic.as_ref().is_err_and(Failure::is_unknown_topic)).collect()
+}
+
+/// Like [`describe`], with the offsets that leaders report.
 pub(crate) async fn describe_with_offsets(
     client: &Client,
     names: &[TopicName],

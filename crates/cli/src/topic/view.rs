@@ -7,7 +7,7 @@ use crate::output::plural;
 use crate::{Column, Page, Zone};
 
 /// A topic with its partitions and configuration.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct TopicView {
     pub(crate) name: String,
     pub(crate) id: String,
@@ -18,7 +18,7 @@ pub(crate) struct TopicView {
 }
 
 /// A partition. The offsets are absent when no leader told them.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct PartitionView {
     pub(crate) partition: u32,
     pub(crate) leader: Option<u32>,
@@ -41,14 +41,6 @@ pub(crate) struct ConfigView {
     pub(crate) source: &'static str,
 }
 
-pub(super) const TOPIC_COLUMNS: &[Column] = &[
-    Column::text("NAME"),
-    Column::number("PARTITIONS"),
-    Column::number("REPLICAS"),
-    Column::number("UNDER-REPLICATED"),
-    Column::text("ID").only_wide(),
-];
-
 const PARTITION_COLUMNS: &[Column] = &[
     Column::number("PARTITION"),
     Column::text("LEADER"),
@@ -64,18 +56,6 @@ const CONFIG_COLUMNS: &[Column] =
     &[Column::text("KEY"), Column::text("VALUE"), Column::text("SOURCE")];
 
 impl TopicView {
-    /// The cells of the topic's line in a list.
-    pub(super) fn cells(&self) -> Vec<String> {
-        let lacking = self.partitions.iter().filter(|p| p.is_under_replicated()).count();
-        vec![
-            self.name.clone(),
-            self.partitions.len().to_string(),
-            self.replication_factor.to_string(),
-            lacking.to_string(),
-            self.id.clone(),
-        ]
-    }
-
     /// The topic's part of a page that describes topics.
     pub(super) fn describe(&self, page: Page, zone: Zone) -> Page {
         let page = page

@@ -1,0 +1,69 @@
+//! Topic config values as people write them.
+
+use std::collections::BTreeSet;
+
+use super::units::plain;
+
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// Returns a value in the spelling that brokers report, so that equivalent values compare equal.
+/// A value that isn't understood is returned as it is, for the broker to reject.
+pub(crate) fn normalize(key: &str, value: &str) -> String {
+    let value = value.trim();
+    if key == "cleanup.policy" {
+        return sorted_list(value);
+    }
+    match (value.parse::<i64>(), value.parse::<f64>()) {
+        (Ok(integer), _) => integer.to_string(),
+        (_, Ok(ratio)) if key.ends_with(".ratio") => ratio.to_string(),
+        // Only ratios have decimals. In `retention.ms=60.000` the dot may be a thousands separator.
+        (_, Ok(_)) => value.to_owned(),
+        _ => plain(key, value),
+    }
+}
+
+/// Sorts a comma-separated list. `kafka-configs.sh` puts such lists in square brackets.
+fn sorted_list(value: &str) -> String {
+    let list = value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(value);
+    let items: BTreeSet<&str> = list.split(',').map(str::trim).collect();
+    Vec::from_iter(items).join(",")
+}
+
+/// Prints a warning if one of the configs being set has no effect.
+pub(crate) fn warn_if_ignored<'a>(keys: impl IntoIterator<Item = &'a String>) {
+    if keys.into_iter().any(|key| key == MIN_INSYNC_REPLICAS) {
+        eprintln!(
+            "warning: {MIN_INSYNC_REPLICAS} has no effect: a write is always acknowledged by a \
+             majority of the replicas"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equivalent_spellings_become_one() {
+        let cases: [(&str, &str, &[&str]); 6] = [
+            ("min.cleanable.dirty.ratio", "0.5", &["0.50", ".5", "5e-1", " 0.5000 ", "+0.5"]),
+            ("min.cleanable.dirty.ratio", "1", &["1.0", "1."]),
+            ("min.cleanable.dirty.ratio", "0", &["0.000"]),
+            ("cleanup.policy", "compact,delete", &["delete, compact", "[compact,delete]"]),
+            ("cleanup.policy", "compact", &["compact,compact", " compact"]),
+            ("retention.ms", "60000", &["060000", "+60000", "60000 ", "1m"]),
+        ];
+        for (key, expected, spellings) in cases {
+            for spelling in spellings.iter().chain([&expected]) {
+                assert_eq!(normalize(key, spelling), expected, "{key}={spelling}");
+            }
+        }
+    }
+
+    #[test]
+    fn ambiguous_numbers_are_left_for_the_broker_to_reject() {
+        assert_eq!(normalize("retention.ms", "60.000"), "60.000");
+        assert_eq!(normalize("retention.bytes", "60.000"), "60.000");
+        assert_eq!(normalize("min.cleanable.dirty.ratio", "0,5"), "0,5");
+    }
+}
