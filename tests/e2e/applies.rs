@@ -77,7 +77,7 @@ async fn a_file_is_applied_once_and_then_nothing_differs() {
     ));
     let expected = [
         "orders\tpartitions\t3\t5",
-        "orders\tretention.bytes\t100\t-",
+        "orders\tretention.bytes\t100\t-1 (default)",
         "orders\tretention.ms\t-\t60000",
         "bills\ttopic\tabsent\tpresent",
         "bills\tpartitions\t-\t2",
@@ -94,9 +94,12 @@ async fn a_file_is_applied_once_and_then_nothing_differs() {
     let before = shell.topics();
     let planned = shell.apply(&["--dry-run"]).succeeded();
     assert!(planned.stdout.lines().eq(expected), "{planned:#?}");
-    shell
-        .apply(&[])
-        .refused(USAGE, &["adds 2 partitions to orders", "records of a key", "pass -y"]);
+    assert!(planned.stderr.contains("omits retention.bytes"), "{planned:#?}");
+    let unconfirmed = shell.apply(&[]);
+    assert_eq!(unconfirmed.code, USAGE, "{unconfirmed:#?}");
+    for words in ["adds 2 partitions to orders", "records of a key", "pass -y"] {
+        assert!(unconfirmed.stderr.contains(words), "{unconfirmed:#?}");
+    }
     assert_eq!(shell.topics(), before, "nothing was changed yet");
 
     let applied = shell.apply(&["-y", "-o", "json"]).succeeded();
@@ -106,7 +109,7 @@ async fn a_file_is_applied_once_and_then_nothing_differs() {
     assert_eq!(items.len(), expected.len(), "{applied}");
     assert!(items.iter().all(|item| item["applied"] == true), "{applied}");
     let taken = json!({"topic": TOPIC, "setting": "retention.bytes", "cluster": "100",
-                       "file": null, "applied": true});
+                       "file": null, "effective": "-1", "applied": true});
     assert!(items.contains(&taken), "{applied}");
 
     shell.nothing_differs().await;
@@ -117,6 +120,32 @@ async fn a_file_is_applied_once_and_then_nothing_differs() {
     assert!(shell.topics().contains(&(TOPIC.to_owned(), wanted.into())));
     let alone = shell.run(&["topic", "config", "left-alone"]).succeeded();
     assert!(alone.stdout.contains("retention.ms\t5000\ttopic"), "{alone:#?}");
+
+    equivalent_spellings_converge(&shell).await;
+    omitted_configs_are_reset_with_a_warning(&shell).await;
+}
+
+async fn equivalent_spellings_converge(shell: &Shell) {
+    shell.declare(
+        "[[topic]]\nname = 'table'\n[topic.configs]\nretention.ms = -1\nmin.insync.replicas = 2\n\
+         cleanup.policy = ['delete', 'compact']\n'min.cleanable.dirty.ratio' = '0.50'\n",
+    );
+    let applied = shell.apply(&[]).succeeded();
+    assert!(applied.stderr.contains("warning: min.insync.replicas has no effect"), "{applied:#?}");
+    shell.nothing_differs().await;
+}
+
+async fn omitted_configs_are_reset_with_a_warning(shell: &Shell) {
+    shell.declare("[[topic]]\nname = 'table'\n");
+    let applied = shell.apply(&[]).succeeded();
+    for words in [
+        "topic table: the file omits retention.ms, so it changes from -1 to 604800000 (default)",
+        "omits cleanup.policy, so it changes from compact,delete to delete (default)",
+    ] {
+        assert!(applied.stderr.contains(words), "{applied:#?}");
+    }
+    assert!(!applied.stderr.contains("dirty.ratio"), "0.5 is the default: {applied:#?}");
+    shell.nothing_differs().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,7 +153,17 @@ async fn what_cannot_be_done_is_refused_before_anything_is_changed() {
     let stage = Stage::ready().await;
     let shell = Shell::new(&stage);
     let new = "[[topic]]\nname = \"new\"\npartitions = 1\n";
-    let cases: [(&str, i32, &[&str]); 8] = [
+    let cases: [(&str, i32, &[&str]); 10] = [
+        (
+            "name = 'orders'\nconfigs = { min.compaction.lag.ms = 2, max.compaction.lag.ms = 1 }\n",
+            FAILED,
+            &["topic orders: min.compaction.lag.ms (2) must not exceed max.compaction.lag.ms (1)"],
+        ),
+        (
+            "name = 'lag'\nconfigs = { min.compaction.lag.ms = 2, max.compaction.lag.ms = 1 }\n",
+            FAILED,
+            &["topic lag: min.compaction.lag.ms (2) must not exceed", "INVALID_CONFIG"],
+        ),
         ("name = \"orders\"\npartitions = 1\n", FAILED, &["line 5: topic orders has 3 partitions"]),
         ("name = \"orders\"\nreplication_factor = 1\n", FAILED, &["topic orders has 3 replicas"]),
         ("name = \"orders\"\nconfigs = { colour = 1 }\n", FAILED, &["topic orders: ", "colour"]),

@@ -8,9 +8,12 @@
 
 mod args;
 mod cluster;
+mod configs;
 mod difference;
 mod file;
+mod reset;
 
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 pub(crate) use args::{ApplyArgs, DiffArgs};
@@ -22,6 +25,7 @@ use crate::confirm::confirm;
 use crate::connect::connect;
 use crate::output::plural;
 use crate::runtime::block_on;
+use crate::topic::warn_if_ignored;
 use crate::{Exit, Failure, Page};
 
 /// Shows what differs between file and cluster.
@@ -36,7 +40,7 @@ pub(crate) fn diff(globals: &Globals, args: &DiffArgs) -> Result<ExitCode, Failu
     })
 }
 
-/// Makes the cluster what the file says, after asking where that moves keys.
+/// Makes the cluster match the file. Asks before it adds partitions or resets configs.
 pub(crate) fn apply(globals: &Globals, args: &ApplyArgs) -> Result<ExitCode, Failure> {
     let declared = file::read(&args.file)?;
     block_on(async {
@@ -46,6 +50,7 @@ pub(crate) fn apply(globals: &Globals, args: &ApplyArgs) -> Result<ExitCode, Fai
             return Err(failure);
         }
         cluster::check(&client, &pairs).await?;
+        warn(&pairs);
         if args.dry_run {
             let differences = pairs.iter().flat_map(Pair::differences);
             let differences: Vec<_> = differences.map(|one| one.applied(false)).collect();
@@ -53,7 +58,8 @@ pub(crate) fn apply(globals: &Globals, args: &ApplyArgs) -> Result<ExitCode, Fai
             print(globals, "apply", Some(title), &differences)?;
             return Ok(ExitCode::SUCCESS);
         }
-        if let Some(consequence) = consequence(&pairs) {
+        let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
+        if let Some(consequence) = consequence(&pairs, is_interactive) {
             confirm(globals, &consequence)?;
         }
         let (differences, outcomes) = cluster::change(&client, &pairs).await?;
@@ -78,8 +84,30 @@ fn print(
     Ok(globals.output().items(kind, differences, page)?)
 }
 
-/// What there is to ask about: topics that get more partitions.
-fn consequence(pairs: &[Pair]) -> Option<String> {
+/// Prints a warning for each config that is reset, and one for configs that have no effect.
+fn warn(pairs: &[Pair]) {
+    for pair in pairs {
+        for reset in pair.resets() {
+            eprintln!("warning: {}: topic {}: {reset}", pair.declared.place, pair.declared.name);
+        }
+    }
+    warn_if_ignored(pairs.iter().flat_map(|pair| pair.declared.configs.keys()));
+}
+
+/// Describes the changes that need confirmation. Resets need it only on a terminal: scripts rely on
+/// removing a config by deleting its line, without `-y`.
+fn consequence(pairs: &[Pair], is_interactive: bool) -> Option<String> {
+    let resets = reset_configs(pairs).filter(|_| is_interactive);
+    let effects: Vec<String> = resets.into_iter().chain(added_partitions(pairs)).collect();
+    (!effects.is_empty()).then(|| format!("this {}", effects.join(", and ")))
+}
+
+fn reset_configs(pairs: &[Pair]) -> Option<String> {
+    let count = pairs.iter().map(|pair| pair.resets().len() as u64).sum();
+    (count > 0).then(|| format!("resets {} that the file omits", plural(count, "config")))
+}
+
+fn added_partitions(pairs: &[Pair]) -> Option<String> {
     let grown = |pair: &Pair| {
         let (there, wanted) = pair.more_partitions()?;
         let more = plural(u64::from(wanted - there), "partition");
@@ -87,5 +115,21 @@ fn consequence(pairs: &[Pair]) -> Option<String> {
     };
     let grown: Vec<String> = pairs.iter().filter_map(grown).collect();
     let moves = "for good, and records of a key may go to another partition than before";
-    (!grown.is_empty()).then(|| format!("this adds {} {moves}", grown.join(", ")))
+    (!grown.is_empty()).then(|| format!("adds {} {moves}", grown.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::difference::tests::pair;
+    use super::*;
+
+    #[test]
+    fn a_reset_needs_confirmation_only_on_a_terminal() {
+        let pairs = [pair("", Some((1, 1, &[("retention.ms", "-1")])))];
+        assert_eq!(consequence(&pairs, true).unwrap(), "this resets 1 config that the file omits");
+        assert_eq!(consequence(&pairs, false), None);
+        let pairs = [pair("partitions = 2", Some((1, 1, &[("retention.ms", "-1")])))];
+        assert!(consequence(&pairs, true).unwrap().contains("omits, and adds 1 partition to a"));
+        assert!(consequence(&pairs, false).unwrap().starts_with("this adds 1 partition to a"));
+    }
 }

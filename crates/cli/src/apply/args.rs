@@ -33,5 +33,5 @@ The file, in TOML; all but the name may be left out:
   configs = { \"retention.ms\" = \"7d\" }
 
 Topics that the file does not name are left alone and not reported. A number that is left out is not \
-compared; a config that is left out is taken away from the topic. No topic is ever deleted, and no \
-partition. diff ends with 0 when nothing differs and with 4 when something does.";
+compared; a config that is left out is reset to its default: apply warns, and on a terminal asks. \
+No topic is ever deleted, and no partition. diff ends with 0 when nothing differs and with 4 when something does.";

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_client::admin::{ConfigSource, NewTopic, TopicFacts};
-use tidelog_client::{Client, Error};
+use tidelog_client::admin::{ConfigFacts, ConfigSource, NewTopic, TopicFacts};
+use tidelog_client::{Client, Error, ErrorCode};
 use tidelog_types::TopicName;
 
 use super::difference::{Difference, Found, Pair};
 use super::file::Declared;
+use super::reset::Inherited;
 use crate::Failure;
 use crate::outcomes::Outcomes;
 
@@ -16,12 +17,13 @@ const CALL_TOPICS_MAX: usize = 100;
 
 /// Looks up what is there of the declared topics, in their order.
 pub(super) async fn pairs(client: &Client, declared: Vec<Declared>) -> Result<Vec<Pair>, Failure> {
+    let defaults = topic_defaults(client).await?;
     let mut found = BTreeMap::new();
     for declared in declared.chunks(CALL_TOPICS_MAX) {
         let names: Vec<TopicName> = declared.iter().map(|topic| topic.name.clone()).collect();
         for (name, topic) in client.admin().describe_topics(names).await? {
             match topic {
-                Ok(facts) => drop(found.insert(name, Found::from(facts))),
+                Ok(facts) => drop(found.insert(name, Found::new(facts, &defaults))),
                 Err(Error::UnknownTopic { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -29,6 +31,14 @@ pub(super) async fn pairs(client: &Client, declared: Vec<Declared>) -> Result<Ve
     }
     let pair = |declared: Declared| Pair { found: found.remove(&declared.name), declared };
     Ok(declared.into_iter().map(pair).collect())
+}
+
+/// Returns the values that topics inherit, or none if the broker is too old to report them.
+async fn topic_defaults(client: &Client) -> Result<Vec<ConfigFacts>, Error> {
+    match client.admin().topic_defaults().await {
+        Err(error) if error.code() == Some(ErrorCode::Unsupported) => Ok(Vec::new()),
+        defaults => defaults,
+    }
 }
 
 /// Asks the cluster whether it takes all changes, and makes none.
@@ -124,8 +134,8 @@ fn refusal(pair: &Pair, error: Error) -> Failure {
     named(pair, error).next_step("nothing was changed")
 }
 
-impl From<TopicFacts> for Found {
-    fn from(facts: TopicFacts) -> Self {
+impl Found {
+    fn new(facts: TopicFacts, defaults: &[ConfigFacts]) -> Self {
         let replication_factor = facts.replication_factor();
         let own = facts.configs.into_iter().filter(|config| config.source == ConfigSource::Topic);
         Self {
@@ -133,6 +143,10 @@ impl From<TopicFacts> for Found {
             // Fits: a broker counts them in 32 bits.
             partitions: facts.partitions.len() as u32,
             configs: own.map(|config| (config.name, config.value)).collect(),
+            inherited: defaults
+                .iter()
+                .map(|one| (one.name.clone(), Inherited::from(one)))
+                .collect(),
         }
     }
 }

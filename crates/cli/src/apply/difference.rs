@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::file::Declared;
+use super::reset::{Inherited, Reset};
 use crate::topic::or_dash;
 use crate::{Column, Failure};
 
@@ -17,6 +18,8 @@ pub(super) struct Found {
     pub(super) replication_factor: u32,
     /// The configs that were set for this topic.
     pub(super) configs: BTreeMap<String, String>,
+    /// The value of each config if the topic doesn't set it.
+    pub(super) inherited: BTreeMap<String, Inherited>,
 }
 
 /// A topic of the file beside that of the cluster, if it is there.
@@ -38,6 +41,9 @@ pub(super) struct Difference {
     cluster: Option<String>,
     /// What the file wants; absent when a config is to be taken away.
     file: Option<String>,
+    /// The value that takes effect when the file omits the config.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    effective: Option<Inherited>,
     /// Whether it was made so; not with `diff`.
     #[serde(skip_serializing_if = "Option::is_none")]
     applied: Option<bool>,
@@ -115,9 +121,24 @@ impl Pair {
     /// The differences that the change of configs would remove.
     pub(super) fn of_configs(&self) -> Vec<Difference> {
         let there = |key: &str| self.found.as_ref().and_then(|found| found.configs.get(key));
-        let one =
-            |(key, wanted): (String, Option<String>)| self.difference(&key, there(&key), wanted);
+        let one = |(key, wanted): (String, Option<String>)| {
+            let effective = self.inherited(&key).filter(|_| wanted.is_none()).cloned();
+            Difference { effective, ..self.difference(&key, there(&key), wanted) }
+        };
         self.config_changes().into_iter().map(one).collect()
+    }
+
+    /// The configs whose effective value changes because the file omits them.
+    pub(super) fn resets(&self) -> Vec<Reset<'_>> {
+        let own = self.found.iter().flat_map(|found| &found.configs);
+        own.filter(|(key, _)| !self.declared.configs.contains_key(*key))
+            .map(|(key, from)| Reset { key, from, to: self.inherited(key) })
+            .filter(|reset| reset.to.is_none_or(|to| to.value != reset.from))
+            .collect()
+    }
+
+    fn inherited(&self, key: &str) -> Option<&Inherited> {
+        self.found.as_ref()?.inherited.get(key)
     }
 
     /// The difference that more partitions would remove.
@@ -136,11 +157,12 @@ impl Pair {
             setting: setting.to_owned(),
             cluster: cluster.map(|value| value.to_string()),
             file: file.map(|value| value.to_string()),
+            effective: None,
             applied: None,
         }
     }
 
-    /// Why the cluster can never be made so; a line for each reason.
+    /// The differences that `apply` cannot resolve, one line each.
     pub(super) fn refusal(&self) -> Option<Failure> {
         let at = |reason: String| {
             Failure::new(format!("{}: topic {} {reason}", self.declared.place, self.declared.name))
@@ -152,12 +174,12 @@ impl Pair {
             .next_step(format!("nothing was changed: write partitions = {there}, or leave it out"))
         });
         let other = self.other_replication_factor().map(|(there, wanted)| {
-            at(format!(
-                "has {there} replicas of each partition for good, and the file wants {wanted}"
-            ))
-            .next_step(format!(
-                "nothing was changed: write replication_factor = {there}, or leave it out"
-            ))
+            at(format!("has {there} replicas of each partition, but the file says {wanted}"))
+                .next_step(format!(
+                    "nothing was changed: write replication_factor = {there}, or first run: \
+                     tidelog topic set-replication-factor {} {wanted}",
+                    self.declared.name
+                ))
         });
         fewer.into_iter().chain(other).reduce(Failure::and)
     }
@@ -172,25 +194,29 @@ impl Difference {
 
     /// The cells of its line.
     pub(super) fn cells(&self) -> Vec<String> {
-        let Self { topic, setting, cluster, file, .. } = self;
-        vec![topic.clone(), setting.clone(), or_dash(cluster.as_ref()), or_dash(file.as_ref())]
+        let Self { topic, setting, cluster, file, effective, .. } = self;
+        let file = file.clone().or_else(|| effective.as_ref().map(ToString::to_string));
+        vec![topic.clone(), setting.clone(), or_dash(cluster.as_ref()), or_dash(file)]
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use tidelog_client::admin::ConfigSource;
+
     use super::*;
     use crate::apply::file::parse;
 
-    type There<'a> = (u32, u32, &'a [(&'a str, &'a str)]);
+    pub(crate) type There<'a> = (u32, u32, &'a [(&'a str, &'a str)]);
 
-    fn pair(file: &str, found: Option<There>) -> Pair {
+    pub(crate) fn pair(file: &str, found: Option<There>) -> Pair {
         let text = format!("[[topic]]\nname = \"a\"\n{file}");
         let declared = parse("f", &text).unwrap().remove(0);
         let found = found.map(|(partitions, replication_factor, configs)| Found {
             partitions,
             replication_factor,
             configs: configs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(),
+            inherited: BTreeMap::new(),
         });
         Pair { declared, found }
     }
@@ -227,6 +253,26 @@ mod tests {
     }
 
     #[test]
+    fn an_omitted_config_shows_its_effective_value_and_is_a_reset_if_that_differs() {
+        let mut pair = pair("", Some((1, 1, &[("retention.ms", "-1"), ("segment.ms", "9")])));
+        let inherited = |value: &str, source| Inherited { value: value.to_owned(), source };
+        pair.found.as_mut().unwrap().inherited = BTreeMap::from([
+            ("retention.ms".to_owned(), inherited("1000", ConfigSource::Cluster)),
+            ("segment.ms".to_owned(), inherited("9", ConfigSource::Default)),
+        ]);
+        assert_eq!(
+            rows(&pair),
+            ["retention.ms -1 1000 (cluster default)", "segment.ms 9 9 (default)"]
+        );
+        let [reset] = &pair.resets()[..] else { panic!("{:?}", pair.resets()) };
+        let warning = reset.to_string();
+        assert!(
+            warning.contains("from -1 to 1000 (cluster default), which can delete"),
+            "{warning}"
+        );
+    }
+
+    #[test]
     fn partitions_grow_and_never_shrink() {
         let grown = pair("partitions = 5", Some((3, 3, &[])));
         assert_eq!(
@@ -241,5 +287,6 @@ mod tests {
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(lines[0].starts_with("f line 2: topic a has 3 partitions"), "{lines:?}");
         assert!(lines[1].contains("has 3 replicas") && lines[1].contains("nothing was changed"));
+        assert!(lines[1].ends_with("tidelog topic set-replication-factor a 1"), "{lines:?}");
     }
 }

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use tidelog_types::TopicName;
 use toml::{Spanned, Value};
 
-use crate::topic::plain;
+use super::configs::flatten;
 use crate::{Failure, chain};
 
 /// The name that stands for stdin.
@@ -35,7 +35,7 @@ pub(super) struct Declared {
     pub(super) partitions: Option<u32>,
     /// How many replicas of each, if the file says so.
     pub(super) replication_factor: Option<u32>,
-    /// All configs of its own. A number is in its shortest form, so that it can be compared.
+    /// All configs of its own. Values are normalized, so that they can be compared.
     pub(super) configs: BTreeMap<String, String>,
 }
 
@@ -146,38 +146,30 @@ impl Source<'_> {
         };
         let partitions = count("partitions", topic.partitions)?;
         let replication_factor = count("replication_factor", topic.replication_factor)?;
-        let mut configs = BTreeMap::new();
-        for (key, value) in topic.configs {
-            let at = value.span().start;
-            let value = config(&key, value.get_ref()).ok_or_else(|| {
-                let problem = match value.get_ref().as_table().and_then(|table| table.keys().next())
-                {
-                    // `retention.ms = 5` is a table called retention to TOML.
-                    Some(rest) => format!("put the key into quotes: \"{key}.{rest}\""),
-                    None => format!("the value of {key:?} is no string, integer or boolean"),
-                };
-                self.wrong(at, &format!("topic {name}: {problem}"))
-            })?;
-            configs.insert(key, value);
-        }
+        let configs = self.configs(&name, &topic.configs)?;
         let place = self.place(at);
         Ok(Declared { name, place, partitions, replication_factor, configs })
     }
-}
 
-/// A value as the cluster would show it.
-fn config(key: &str, value: &Value) -> Option<String> {
-    Some(match value {
-        // A set of two words, which the cluster shows in this order.
-        Value::String(text) if text == "delete,compact" => "compact,delete".to_owned(),
-        Value::String(text) => match text.parse::<i64>() {
-            Ok(number) => number.to_string(),
-            Err(_) => plain(key, text),
-        },
-        Value::Integer(number) => number.to_string(),
-        Value::Boolean(word) => word.to_string(),
-        _ => return None,
-    })
+    fn configs(
+        &self,
+        topic: &TopicName,
+        table: &BTreeMap<String, Spanned<Value>>,
+    ) -> Result<BTreeMap<String, String>, Failure> {
+        let mut configs = BTreeMap::new();
+        for (key, value) in table {
+            let wrong = |problem: String| {
+                self.wrong(value.span().start, &format!("topic {topic}: {problem}"))
+            };
+            for (key, value) in flatten(key, value.get_ref()).map_err(wrong)? {
+                // TOML itself allows both `retention.ms` and `"retention.ms"` in one table.
+                if configs.insert(key.clone(), value).is_some() {
+                    return Err(wrong(format!("{key:?} is set twice")));
+                }
+            }
+        }
+        Ok(configs)
+    }
 }
 
 #[cfg(test)]
@@ -206,6 +198,25 @@ mod tests {
     }
 
     #[test]
+    fn every_toml_spelling_of_a_config_gives_the_same_value() {
+        for (configs, key, value) in [
+            ("[topic.configs]\nretention.ms = \"7d\"", "retention.ms", "604800000"),
+            ("[topic.configs.retention]\nms = -1", "retention.ms", "-1"),
+            ("configs.retention.ms = 8.64e7", "retention.ms", "86400000"),
+            ("configs = { min.cleanable.dirty.ratio = 0.50 }", "min.cleanable.dirty.ratio", "0.5"),
+            ("configs.cleanup.policy = ['delete', 'compact']", "cleanup.policy", "compact,delete"),
+            ("configs.preallocate = true", "preallocate", "true"),
+        ] {
+            let topics = parse("f", &format!("[[topic]]\nname = \"a\"\n{configs}")).unwrap();
+            assert_eq!(
+                topics[0].configs,
+                BTreeMap::from([(key.into(), value.into())]),
+                "{configs}"
+            );
+        }
+    }
+
+    #[test]
     fn a_wrong_file_is_one_line_with_its_place() {
         for (text, words) in [
             ("", "f declares no topic; see"),
@@ -224,6 +235,11 @@ mod tests {
                 "f line 4: topic a stands on line 2",
             ),
             ("[[topic]]\nname = \"a\n", "f line 2: "),
+            ("[[topic]]\nname = 'a'\nconfigs = { x.y = 1, 'x.y' = 1 }", "\"x.y\" is set twice"),
+            (
+                "[[topic]]\nname = 'a'\nconfigs.x.ms = 600.000",
+                "line 3: topic a: the value of \"x.ms\" is ambiguous",
+            ),
         ] {
             let failure = parse("f", text).unwrap_err();
             let shown = failure.to_string();
