@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_client::admin::{ConfigFacts, ConfigSource, NewTopic, TopicFacts};
-use tidelog_client::{Client, Error, ErrorCode};
+use tidelog_client::{Client, Error};
 use tidelog_types::TopicName;
 
 use super::difference::{Difference, Found, Pair};
@@ -17,7 +17,8 @@ const CALL_TOPICS_MAX: usize = 100;
 
 /// Looks up what is there of the declared topics, in their order.
 pub(super) async fn pairs(client: &Client, declared: Vec<Declared>) -> Result<Vec<Pair>, Failure> {
-    let defaults = topic_defaults(client).await?;
+    // Older brokers cannot report the defaults. They only improve messages, so go on without them.
+    let defaults = client.admin().topic_defaults().await.unwrap_or_default();
     let mut found = BTreeMap::new();
     for declared in declared.chunks(CALL_TOPICS_MAX) {
         let names: Vec<TopicName> = declared.iter().map(|topic| topic.name.clone()).collect();
@@ -31,14 +32,6 @@ pub(super) async fn pairs(client: &Client, declared: Vec<Declared>) -> Result<Ve
     }
     let pair = |declared: Declared| Pair { found: found.remove(&declared.name), declared };
     Ok(declared.into_iter().map(pair).collect())
-}
-
-/// Returns the values that topics inherit, or none if the broker is too old to report them.
-async fn topic_defaults(client: &Client) -> Result<Vec<ConfigFacts>, Error> {
-    match client.admin().topic_defaults().await {
-        Err(error) if error.code() == Some(ErrorCode::Unsupported) => Ok(Vec::new()),
-        defaults => defaults,
-    }
 }
 
 /// Asks the cluster whether it takes all changes, and makes none.

@@ -63,8 +63,8 @@ struct Parsed {
 #[serde(deny_unknown_fields)]
 struct ParsedTopic {
     name: Spanned<String>,
-    partitions: Option<Spanned<u32>>,
-    replication_factor: Option<Spanned<u32>>,
+    partitions: Option<Spanned<Value>>,
+    replication_factor: Option<Spanned<Value>>,
     #[serde(default)]
     configs: BTreeMap<String, Spanned<Value>>,
 }
@@ -96,10 +96,7 @@ fn text(name: &str) -> std::io::Result<String> {
 
 pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Declared>, Failure> {
     let source = Source { file, text };
-    let parsed: Parsed = toml::from_str(text).map_err(|error| {
-        let problem = error.message().trim().replace('\n', ", ");
-        source.wrong(error.span().map_or(0, |span| span.start), &problem)
-    })?;
+    let parsed: Parsed = toml::from_str(text).map_err(|error| source.invalid_toml(&error))?;
     if parsed.topic.is_empty() {
         return Err(Failure::usage(format!("{file} declares no topic"))
             .next_step("see what stands in such a file: tidelog apply --help"));
@@ -134,21 +131,47 @@ impl Source<'_> {
         Failure::usage(format!("{}: {problem}", self.place(at)))
     }
 
+    fn invalid_toml(&self, error: &toml::de::Error) -> Failure {
+        let at = error.span().map_or(0, |span| span.start);
+        let failure = self.wrong(at, &error.message().trim().replace('\n', ", "));
+        // Text copied from a web page often has these, and they look like ordinary spaces.
+        match self.text.lines().nth(self.place(at).line - 1) {
+            Some(line) if line.contains('\u{a0}') => {
+                failure.next_step("replace the non-breaking spaces (U+00A0) on that line")
+            }
+            _ => failure,
+        }
+    }
+
     fn declared(&self, topic: ParsedTopic) -> Result<Declared, Failure> {
         let at = topic.name.span().start;
         let name = TopicName::new(topic.name.get_ref())
             .map_err(|error| self.wrong(at, &error.to_string()))?;
-        let count = |what: &str, number: Option<Spanned<u32>>| match number {
-            Some(number) if *number.get_ref() == 0 => {
-                Err(self.wrong(number.span().start, &format!("topic {name}: {what} is 0")))
-            }
-            number => Ok(number.map(Spanned::into_inner)),
+        let count = |what: &str, value: Option<Spanned<Value>>| {
+            value.map(|value| self.count(&name, what, &value)).transpose()
         };
         let partitions = count("partitions", topic.partitions)?;
         let replication_factor = count("replication_factor", topic.replication_factor)?;
         let configs = self.configs(&name, &topic.configs)?;
         let place = self.place(at);
         Ok(Declared { name, place, partitions, replication_factor, configs })
+    }
+
+    /// Reads a positive number. It may be quoted, as templates often produce it.
+    fn count(&self, topic: &TopicName, what: &str, value: &Spanned<Value>) -> Result<u32, Failure> {
+        let number = match value.get_ref() {
+            Value::Integer(number) => u32::try_from(*number).ok(),
+            Value::String(text) => text.trim().parse().ok(),
+            _ => None,
+        };
+        let problem = match number {
+            Some(0) => format!("topic {topic}: {what} is 0"),
+            Some(number) => return Ok(number),
+            None => {
+                format!("invalid value for {what} of topic {topic}: expected a positive integer")
+            }
+        };
+        Err(self.wrong(value.span().start, &problem))
     }
 
     fn configs(
@@ -180,7 +203,7 @@ mod tests {
 
     #[test]
     fn topics_are_read_with_their_lines() {
-        let text = "[[topic]]\nname = \"orders\"\npartitions = 6\nreplication_factor = 3\n\
+        let text = "[[topic]]\nname = \"orders\"\npartitions = 6\nreplication_factor = '3'\n\
                     configs = { \"retention.ms\" = 86_400_000, \"retention.bytes\" = \"007\", \
                     \"segment.bytes\" = \"64MiB\" }\n\n\
                     [[topic]]\nname = \"bills\"\n[topic.configs]\n\"cleanup.policy\" = \"delete,compact\"\n";
@@ -235,6 +258,7 @@ mod tests {
                 "f line 4: topic a stands on line 2",
             ),
             ("[[topic]]\nname = \"a\n", "f line 2: "),
+            ("[[topic]]\nname =\u{a0}'a'", "non-breaking spaces"),
             ("[[topic]]\nname = 'a'\nconfigs = { x.y = 1, 'x.y' = 1 }", "\"x.y\" is set twice"),
             (
                 "[[topic]]\nname = 'a'\nconfigs.x.ms = 600.000",
