@@ -1,6 +1,9 @@
 //! The replication factor of a topic, and the cluster-wide topic defaults.
 
-use futures_util::FutureExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures_util::{FutureExt, TryFutureExt};
 use tidelog_proto::v1;
 use tidelog_proto::v1::topic_admin_service_client::TopicAdminServiceClient;
 use tidelog_types::{ErrorCode, TopicName};
@@ -44,11 +47,13 @@ impl Admin {
     /// Returns the value of every topic config for topics that don't set it themselves.
     ///
     /// # Errors
-    /// If no broker responds, or with `UNSUPPORTED` if the broker is too old for this call.
+    /// If no broker responds, or with `UNSUPPORTED` if all brokers are too old for this call.
     pub async fn topic_defaults(&self) -> Result<Vec<ConfigFacts>, Error> {
-        let call = |channel| async move {
+        let old_brokers = OldBrokers::of(self);
+        let call = |channel| {
             let request = v1::DescribeTopicDefaultsRequest {};
-            client(channel).describe_topic_defaults(request).await.map_err(explain_old_broker)
+            let call = async move { client(channel).describe_topic_defaults(request).await };
+            call.map_err(old_brokers.observer())
         };
         let response = self.cluster.ask_any(self.cluster.request_timeout(), call).await?;
         Ok(response.configs.into_iter().map(ConfigFacts::from).collect())
@@ -83,6 +88,7 @@ impl Admin {
         replication_factor: u32,
         validate_only: bool,
     ) -> Result<Vec<PlannedMove>, Error> {
+        let old_brokers = OldBrokers::of(self);
         let response = self.change_over(|channel, timeout_ms| {
             let request = v1::SetReplicationFactorRequest {
                 topic: topic.to_string(),
@@ -91,7 +97,7 @@ impl Admin {
                 timeout_ms,
             };
             let call = async move { client(channel).set_replication_factor(request).await };
-            call.map(|response| response.map_err(explain_old_broker)).boxed()
+            call.map_err(old_brokers.observer()).boxed()
         });
         response.await?.moves.into_iter().map(planned_move).collect()
     }
@@ -103,11 +109,12 @@ impl Admin {
     ) -> Result<Vec<ConfigFacts>, Error> {
         let configs: Vec<_> =
             changes.into_iter().map(|(name, value)| v1::ConfigValue { name, value }).collect();
+        let old_brokers = OldBrokers::of(self);
         let response = self.change_over(|channel, timeout_ms| {
             let configs = configs.clone();
             let request = v1::AlterTopicDefaultsRequest { configs, validate_only, timeout_ms };
             let call = async move { client(channel).alter_topic_defaults(request).await };
-            call.map(|response| response.map_err(explain_old_broker)).boxed()
+            call.map_err(old_brokers.observer()).boxed()
         });
         Ok(response.await?.configs.into_iter().map(ConfigFacts::from).collect())
     }
@@ -117,12 +124,47 @@ fn client(channel: Channel) -> TopicAdminServiceClient<Channel> {
     TopicAdminServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
-/// Turns `UNIMPLEMENTED` into a final error. The client would otherwise treat it as a lost connection
-/// and retry until the request times out.
-fn explain_old_broker(status: Status) -> Status {
-    if status.code() != Code::Unimplemented {
-        return status;
+/// Counts the `UNIMPLEMENTED` responses to one request.
+///
+/// During a rolling upgrade only some brokers have this service, so the client tries the next broker.
+/// Once it has had as many of these responses as it knows brokers, the request fails with
+/// `UNSUPPORTED` instead of being retried until it times out.
+struct OldBrokers {
+    seen: Arc<AtomicUsize>,
+    brokers: usize,
+}
+
+impl OldBrokers {
+    fn of(admin: &Admin) -> Self {
+        Self { seen: Arc::default(), brokers: admin.cluster.addresses(None).len() }
     }
-    let message = "the broker's version does not support this request: upgrade all brokers first";
-    v1::Error::new(ErrorCode::Unsupported, message).into()
+
+    /// Returns the function that maps the error of one attempt.
+    fn observer(&self) -> impl FnOnce(Status) -> Status + use<> {
+        let (seen, brokers) = (Arc::clone(&self.seen), self.brokers);
+        move |status| {
+            if status.code() != Code::Unimplemented {
+                return status;
+            }
+            if seen.fetch_add(1, Ordering::Relaxed) + 1 < brokers {
+                return Status::unavailable("its version does not support this request");
+            }
+            let message = "the brokers' version does not support this request: upgrade them first";
+            v1::Error::new(ErrorCode::Unsupported, message).into()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_unsupported_only_after_every_broker_said_so() {
+        let old_brokers = OldBrokers { seen: Arc::default(), brokers: 2 };
+        let error = |status| Error::from_status("broker", &old_brokers.observer()(status));
+        assert!(error(Status::unavailable("connection refused")).is_retriable());
+        assert!(error(Status::unimplemented("")).is_retriable());
+        assert_eq!(error(Status::unimplemented("")).code(), Some(ErrorCode::Unsupported));
+    }
 }
