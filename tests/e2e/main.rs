@@ -14,6 +14,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "tests say what they did and how to do it again")]
 
+mod administration;
 mod applies;
 mod audit;
 mod backups;

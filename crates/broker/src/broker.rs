@@ -34,8 +34,8 @@ use crate::registry::Advertised;
 use crate::services::SwitchingRaft;
 use crate::view::View;
 use crate::{
-    drainer, formation, groups, http, introducer, join, leaders, mover, reconcile, registry,
-    repair, server, voters,
+    connectivity, drainer, formation, groups, http, introducer, join, leaders, mover, reconcile,
+    registry, repair, server, voters,
 };
 
 /// Where the view lies in the data directory.
@@ -427,6 +427,7 @@ async fn live(
     tasks.spawn(endless(leaders::balance(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(endless(leaders::relieve(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(endless(mover::follow(Arc::clone(&cluster))));
+    tasks.spawn(endless(connectivity::log_changes(Arc::clone(&cluster))));
     tasks.spawn(endless(voters::follow(Arc::clone(&cluster))));
     tasks.spawn(endless(drainer::follow(Arc::clone(&cluster), core.config.clone())));
     tasks.spawn(endless(groups::keep(Arc::clone(&core), Arc::clone(&cluster))));

@@ -18,6 +18,7 @@ pub use escape::escape_controls;
 
 use crate::config::{LogConfig, LogFormat, LogLevel};
 use crate::environment::LogFilter;
+use crate::log_names::WithTopicNames;
 
 /// What libraries may say at most: HTTP/2 logs a line per frame, openraft one per message, and a warning for
 /// each of them that is not answered, which is thousands a second when a broker with many partitions is gone.
@@ -31,11 +32,10 @@ const QUIET: &str =
 pub fn install(config: &LogConfig) -> Result<Arc<dyn LogFilter>, String> {
     let filter = parse(config.level.word())?;
     let (filter, handle) = reload::Layer::new(filter);
+    let stderr = || WithTopicNames(std::io::stderr());
     let lines: Box<dyn Layer<_> + Send + Sync> = match config.format {
-        LogFormat::Text => Box::new(text_layer(std::io::stderr().is_terminal(), std::io::stderr)),
-        LogFormat::Json => {
-            Box::new(fmt::layer().json().flatten_event(true).with_writer(std::io::stderr))
-        }
+        LogFormat::Text => Box::new(text_layer(std::io::stderr().is_terminal(), stderr)),
+        LogFormat::Json => Box::new(fmt::layer().json().flatten_event(true).with_writer(stderr)),
     };
     tracing_subscriber::registry()
         .with(filter)

@@ -12,6 +12,7 @@ use tidelog_proto::v1::group_service_server::GroupServiceServer;
 use tidelog_proto::v1::log_service_server::LogServiceServer;
 use tidelog_proto::v1::metadata_service_server::MetadataServiceServer;
 use tidelog_proto::v1::raft_service_server::RaftServiceServer;
+use tidelog_proto::v1::topic_admin_service_server::TopicAdminServiceServer;
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -75,6 +76,7 @@ pub(crate) fn client_router(
         .add_service(limited!(LogServiceServer::from_arc(Arc::clone(&api))))
         .add_service(limited!(MetadataServiceServer::from_arc(Arc::clone(&api))))
         .add_service(limited!(GroupServiceServer::from_arc(Arc::clone(&api))))
+        .add_service(limited!(TopicAdminServiceServer::from_arc(Arc::clone(&api))))
         .add_service(limited!(AdminServiceServer::from_arc(api)))
         .add_service(HealthServer::new(GrpcHealth(Arc::clone(core))))
         .add_service(reflection().build_v1().expect(DESCRIPTORS_ARE_VALID))

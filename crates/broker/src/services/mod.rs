@@ -24,6 +24,7 @@ mod rebalance;
 mod records;
 mod recover;
 mod stop;
+mod topic_admin;
 mod trim;
 
 use std::sync::Arc;

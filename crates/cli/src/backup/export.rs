@@ -201,7 +201,7 @@ fn unread(failure: Failure) -> Failure {
 }
 
 fn head(facts: &TopicFacts, cluster: &str) -> Head {
-    let own = facts.configs.iter().filter(|config| config.source == ConfigSource::Topic);
+    let own = facts.configs.iter().filter(|config| config.source != ConfigSource::Default);
     Head {
         tidelog_backup: VERSION,
         topic: facts.name.to_string(),

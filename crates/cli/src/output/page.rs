@@ -11,6 +11,7 @@ use tidelog_broker::logging::escape_controls;
 pub struct Column {
     title: &'static str,
     wide: bool,
+    plain: bool,
     number: bool,
 }
 
@@ -18,19 +19,26 @@ impl Column {
     /// A column of text.
     #[must_use]
     pub const fn text(title: &'static str) -> Self {
-        Self { title, wide: false, number: false }
+        Self { title, wide: false, plain: true, number: false }
     }
 
     /// A column of numbers: they stand to the right.
     #[must_use]
     pub const fn number(title: &'static str) -> Self {
-        Self { title, wide: false, number: true }
+        Self { title, wide: false, plain: true, number: true }
     }
 
     /// The same column, left out unless the table is wide.
     #[must_use]
     pub const fn only_wide(mut self) -> Self {
         self.wide = true;
+        self.not_in_plain()
+    }
+
+    /// The same column, left out of tab-separated output, where scripts rely on the set of columns.
+    #[must_use]
+    pub const fn not_in_plain(mut self) -> Self {
+        self.plain = false;
         self
     }
 }
@@ -153,7 +161,7 @@ impl Page {
                 }
                 Section::Table { columns, rows } => {
                     for row in rows {
-                        let cells = columns.iter().zip(row).filter(|(column, _)| !column.wide);
+                        let cells = columns.iter().zip(row).filter(|(column, _)| column.plain);
                         let cells: Vec<&str> = cells.map(|(_, cell)| cell.as_str()).collect();
                         push(&mut out, &cells.join("\t"));
                     }

@@ -75,7 +75,9 @@ messages! {
     AppendSuccess, VoteReply, TransferReply, InstallSnapshotRequest, SnapshotHeader,
     InstallSnapshotResponse, ReadLogRequest, ReadLogResponse, ReadLogHeader, SurveyRequest,
     SurveyResponse, GroupStanding, UnsafeRecoverRequest, UnsafeRecoverResponse, RecoveredGroup,
-    DeadBroker, RebuiltOn,
+    DeadBroker, RebuiltOn, OneWayLink, SetReplicationFactorRequest, SetReplicationFactorResponse,
+    DescribeTopicDefaultsRequest, DescribeTopicDefaultsResponse, AlterTopicDefaultsRequest,
+    AlterTopicDefaultsResponse,
 }
 
 /// The first byte of an input says which message the rest is.
