@@ -37,7 +37,7 @@ const AGES_AT_A_TIME: usize = 500;
 /// How far a group is behind in a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lag {
-    /// Records that it has not committed, all partitions.
+    /// Retained records that the group has not committed, summed over all partitions.
     pub(crate) records: u64,
     /// Partitions in which retention has deleted records before the group committed them.
     pub(crate) overrun: u64,
@@ -158,7 +158,7 @@ impl Place {
     }
 
     fn records(&self) -> Option<u64> {
-        self.held.as_ref().map(|held| held.end.0.saturating_sub(self.committed.0))
+        self.held.as_ref().map(|held| held.end.0.saturating_sub(self.committed.max(held.start).0))
     }
 
     /// Whether its leader has to look for the record that comes next.
@@ -273,7 +273,7 @@ async fn ask_ages(core: &Arc<Core>, cluster: &Arc<Cluster>, leader: NodeId, plac
 }
 
 /// What a leader says to each item; nothing to any when it does not answer in time.
-async fn list(
+pub(super) async fn list(
     core: &Arc<Core>,
     cluster: &Arc<Cluster>,
     leader: NodeId,

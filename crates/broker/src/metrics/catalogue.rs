@@ -64,7 +64,7 @@ families! {
     "Consumer groups" {
         CONSUMER_GROUPS: Gauge "tidelog_consumer_groups" [], "Consumer groups whose coordinators this broker leads; of them as many as the limit have metrics of their own.";
         GROUP_MEMBERS: Gauge "tidelog_group_members" ["group"], "Members of the group.";
-        GROUP_LAG_RECORDS: Gauge "tidelog_group_lag_records" ["group", "topic"], "Records that the group has not committed, all partitions that it has committed something of; offsets, where compaction has taken records out.";
+        GROUP_LAG_RECORDS: Gauge "tidelog_group_lag_records" ["group", "topic"], "Retained records that the group has not committed, over all partitions with a committed offset. An upper bound for compacted topics.";
         GROUP_LAG_SECONDS: Gauge "tidelog_group_lag_seconds" ["group", "topic"], "Age of the oldest record that the group has not committed, the worst partition; 0 at the end.";
         GROUP_OVERRUN: Gauge "tidelog_group_partitions_overrun" ["group", "topic"], "Partitions in which records were deleted, by retention or a trim, before the group committed them.";
         GROUP_PARTITIONS_UNKNOWN: Gauge "tidelog_group_partitions_unknown" [], "Partitions whose lag is not known: their leader does not answer, or there are more than the limit.";

@@ -207,7 +207,7 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     let overrun = "tidelog_group_partitions_overrun";
     let pages = cluster.pages(|pages| all(pages, overrun, &billing) == [1.0]).await;
     assert_eq!(all(&pages, overrun, &mail), [0.0]);
-    assert_eq!(all(&pages, records, &billing), [6.0]);
+    assert_eq!(all(&pages, records, &billing), [4.0], "deleted records are not lag");
     assert_eq!(all(&pages, "tidelog_group_lag_seconds", &billing).len(), 1);
 
     // A follower that is gone is missed by the leaders.
