@@ -28,7 +28,9 @@
 //! everything else is told by time alone. The record begins before the groups do and does not delete
 //! offsets, each seek is recorded until its answer is there, and the seeks of one partition do not
 //! overlap. Events that are left out make a judgement milder, never harsher, but for these: every
-//! `commit` (a value that nobody committed is a violation), every `seek`, and every `delivered`.
+//! `commit` (a value that nobody committed is a violation), every `seek`, and every `delivered`. If
+//! partitions are added, the start offset that the coordinator stores for each is recorded as a `commit`
+//! with an unknown outcome.
 
 mod error;
 mod event;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_raft::{CommandError, Coordinator};
-use tidelog_state::group::{Command, Group, Member};
+use tidelog_state::group::{Command, Group, Member, OffsetChange};
 use tidelog_state::metadata::{Machine, TopicState};
 use tidelog_types::{GroupId, GroupName, MemberId, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
-use super::{Led, coordinators, resolve};
+use super::{Led, coordinators, new_partitions};
 use crate::cluster::Cluster;
 use crate::core::Core;
 
@@ -77,8 +77,7 @@ async fn look(core: &Core, led: &Led, seen: Option<Seen>) -> Option<Seen> {
     let (id, term) = (led.coordinator.id(), led.leadership.term);
     let new = core.sessions.lead(id, term);
     let changes = *led.coordinator.changes().borrow();
-    let groups = led.coordinator.groups();
-    let mut commands = overdue(core, id, &groups);
+    let mut commands = overdue(core, id, &led.coordinator.groups());
 
     // A broker that was away may know less of the topics than the groups do: what it does not know must
     // not look deleted.
@@ -90,19 +89,43 @@ async fn look(core: &Core, led: &Led, seen: Option<Seen>) -> Option<Seen> {
         }
         core.sessions.catch_up(id, term);
     }
+    // Catching up may have taken a while. Read the groups before the metadata, so that they never know
+    // a topic that the metadata lacks.
+    let groups = led.coordinator.groups();
     let machine = led.cluster.machine();
     let same = |seen: Seen| Arc::ptr_eq(&seen.machine, &machine) && seen.changes == changes;
     let follow = !seen.is_some_and(same);
-    if follow {
-        commands
-            .extend(groups.iter().flat_map(|(name, group)| topics_changed(&machine, name, group)));
+    let mut starts = Vec::new();
+    for (name, group) in groups.into_iter().filter(|_| follow) {
+        let topics = new_partitions::subscribed_topics(&machine, &group);
+        let added = new_partitions::added_while_subscribed(&group, &topics);
+        if !added.is_empty() {
+            // The next look assigns the new partitions, once their start offsets are stored.
+            starts.push((name.clone(), added));
+        } else if topics != *group.topics() {
+            commands.push(Command::Resolve { group: name.clone(), topics });
+        }
+        commands.extend(delete_stale_offsets(&machine, &name, &group));
     }
     core.sessions.retain(id, |group, member| {
         let known = led.coordinator.group(group.as_str());
         known.is_some_and(|known| known.member(member.as_str()).is_some())
     });
-    let all = propose_all(&led.coordinator, &commands).await;
+    store_starts(led, &starts).await;
+    let all = propose_all(&led.coordinator, &commands).await && starts.is_empty();
     (all || !follow).then_some(Seen { machine, changes })
+}
+
+/// Stores the start offsets of new partitions. The next look retries after a failure.
+async fn store_starts(led: &Led, starts: &[(GroupName, Vec<OffsetChange>)]) {
+    for groups in starts.chunks(AT_A_TIME) {
+        let stores = groups.iter().map(|(name, starts)| async move {
+            if let Err(err) = new_partitions::store(led, name, starts.clone()).await {
+                debug!(group = %name, %err, "start offsets of new partitions were not stored");
+            }
+        });
+        join_all(stores).await;
+    }
 }
 
 /// Whether all of them took effect.
@@ -130,7 +153,9 @@ fn overdue(core: &Core, id: GroupId, groups: &[(GroupName, Arc<Group>)]) -> Vec<
             let silent = silent(name, member_id, member);
             let slow = slow(name, member_id, member);
             if silent || slow {
-                info!(group = %name, member = %member_id, silent, slow, "expiring a member");
+                let reason = if silent { "session timeout" } else { "rebalance timeout" };
+                let client_id = member.client_id.as_str();
+                info!(group = %name, member = %member_id, client_id, reason, "expiring a member");
                 let (group, member_id) = (name.clone(), member_id.clone());
                 let revision = member.revision;
                 commands.push(Command::Expire { group, member: member_id, revision });
@@ -140,23 +165,15 @@ fn overdue(core: &Core, id: GroupId, groups: &[(GroupName, Arc<Group>)]) -> Vec<
     commands
 }
 
-/// What a group has to hear of the topics.
-fn topics_changed(machine: &Machine, name: &GroupName, group: &Group) -> Vec<Command> {
-    let mut commands = Vec::new();
-    let topics = resolve(machine, group.named_topics().into_iter(), group.patterns().into_iter());
-    if topics != *group.topics() {
-        commands.push(Command::Resolve { group: name.clone(), topics });
-    }
+/// The command that deletes the group's offsets in deleted topics, if it has any.
+fn delete_stale_offsets(machine: &Machine, name: &GroupName, group: &Group) -> Option<Command> {
     // The metadata is newer than the group, see `look`, and ids are never used again: a topic that it does
     // not know was deleted.
     let deleted =
         |id: &TopicId| machine.topic(*id).is_none_or(|topic| topic.state == TopicState::Deleting);
     let gone = group.offsets().map(|(at, _)| *at).filter(|(topic, _)| deleted(topic));
     let partitions: std::collections::BTreeSet<_> = gone.collect();
-    if !partitions.is_empty() {
-        commands.push(Command::DeleteOffsets { group: name.clone(), partitions });
-    }
-    commands
+    (!partitions.is_empty()).then(|| Command::DeleteOffsets { group: name.clone(), partitions })
 }
 
 /// Whether the command needs no other try.

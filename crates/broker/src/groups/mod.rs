@@ -3,6 +3,7 @@
 
 mod keeper;
 mod lag;
+pub(crate) mod new_partitions;
 mod resolve;
 mod sessions;
 

@@ -6,10 +6,10 @@ use tidelog_proto::v1::commit_offsets_result::Result as Kept;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::seek_group_result::Result as Sought;
 use tidelog_proto::v1::{
-    CommitOffsetsRequest, DeleteGroupRequest, DeleteOffsetsRequest, DescribeGroupRequest, Error,
-    FetchOffsetsRequest, GroupState, HeartbeatRequest, HeartbeatResponse, Holdings,
-    LeaveGroupRequest, ListGroupsRequest, OffsetCommit, ProduceRecordsRequest, Record,
-    SeekGroupRequest, SeekTarget, Subscription, TopicPartition,
+    CommitOffsetsRequest, DeleteGroupRequest, DeleteOffsetsRequest, DeleteTopicsRequest,
+    DescribeGroupRequest, Error, FetchOffsetsRequest, GroupState, HeartbeatRequest,
+    HeartbeatResponse, Holdings, LeaveGroupRequest, ListGroupsRequest, OffsetCommit,
+    ProduceRecordsRequest, Record, SeekGroupRequest, SeekTarget, Subscription, TopicPartition,
 };
 use tidelog_types::ErrorCode;
 use tonic::Status;
@@ -61,6 +61,14 @@ impl Member {
 
     async fn beat(&mut self) -> Result<(), Error> {
         self.send(self.request()).await
+    }
+
+    async fn beat_until(&mut self, holds: impl Fn(&Self) -> bool) {
+        let begun = std::time::Instant::now();
+        while !holds(self) {
+            self.beat().await.unwrap();
+            assert!(begun.elapsed() < PATIENCE, "{:?}", self.last);
+        }
     }
 
     /// Tells that it holds what it was told to hold, and nothing else.
@@ -370,5 +378,54 @@ async fn offsets_are_forgotten_together_and_each_is_answered() {
     assert_eq!(codes, [None, unknown, None, None]);
     let gone = client.delete_offsets(request).await.map_err(|status| typed(&status));
     assert_eq!(code(gone), ErrorCode::GroupIdNotFound, "nothing is left of the group");
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn topics_created_after_a_subscription_are_assigned_with_a_start_offset() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.create_topic(1, "orders", 1, 1).await;
+    let subscription =
+        Subscription { topic_pattern: "orders.*".to_owned(), ..Subscription::default() };
+    let join = |member: &Member| HeartbeatRequest {
+        subscription: Some(subscription.clone()),
+        ..member.request()
+    };
+    let start = |member: &Member, topic: &str| {
+        let assigned = member.last.assignment.iter().find(|assigned| assigned.topic == topic)?;
+        Some(assigned.committed.as_ref().map(|committed| committed.offset))
+    };
+    let mut first = Member::new(cluster.groups(1).await, "first", &[]);
+    first.send(join(&first)).await.unwrap();
+    assert_eq!(start(&first, "orders"), Some(None), "the start policy applies to an old topic");
+
+    // While a member runs: a topic is created, then deleted and re-created.
+    for _ in 0..2 {
+        let request = DeleteTopicsRequest { topics: vec!["orders-eu".to_owned()], timeout_ms: 0 };
+        cluster.admin(1).await.delete_topics(request).await.unwrap();
+        first.beat_until(|member| start(member, "orders-eu").is_none()).await;
+        cluster.create_topic(1, "orders-eu", 1, 1).await;
+        first.beat_until(|member| start(member, "orders-eu").is_some()).await;
+        assert_eq!(start(&first, "orders-eu"), Some(Some(0)));
+    }
+
+    // While the group is stopped.
+    let leave = LeaveGroupRequest { group_id: GROUP.to_owned(), member_id: "first".to_owned() };
+    first.client.leave_group(leave).await.unwrap();
+    cluster.create_topic(1, "orders-us", 1, 1).await;
+    let mut second = Member::new(cluster.groups(1).await, "second", &[]);
+    second.send(join(&second)).await.unwrap();
+    assert_eq!(start(&second, "orders-us"), Some(Some(0)));
+    assert_eq!(start(&second, "orders"), Some(None));
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_error_does_not_echo_control_characters_of_a_member_id() {
+    let mut cluster = Cluster::start(1).await;
+    let mut forger = Member::new(cluster.groups(1).await, "a\n\x1b[2Jb", &[]);
+    let error = forger.beat().await.unwrap_err();
+    assert!(!error.message.contains(char::is_control), "{error:?}");
+    assert_eq!(error.error_code(), Ok(ErrorCode::InvalidRequest));
     cluster.stop_all().await;
 }

@@ -10,9 +10,9 @@ use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::subscribe_request::Request as Ask;
 use tidelog_proto::v1::subscribe_response::Response as News;
 use tidelog_proto::v1::{
-    DeleteTopicsRequest, DescribeGroupRequest, Error, FetchRecordsRequest, OffsetBound, OffsetSpec,
-    ProduceRecordsRequest, Record, SubscribeAck, SubscribeCredit, SubscribeOpen, SubscribeRequest,
-    SubscribeResponse, Subscription,
+    CreatePartitionsRequest, DeleteTopicsRequest, DescribeGroupRequest, Error, FetchRecordsRequest,
+    NewPartitions, OffsetBound, OffsetSpec, ProduceRecordsRequest, Record, SubscribeAck,
+    SubscribeCredit, SubscribeOpen, SubscribeRequest, SubscribeResponse, Subscription,
 };
 use tidelog_types::ErrorCode;
 use tokio::sync::mpsc;
@@ -36,8 +36,11 @@ impl Subscriber {
     }
 
     async fn open_to(cluster: &Cluster, by: u32, credit: u32, topics: &[&str]) -> Self {
+        Self::open_with(cluster, by, opening("shop", credit, topics)).await
+    }
+
+    async fn open_with(cluster: &Cluster, by: u32, open: SubscribeOpen) -> Self {
         let (requests, stream) = mpsc::channel(64);
-        let open = opening("shop", credit, topics);
         requests.send(SubscribeRequest { request: Some(Ask::Open(open)) }).await.unwrap();
         let mut client = GroupServiceClient::new(cluster.channel(by).await);
         let responses = client.subscribe(ReceiverStream::new(stream)).await.unwrap().into_inner();
@@ -346,5 +349,29 @@ async fn a_subscription_that_asks_for_nothing_is_closed() {
     let refused = timeout(PATIENCE, client.subscribe(pending())).await.expect("an end in time");
     let error = Error::from_status(&refused.unwrap_err()).unwrap();
     assert_eq!(error.error_code(), Ok(ErrorCode::RequestTimedOut));
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_began_at_the_end_skips_nothing_between_two_streams() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.create_topic(1, "orders", 1, 1).await;
+    let start = Some(OffsetSpec { spec: Some(Spec::Bound(OffsetBound::Latest.into())) });
+    let open = SubscribeOpen { start, ..opening("shop", 100, &["orders"]) };
+    // The first stream closes at once, while the topic is empty.
+    let request = SubscribeRequest { request: Some(Ask::Open(open.clone())) };
+    let mut client = GroupServiceClient::new(cluster.channel(1).await);
+    let mut first = client.subscribe(tokio_stream::iter([request])).await.unwrap().into_inner();
+    while timeout(PATIENCE, first.message()).await.unwrap().unwrap().is_some() {}
+
+    let topics = vec![NewPartitions { topic: "orders".to_owned(), partitions: 2 }];
+    let request = CreatePartitionsRequest { topics, ..CreatePartitionsRequest::default() };
+    cluster.admin(1).await.create_partitions(request).await.unwrap();
+    produce(&cluster, 0, 1).await;
+    produce(&cluster, 1, 1).await;
+    let mut second = Subscriber::open_with(&cluster, 1, open).await;
+    let mut received = [second.records(true).await, second.records(true).await].concat();
+    received.sort_unstable();
+    assert_eq!(received, [(0, 0), (1, 0)]);
     cluster.stop_all().await;
 }

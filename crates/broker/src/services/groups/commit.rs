@@ -1,5 +1,7 @@
 //! Commits, and seeks of whole groups: both set offsets, within what a partition holds.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use futures_util::stream::{self, StreamExt};
 use tidelog_proto::v1::commit_offsets_result::Result as Kept;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
@@ -12,6 +14,7 @@ use tidelog_state::group::{Command, Committer, OFFSET_METADATA_BYTES_MAX, Offset
 use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, TopicId, TopicName, failpoint};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
+use tracing::info;
 
 use super::super::offsets::high_watermark;
 use super::super::{Api, at_most, invalid};
@@ -19,7 +22,7 @@ use super::heartbeat::spell_out;
 use super::route::Call;
 use super::{command_error, member_id};
 use crate::access::Operation;
-use crate::groups::Led;
+use crate::groups::{Led, new_partitions};
 use crate::limits;
 
 /// Partitions whose ends are looked up at a time.
@@ -121,12 +124,15 @@ impl Call for SeekGroupRequest {
         let token = self.seek_id.parse::<TopicId>().map_err(|_| invalid("seek_id is no UUID"))?;
         let mut checked = check_all(api, led, self.targets.iter().map(Target::of_seek)).await;
         wait_for_all(&mut checked);
+        let started = start_other_new_partitions(api, led, group, &checked).await;
+        started.map_err(|err| command_error(led, group, err))?;
         let results = set(led, checked, |offsets| Command::Seek {
             group: group.clone(),
             token: token.0,
             offsets,
         });
         let results = results.await.map_err(|err| command_error(led, group, err))?;
+        log_seek(group, &self.targets, &results);
         let result = |result| SeekGroupResult {
             result: Some(match result {
                 Ok(Set::Sought(before)) => Sought::Before(before),
@@ -142,6 +148,41 @@ impl Call for SeekGroupRequest {
         mut client: GroupServiceClient<Channel>,
     ) -> Result<Response<SeekGroupResponse>, Status> {
         client.seek_group(self).await
+    }
+}
+
+/// Stores the start offsets of new partitions that a seek in their topic leaves out. The seek renews
+/// the commit times that tell new partitions from old ones.
+async fn start_other_new_partitions(
+    api: &Api,
+    led: &Led,
+    name: &GroupName,
+    checked: &[Checked],
+) -> Result<(), tidelog_raft::CommandError> {
+    let targets: BTreeSet<_> =
+        checked.iter().flatten().map(|it| (it.topic, it.partition)).collect();
+    let topics: BTreeSet<_> = targets.iter().map(|(topic, _)| *topic).collect();
+    let mut candidates = match led.coordinator.group(name.as_str()) {
+        Some(group) => new_partitions::added_to_committed_topics(&led.cluster.machine(), &group),
+        None => Vec::new(),
+    };
+    candidates.retain(|candidate| {
+        let at = candidate.raft_group();
+        topics.contains(&at.topic) && !targets.contains(&(at.topic, at.partition))
+    });
+    new_partitions::start_candidates(&api.core, led, name, candidates).await
+}
+
+/// Logs one line per topic, with the old and new offset of each partition that was moved.
+fn log_seek(group: &GroupName, targets: &[SeekTarget], results: &[Result<Set, Error>]) {
+    let mut by_topic: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (SeekTarget { topic, partition, offset }, result) in targets.iter().zip(results) {
+        let Ok(Set::Sought(before)) = result else { continue };
+        let before = if before.offset < 0 { "none".to_owned() } else { before.offset.to_string() };
+        by_topic.entry(topic).or_default().push(format!("{partition}: {before} -> {offset}"));
+    }
+    for (topic, offsets) in by_topic {
+        info!(%group, %topic, offsets = offsets.join(", "), "group offsets reset");
     }
 }
 
@@ -285,7 +326,7 @@ async fn set(
 
 /// One command names each partition once: which of two offsets should hold is not for us to say.
 fn refuse_repeats(checked: &mut [Checked]) {
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for change in checked {
         let Ok(OffsetChange { topic, name, partition, .. }) = change else { continue };
         if !seen.insert((*topic, *partition)) {

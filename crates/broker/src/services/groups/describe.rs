@@ -8,13 +8,15 @@ use futures_util::future::join_all;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::{
     DeleteGroupRequest, DeleteGroupResponse, DescribeGroupRequest, DescribeGroupResponse, Error,
-    GroupHolding, GroupListing, GroupMember, GroupState, ListGroupsRequest, ListGroupsResponse,
+    GroupHolding, GroupListing, GroupMember, GroupOffset, GroupState, ListGroupsRequest,
+    ListGroupsResponse,
 };
 use tidelog_state::group::{Command, Group, Member, State};
 use tidelog_types::{BrokerId, ErrorCode, GroupId, GroupName, MemberId, PartitionId, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
+use tracing::info;
 
 use super::super::Api;
 use super::offsets::all;
@@ -23,7 +25,7 @@ use super::{command_error, no_group};
 use crate::access::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::environment::ListenerName;
-use crate::groups::{Led, coordinators};
+use crate::groups::{Led, coordinators, new_partitions};
 use crate::limits;
 
 /// How long another broker may take to list what it leads.
@@ -136,7 +138,7 @@ impl Call for DescribeGroupRequest {
 
     async fn here(
         &self,
-        _: &Api,
+        api: &Api,
         led: &Led,
         group: &GroupName,
     ) -> Result<DescribeGroupResponse, Error> {
@@ -151,7 +153,7 @@ impl Call for DescribeGroupRequest {
             epoch: known.epoch(),
             coordinator,
             members: known.members().map(|(id, found)| member(&known, id, found)).collect(),
-            offsets: all(led, &known).await?,
+            offsets: offsets(api, led, &known).await?,
         })
     }
 
@@ -161,6 +163,19 @@ impl Call for DescribeGroupRequest {
     ) -> Result<Response<DescribeGroupResponse>, Status> {
         client.describe_group(self).await
     }
+}
+
+/// The group's committed offsets, and an entry without an offset for each new partition that it has
+/// yet to read. Otherwise the lag of a stopped group would leave those partitions out.
+async fn offsets(api: &Api, led: &Led, group: &Group) -> Result<Vec<GroupOffset>, Error> {
+    let mut offsets = all(led, group).await?;
+    let candidates = new_partitions::added_to_committed_topics(&led.cluster.machine(), group);
+    for start in new_partitions::with_unread_records(&api.core, led, candidates).await {
+        let (topic, partition) = (start.name.to_string(), start.partition.0);
+        offsets.push(GroupOffset { topic, partition, committed: None });
+    }
+    offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    Ok(offsets)
 }
 
 fn member(group: &Group, id: &MemberId, member: &Member) -> GroupMember {
@@ -199,7 +214,9 @@ impl Call for DeleteGroupRequest {
         group: &GroupName,
     ) -> Result<DeleteGroupResponse, Error> {
         let deleted = led.coordinator.propose(&Command::Delete { group: group.clone() }).await;
-        deleted.map(|_| DeleteGroupResponse {}).map_err(|err| command_error(led, group, err))
+        deleted.map_err(|err| command_error(led, group, err))?;
+        info!(%group, "group deleted");
+        Ok(DeleteGroupResponse {})
     }
 
     async fn there(

@@ -8,21 +8,22 @@ use tidelog_proto::v1::{
     AssignedPartition, CommittedOffset, Error, HeartbeatRequest, HeartbeatResponse,
     LeaveGroupRequest, LeaveGroupResponse, Subscription as Wanted,
 };
-use tidelog_raft::{Leadership, Role};
-use tidelog_state::group::{Command, Committed, Group, Join, Member, Subscription};
-use tidelog_state::metadata::PARTITIONS_MAX;
+use tidelog_raft::{CommandError, Leadership, Role};
+use tidelog_state::group::{Command, Committed, Group, Join, Member, Subscription, Topics};
+use tidelog_state::metadata::{Machine, PARTITIONS_MAX};
 use tidelog_types::{
     ErrorCode, GROUP_ID_BYTES_MAX, GroupName, InstanceId, MemberId, PartitionId, TopicId, TopicName,
 };
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
+use tracing::info;
 
 use super::super::{Api, at_most, invalid, time};
 use super::route::Call;
 use super::{command_error, member_id};
 use crate::access::Operation;
-use crate::groups::{Led, check_pattern, not_coordinator, resolve};
+use crate::groups::{Led, check_pattern, new_partitions, not_coordinator, resolve};
 use crate::limits;
 
 /// Silence after which a membership ends, where the member names none.
@@ -33,6 +34,9 @@ const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
 /// How long the metadata may take to catch up before a new leader looks at the topics.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a new subscription waits for the latest metadata. It fits into the shortest heartbeat.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Bounds of both.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -45,7 +49,11 @@ impl Call for HeartbeatRequest {
 
     fn without_coordinators(&self) -> Option<Result<HeartbeatResponse, Error>> {
         // Only who joins makes a group.
-        self.subscription.is_none().then(|| Err(unknown_member(&self.group_id, &self.member_id)))
+        self.subscription.is_none().then(|| {
+            // The error quotes the member id, so reject control characters first.
+            let member = member_id(&self.member_id)?;
+            Err(unknown_member(&self.group_id, member.as_str()))
+        })
     }
 
     fn group_id(&self) -> &str {
@@ -192,8 +200,8 @@ async fn join(
     wanted: &Wanted,
 ) -> Result<(), Error> {
     let join = read(member, wanted)?;
-    let known = led.coordinator.group(group.as_str());
-    let known = known.as_ref().and_then(|group| group.member(member.as_str()));
+    let before = led.coordinator.group(group.as_str());
+    let known = before.as_ref().and_then(|group| group.member(member.as_str()));
     let same = known.is_some_and(|known| {
         known.subscription == join.subscription
             && known.instance == join.instance
@@ -204,18 +212,66 @@ async fn join(
     if same {
         return Ok(());
     }
+    let was_member = known.is_some();
+    let is_subscribed = before.is_some_and(|before| covers(&before, &join.subscription));
     // A new leader may know less of the topics than the groups do.
     let (id, term) = (led.coordinator.id(), led.leadership.term);
     if !api.core.sessions.has_caught_up(id, term) {
         led.cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await?;
         api.core.sessions.catch_up(id, term);
+    } else if !is_subscribed {
+        // With stale metadata, a partition that was created just before this subscription would later
+        // count as new. That only replays its few records, so the join goes on if this fails.
+        let deadline = Instant::now() + REFRESH_TIMEOUT;
+        let _ = timeout_at(deadline, led.cluster.hear_news(deadline)).await;
     }
     let machine = led.cluster.machine();
     let pattern = join.subscription.pattern.as_deref();
     let topics = resolve(&machine, join.subscription.topics.iter(), pattern.into_iter());
+    let started = start_new_partitions(api, led, group, &machine, &topics).await;
+    started.map_err(|err| command_error(led, group, err))?;
     let command = Command::Join { group: group.clone(), join, topics };
-    let joined = led.coordinator.propose(&command).await;
-    joined.map(|_| ()).map_err(|err| command_error(led, group, err))
+    led.coordinator.propose(&command).await.map_err(|err| command_error(led, group, err))?;
+    log_join(group, member, wanted, was_member);
+    Ok(())
+}
+
+/// Whether members of `group` already subscribe to every name and the pattern of `subscription`.
+fn covers(group: &Group, subscription: &Subscription) -> bool {
+    let (named, pattern) = (group.named_topics(), subscription.pattern.as_deref());
+    subscription.topics.iter().all(|topic| named.contains(topic))
+        && pattern.is_none_or(|pattern| group.patterns().contains(pattern))
+}
+
+/// Stores the start offsets of the new partitions that a join with these topics would assign.
+async fn start_new_partitions(
+    api: &Api,
+    led: &Led,
+    name: &GroupName,
+    machine: &Machine,
+    joining: &Topics,
+) -> Result<(), CommandError> {
+    let candidates = led.coordinator.group(name.as_str()).map(|group| {
+        let mut candidates = new_partitions::added_to_committed_topics(machine, &group);
+        candidates.retain(|candidate| joining.known.contains_key(candidate.topic()));
+        candidates.extend(new_partitions::matched_since_last_commit(machine, &group, joining));
+        candidates
+    });
+    new_partitions::start_candidates(&api.core, led, name, candidates.unwrap_or_default()).await?;
+    new_partitions::start_added(led, name, machine).await
+}
+
+fn log_join(group: &GroupName, member: &MemberId, wanted: &Wanted, was_member: bool) {
+    // Client ids and patterns may hold control characters. The logger escapes string fields, but not
+    // fields that are formatted with `%`.
+    let (client_id, topics) = (wanted.client_id.as_str(), wanted.topics.join(","));
+    let instance = Some(wanted.instance_id.as_str()).filter(|id| !id.is_empty());
+    let pattern = Some(wanted.topic_pattern.as_str()).filter(|pattern| !pattern.is_empty());
+    if was_member {
+        info!(%group, %member, client_id, instance, topics, pattern, "member changed its subscription");
+    } else {
+        info!(%group, %member, client_id, instance, topics, pattern, "member joined the group");
+    }
 }
 
 fn read(member: &MemberId, wanted: &Wanted) -> Result<Join, Error> {
@@ -311,9 +367,19 @@ impl Call for LeaveGroupRequest {
         led: &Led,
         group: &GroupName,
     ) -> Result<LeaveGroupResponse, Error> {
-        let command = Command::Leave { group: group.clone(), member: member_id(&self.member_id)? };
-        let left = led.coordinator.propose(&command).await;
-        left.map(|_| LeaveGroupResponse {}).map_err(|err| command_error(led, group, err))
+        let member = member_id(&self.member_id)?;
+        // The group forgets a topic's partition count when its last subscriber leaves.
+        let started = new_partitions::start_added(led, group, &led.cluster.machine()).await;
+        started.map_err(|err| command_error(led, group, err))?;
+        let known = led.coordinator.group(group.as_str());
+        let client_id =
+            known.and_then(|known| Some(known.member(member.as_str())?.client_id.clone()));
+        let command = Command::Leave { group: group.clone(), member: member.clone() };
+        led.coordinator.propose(&command).await.map_err(|err| command_error(led, group, err))?;
+        if let Some(client_id) = client_id {
+            info!(%group, %member, client_id, "member left the group");
+        }
+        Ok(LeaveGroupResponse {})
     }
 
     async fn there(

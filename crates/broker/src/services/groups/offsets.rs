@@ -1,6 +1,6 @@
 //! Reading and forgetting committed offsets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
@@ -15,6 +15,7 @@ use tidelog_types::{ErrorCode, GroupId, GroupName, PartitionId, TopicId};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
+use tracing::info;
 
 use super::super::{Api, at_most};
 use super::heartbeat::spell_out;
@@ -150,6 +151,9 @@ impl Call for DeleteOffsetsRequest {
         let checked: Vec<_> = places(led, &self.partitions).await?.into_iter().map(check).collect();
         // All together: one by one the last offset would take an empty group with it.
         let done = if forgotten.is_empty() { Ok(()) } else { forget(led, group, forgotten).await };
+        if done.is_ok() {
+            log_deletion(group, &self.partitions, &checked);
+        }
         let result = |checked: Result<(), Error>| DeleteOffsetsResult {
             error: checked.and_then(|()| done.clone()).err(),
         };
@@ -161,6 +165,17 @@ impl Call for DeleteOffsetsRequest {
         mut client: GroupServiceClient<Channel>,
     ) -> Result<Response<DeleteOffsetsResponse>, Status> {
         client.delete_offsets(self).await
+    }
+}
+
+/// Logs one line per topic whose offsets were deleted.
+fn log_deletion(group: &GroupName, asked: &[TopicPartition], checked: &[Result<(), Error>]) {
+    let mut by_topic: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
+    for (asked, _) in asked.iter().zip(checked).filter(|(_, checked)| checked.is_ok()) {
+        by_topic.entry(&asked.topic).or_default().push(asked.partition);
+    }
+    for (topic, partitions) in by_topic {
+        info!(%group, %topic, ?partitions, "group offsets deleted");
     }
 }
 

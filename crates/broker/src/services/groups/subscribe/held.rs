@@ -99,6 +99,11 @@ impl Held {
         }
     }
 
+    /// Whether its first position is still being looked up.
+    pub(super) fn is_starting(&self) -> bool {
+        self.progress.is_none()
+    }
+
     /// Whether its first position is not committed yet.
     pub(super) fn waits_for_commit(&self) -> bool {
         self.progress.as_ref().is_some_and(|progress| !progress.has_begun())

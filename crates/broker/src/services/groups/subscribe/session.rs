@@ -37,6 +37,9 @@ const COMMIT_AGAIN: Duration = Duration::from_millis(50);
 /// How long the last commits of a partition may take before it is given up, or of the stream.
 const FAREWELL: Duration = Duration::from_secs(2);
 
+/// How long a stream that ends waits for first positions that are still being looked up.
+const LAST_LOOKUP: Duration = Duration::from_secs(1);
+
 /// Pieces that wait for the session; each puller has one at most.
 const PIECES_MAX: usize = 16;
 
@@ -149,6 +152,8 @@ impl Session {
                 Ok(())
             }
         };
+        // A partition whose leader does not answer in time stays without a committed offset.
+        let _ = timeout(LAST_LOOKUP, self.await_first_positions()).await;
         let due = self.due();
         if !due.is_empty()
             && let Ok(done) = timeout(FAREWELL, self.membership.commit(due)).await
@@ -163,6 +168,17 @@ impl Session {
             Err(_) => debug!(member = self.membership.member, "did not leave in time"),
         }
         ended
+    }
+
+    /// Waits until every partition has a first position to commit. Without one, the next stream would
+    /// apply its start policy again and skip the records that were written in between.
+    async fn await_first_positions(&mut self) {
+        while self.held.values().any(Held::is_starting) {
+            let Some(piece) = self.pieces.recv().await else { return };
+            if self.arrive(piece).is_err() {
+                return;
+            }
+        }
     }
 
     async fn serve(&mut self, mut requests: Streaming<SubscribeRequest>) -> Result<(), Error> {

@@ -1,0 +1,123 @@
+//! Starts partitions that are newer than a group's subscription at their beginning.
+//!
+//! A member applies its start policy to a partition without a committed offset. With *latest*, that
+//! would skip everything written to a new partition before the member got it. The coordinator's
+//! leader therefore stores a start offset for each new partition *before* it proposes the command
+//! that assigns the partition. Members then find an ordinary committed offset, so the rule holds for
+//! every kind of client, and a leader that fails between the two commands loses nothing.
+//!
+//! The leader recognizes new partitions in two ways:
+//!
+//! - **While members subscribe**, the group's state lists the topics and their partition counts.
+//!   Every partition beyond that list is new ([`rules::added_while_subscribed`]).
+//! - **While no member subscribes**, the group has only its offsets. A partition above the highest
+//!   committed one is either new, or was left out by a seek or a member that crashed early. It
+//!   counts as new unless its first record is older than the group's commits ([`Candidate`]). This
+//!   compares the clocks of two leaders.
+//!
+//! Only existing commands are proposed, so no feature level is needed.
+
+mod first_records;
+mod rules;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_raft::CommandError;
+use tidelog_state::group::{Group, OffsetChange, Outcome, Topics};
+use tidelog_state::metadata::Machine;
+use tidelog_types::GroupName;
+use tokio::time::timeout;
+use tracing::info;
+
+use super::{Led, resolve};
+use crate::core::Core;
+use crate::limits;
+use first_records::FirstRecord;
+pub(super) use rules::added_while_subscribed;
+pub(crate) use rules::{Candidate, added_to_committed_topics, matched_since_last_commit};
+
+/// How long storing one chunk of start offsets may take.
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Stores the start offsets of partitions that `machine` has and the group's members have not been
+/// told about yet.
+pub(crate) async fn start_added(
+    led: &Led,
+    name: &GroupName,
+    machine: &Machine,
+) -> Result<(), CommandError> {
+    let starts = led.coordinator.group(name.as_str()).map(|group| {
+        let current = subscribed_topics(machine, &group);
+        added_while_subscribed(&group, &current)
+    });
+    store(led, name, starts.unwrap_or_default()).await
+}
+
+/// Stores the start offsets of those `candidates` that turn out to be new.
+pub(crate) async fn start_candidates(
+    core: &Arc<Core>,
+    led: &Led,
+    name: &GroupName,
+    candidates: Vec<Candidate>,
+) -> Result<(), CommandError> {
+    if candidates.is_empty() {
+        return Ok(());
+    }
+    let (core, led, name) = (Arc::clone(core), led.clone(), name.clone());
+    // A member with a short session gives up on its heartbeat before the lookup gives up on an offline
+    // partition. The task outlives that call, so that the member's next attempt finds the work done.
+    let task = tokio::spawn(async move {
+        let firsts = first_records::find_with_retries(&core, &led.cluster, &candidates).await;
+        let starts = candidates.into_iter().zip(firsts);
+        let starts = starts.filter_map(|(candidate, first)| candidate.start(first));
+        store(&led, &name, starts.collect()).await
+    });
+    task.await.unwrap_or(Err(CommandError::Unknown))
+}
+
+/// The `candidates` that are new and already hold records. Stores nothing.
+pub(crate) async fn with_unread_records(
+    core: &Arc<Core>,
+    led: &Led,
+    candidates: Vec<Candidate>,
+) -> Vec<OffsetChange> {
+    let firsts = first_records::find(core, &led.cluster, &candidates).await;
+    let candidates = candidates.into_iter().zip(firsts);
+    let written = candidates.filter(|(_, first)| matches!(first, FirstRecord::At(..)));
+    written.filter_map(|(candidate, first)| candidate.start(first)).collect()
+}
+
+/// The topics that the names and patterns of the group's members resolve to in `machine`.
+pub(super) fn subscribed_topics(machine: &Machine, group: &Group) -> Topics {
+    resolve(machine, group.named_topics().into_iter(), group.patterns().into_iter())
+}
+
+/// Stores start offsets, except for partitions that were committed or assigned in the meantime.
+pub(super) async fn store(
+    led: &Led,
+    name: &GroupName,
+    starts: Vec<OffsetChange>,
+) -> Result<(), CommandError> {
+    for chunk in starts.chunks(limits::GROUP_OFFSETS_MAX) {
+        let Some(group) = led.coordinator.group(name.as_str()) else { break };
+        let chunk = rules::still_needed(&group, chunk.iter().cloned());
+        if chunk.is_empty() {
+            continue;
+        }
+        let command = rules::command(name, &group, chunk.clone());
+        // Applying a command copies the group if a reader still holds it.
+        drop(group);
+        let stored = timeout(STORE_TIMEOUT, led.coordinator.propose(&command)).await;
+        let outcome = stored.unwrap_or(Err(CommandError::Unknown))?;
+        if matches!(outcome, Outcome::Committed(results) if results.iter().any(Result::is_err)) {
+            // A member joined first, so the commit was refused. The caller's retry uses a seek.
+            return Err(CommandError::Unknown);
+        }
+        for starts in chunk.chunk_by(|a, b| a.topic == b.topic) {
+            let (topic, partitions) = (&starts[0].name, starts.len());
+            info!(group = %name, %topic, partitions, "new partitions start at their beginning");
+        }
+    }
+    Ok(())
+}
