@@ -27,7 +27,8 @@ pub(super) struct Config {
     pub(super) instance_id: Option<InstanceId>,
     pub(super) session_timeout: Duration,
     pub(super) rebalance_timeout: Duration,
-    pub(super) auto_commit: Option<Duration>,
+    pub(super) auto_commit: bool,
+    pub(super) auto_commit_interval: Duration,
     pub(super) buffer_bytes: usize,
     pub(super) processing_deadline: Option<Duration>,
     pub(super) fetch: FetchConfig,
@@ -42,11 +43,19 @@ impl Default for Config {
             instance_id: None,
             session_timeout: Duration::from_secs(10),
             rebalance_timeout: Duration::from_secs(60),
-            auto_commit: Some(Duration::from_secs(5)),
+            auto_commit: true,
+            auto_commit_interval: Duration::from_secs(5),
             buffer_bytes: 32 << 20,
             processing_deadline: None,
             fetch: FetchConfig::default(),
         }
+    }
+}
+
+impl Config {
+    /// How often marked records are committed; `None` if auto commit is disabled.
+    pub(super) fn auto_commit_every(&self) -> Option<Duration> {
+        self.auto_commit.then_some(self.auto_commit_interval.min(FOR_EVER))
     }
 }
 
@@ -133,13 +142,13 @@ impl ConsumerBuilder {
     /// How often the marked records are committed. Default 5 s. Smaller repeats less after a crash and
     /// costs a write each time.
     pub fn auto_commit(mut self, every: Duration) -> Self {
-        self.config.auto_commit = Some(every.min(FOR_EVER));
+        (self.config.auto_commit, self.config.auto_commit_interval) = (true, every);
         self
     }
 
     /// Commits only when told, and what is marked when partitions are given up.
     pub fn manual_commit(mut self) -> Self {
-        self.config.auto_commit = None;
+        self.config.auto_commit = false;
         self
     }
 
@@ -180,8 +189,8 @@ impl ConsumerBuilder {
     /// Sets by Kafka's name: `group.id`, `group.instance.id`, `session.timeout.ms`,
     /// `rebalance.timeout.ms`, `enable.auto.commit`, `auto.commit.interval.ms`, `auto.offset.reset`
     /// (`earliest`, `latest`, `none`), `max.poll.interval.ms` (the processing deadline),
-    /// `fetch.max.bytes` (the buffer), `fetch.min.bytes`. What is wrong with it is told by
-    /// [`ConsumerBuilder::build`].
+    /// `fetch.max.bytes` (the buffer), `fetch.min.bytes`. The order of different keys does not matter.
+    /// [`ConsumerBuilder::build`] reports an unknown key or an invalid value.
     pub fn set(mut self, key: &str, value: &str) -> Self {
         if key == "group.instance.id" {
             return self.instance_id(value);
@@ -194,15 +203,14 @@ impl ConsumerBuilder {
 
     fn try_set(&mut self, key: &str, value: &str) -> Result<(), Error> {
         let config = &mut self.config;
-        let every = config.auto_commit.unwrap_or(Duration::from_secs(5));
         match (key, value) {
             ("group.id", _) => self.group = value.to_owned(),
             ("session.timeout.ms", _) => config.session_timeout = millis(key, value)?,
             ("rebalance.timeout.ms", _) => config.rebalance_timeout = millis(key, value)?,
-            ("enable.auto.commit", "true") => config.auto_commit = Some(every),
-            ("enable.auto.commit", "false") => config.auto_commit = None,
+            ("enable.auto.commit", "true") => config.auto_commit = true,
+            ("enable.auto.commit", "false") => config.auto_commit = false,
             ("enable.auto.commit", _) => return Err(refuse(key, value, "must be true or false")),
-            ("auto.commit.interval.ms", _) => config.auto_commit = Some(millis(key, value)?),
+            ("auto.commit.interval.ms", _) => config.auto_commit_interval = millis(key, value)?,
             ("auto.offset.reset", "earliest") => self.start = Some(StartPolicy::Earliest),
             ("auto.offset.reset", "latest") => self.start = Some(StartPolicy::Latest),
             ("auto.offset.reset", "none") => self.start = Some(StartPolicy::Error),
@@ -244,7 +252,7 @@ impl ConsumerBuilder {
             Some(Duration::ZERO) => Err(refuse(key, "0", "must be above 0")),
             _ => Ok(()),
         };
-        positive("auto.commit.interval.ms", self.config.auto_commit)?;
+        positive("auto.commit.interval.ms", self.config.auto_commit_every())?;
         positive("max.poll.interval.ms", self.config.processing_deadline)?;
         self.start.ok_or_else(|| {
             let reason = "is required: say where a group begins that has committed nothing";
@@ -278,5 +286,49 @@ impl fmt::Debug for ConsumerBuilder {
             .field("group", &self.group)
             .field("config", &self.config)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Environment;
+    use crate::cluster::ClusterConfig;
+
+    fn configured<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> ConsumerBuilder {
+        let cluster = Cluster::new(ClusterConfig::new(Vec::new()), Environment::default()).unwrap();
+        let builder = ConsumerBuilder::new(Arc::new(cluster), "billing".to_owned());
+        settings.into_iter().fold(builder, |builder, (key, value)| builder.set(key, value))
+    }
+
+    #[test]
+    fn the_commit_interval_does_not_enable_auto_commit() {
+        let every = |settings: &[_]| configured(settings.to_vec()).config.auto_commit_every();
+        let interval = ("auto.commit.interval.ms", "100");
+        let (on, off) = (("enable.auto.commit", "true"), ("enable.auto.commit", "false"));
+        assert_eq!(every(&[off, interval]), None);
+        assert_eq!(every(&[interval, off]), None);
+        assert_eq!(every(&[interval]), Some(Duration::from_millis(100)));
+        assert_eq!(every(&[interval, off, on]), Some(Duration::from_millis(100)));
+    }
+
+    #[test]
+    fn the_order_of_keys_does_not_matter() {
+        let settings = [
+            ("group.id", "shipping"),
+            ("group.instance.id", "till-1"),
+            ("session.timeout.ms", "2000"),
+            ("rebalance.timeout.ms", "3000"),
+            ("enable.auto.commit", "false"),
+            ("auto.commit.interval.ms", "100"),
+            ("auto.offset.reset", "latest"),
+            ("max.poll.interval.ms", "4000"),
+            ("fetch.max.bytes", "1000000"),
+            ("fetch.min.bytes", "10"),
+        ];
+        let (forward, backward) = (configured(settings), configured(settings.into_iter().rev()));
+        assert!(forward.refused.is_none());
+        assert_eq!(format!("{forward:?}"), format!("{backward:?}"));
+        assert_eq!(forward.start, backward.start);
     }
 }

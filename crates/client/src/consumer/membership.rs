@@ -190,7 +190,7 @@ impl<'a> Membership<'a> {
         let mut beat = self.heart.beat(&core, None, Beat::Now);
         let mut work: Option<BoxFuture<'static, Step>> = None;
         let mut commit: Option<BoxFuture<'static, ()>> = None;
-        let mut commits = core.config.auto_commit.map(every);
+        let mut commits = core.config.auto_commit_every().map(every);
         let mut checks = core.config.processing_deadline.map(|deadline| every(deadline / 4));
         loop {
             if work.is_none() {
