@@ -50,8 +50,9 @@ pub(super) async fn give_up_all(core: Arc<Core>) -> Step {
     lose(&core, &core.part_with().moved).await;
     let held = core.held();
     held.iter().for_each(|reading| reading.stop());
+    let started = core.commit_first_positions(&held, commit_timeout(&core)).await;
     let outcome = if held.is_empty() { Ok(()) } else { give_up(&core, &held).await };
-    Step::Closed(outcome)
+    Step::Closed(outcome.and(started))
 }
 
 /// Tells of what was granted anew.

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use tidelog_types::{ErrorCode, Offset, Timestamp};
 use tokio::time::{Instant, sleep};
+use tracing::warn;
 
-use super::ConsumeError;
 use super::commit::Commit;
 use super::core::Core;
 use super::reading::Reading;
+use super::{CommitError, ConsumeError};
 use crate::admin::OffsetAt;
 use crate::cluster::Backoff;
 use crate::{Admin, Error, OffsetCommit};
@@ -20,13 +21,15 @@ const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Where a group begins with a partition that it has committed nothing for.
 ///
 /// There is no default: *latest* silently skips what is there, *earliest* may bring years of records.
+///
+/// The policy applies to partitions that exist when the group subscribes. A newer partition, whether it
+/// was added to a topic or belongs to a topic created later, always starts at its beginning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StartPolicy {
     /// With the first record that is still there.
     Earliest,
-    /// With the next record that is written. That holds for a partition that is added later, too: what is written to
-    /// it before a member gets it is skipped. Where that matters, begin with a time.
+    /// With the next record that is written.
     Latest,
     /// With the first record of this time or later.
     Timestamp(Timestamp),
@@ -89,6 +92,35 @@ impl Core {
                 tokio::spawn(Arc::clone(self).settle(vec![first]));
             }
         }
+    }
+
+    /// Commits the first position of partitions that are closed before they began. Otherwise the next
+    /// member would apply the start policy again and skip the records that were written in between.
+    pub(super) async fn commit_first_positions(
+        &self,
+        readings: &[Arc<Reading>],
+        within: Duration,
+    ) -> Result<(), CommitError> {
+        let skips_records = |at: &OffsetAt| !matches!(at, OffsetAt::Earliest);
+        let Some(at) = self.config.start.offset_at().filter(skips_records) else { return Ok(()) };
+        let lacks_start =
+            |reading: &&Arc<Reading>| reading.committed().is_none() && !reading.is_sought();
+        let readings: Vec<_> = readings.iter().filter(lacks_start).collect();
+        if readings.is_empty() {
+            return Ok(());
+        }
+        let items = readings.iter().map(|reading| (reading.partition.clone(), at)).collect();
+        let listed = Admin::new(Arc::clone(&self.cluster)).look_up(items, LOOK_UP_TIMEOUT).await;
+        let (group, mut commits) = (self.calls.group(), Vec::new());
+        for (reading, (partition, listed)) in readings.into_iter().zip(listed) {
+            match listed {
+                // The lookup that began when the partition was assigned may have finished first.
+                Ok(_) if reading.committed().is_some() => {}
+                Ok(listed) => commits.push(Commit::new(Arc::clone(reading), listed.offset.into())),
+                Err(err) => warn!(%group, %partition, %err, "first position was not committed"),
+            }
+        }
+        self.commit(commits, within).await
     }
 
     /// Looks for the starts of `readings` until each is found or gone; some of them begin where the application has said.

@@ -1,8 +1,13 @@
 //! What is committed, and when.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_client::{CommitError, ErrorCode, Offset, OffsetCommit, StartPolicy};
+use tidelog_client::{
+    CommitError, ErrorCode, Listening, Offset, OffsetCommit, RebalanceListener, StartPolicy,
+    TopicPartition,
+};
+use tokio::sync::Notify;
 
 use super::{GROUP, TOPIC, builder, cluster, committed, group_is, place, take};
 use crate::fake::fill;
@@ -171,5 +176,27 @@ async fn where_a_group_begins_is_committed_first() {
         group_is(&cluster, |group| group.members.is_empty()).await;
         let mut consumer = builder(&cluster).await.start(start).build().await.unwrap();
         assert_eq!(super::next(&mut consumer).await.offset, Offset(expected as u64));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn closing_commits_a_first_position_that_was_still_being_looked_up() {
+    let cluster = cluster(1, 1, 3);
+    // The listener keeps the consumer from starting until it is being closed.
+    let gate = Arc::new(Notify::new());
+    let consumer = builder(&cluster).await.start(StartPolicy::Latest);
+    let consumer = consumer.listener(Gated(Arc::clone(&gate))).build().await.unwrap();
+    super::holds(&cluster, &consumer, 1).await;
+    let (closed, ()) = tokio::join!(biased; consumer.close(), async { gate.notify_one() });
+    closed.unwrap();
+    assert_eq!(committed(&cluster, 0), Some(3));
+}
+
+/// A listener whose `assigned` returns once it is notified.
+struct Gated(Arc<Notify>);
+
+impl RebalanceListener for Gated {
+    fn assigned<'a>(&'a self, _: &'a [TopicPartition]) -> Listening<'a> {
+        Box::pin(self.0.notified())
     }
 }

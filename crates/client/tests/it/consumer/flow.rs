@@ -26,6 +26,13 @@ async fn paused_partitions_wait_and_the_others_go_on() {
     let records = take(&mut consumer, 30).await;
     assert!(records.iter().all(|record| record.partition.0 == 1));
     assert_eq!(consumer.recv_batch(5, Duration::from_millis(50)).await.unwrap().unwrap().len(), 0);
+    // The paused partition's lag is unknown until its first fetch is answered.
+    let lag_is_known = async {
+        while consumer.lag()[0].records.is_none() {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(PATIENCE, lag_is_known).await.unwrap();
     let lag = consumer.lag();
     assert_eq!(lag.iter().map(|lag| lag.records).collect::<Vec<_>>(), [Some(30), Some(0)]);
     consumer.resume([place(0)]);
