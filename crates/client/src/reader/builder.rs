@@ -8,6 +8,7 @@ use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use super::discovery::Discovery;
 use super::{Position, ReadPosition, Reader, Until};
 use crate::admin::OffsetAt;
 use crate::cluster::Cluster;
@@ -34,6 +35,9 @@ impl ReaderBuilder {
     }
 
     /// Reads all partitions of `topic` from `start` on.
+    ///
+    /// A reader without [`ReaderBuilder::until`] also finds partitions that are added later, within a few
+    /// seconds, and reads them from their beginning.
     pub fn topic(mut self, topic: impl IntoTopicName, start: Position) -> Self {
         self.topics.push((topic.into_topic_name().map_err(Error::from), None, start));
         self
@@ -93,7 +97,7 @@ impl ReaderBuilder {
     /// has no leader for too long.
     pub async fn build(self) -> Result<Reader, Error> {
         let Self { cluster, config, buffer_bytes, topics } = self;
-        let mut starts = BTreeMap::new();
+        let (mut starts, mut followed) = (BTreeMap::new(), BTreeMap::new());
         for (topic, partition, start) in topics {
             let topic = topic?;
             if let Some(partition) = partition {
@@ -107,12 +111,15 @@ impl ReaderBuilder {
                 let name = TopicPartition { topic: topic.clone(), partition };
                 starts.insert(name, (start, facts.id.clone()));
             }
+            if config.until == Until::Never {
+                followed.entry(topic).or_insert(facts);
+            }
         }
         let within = config.unavailable_timeout;
         let latest = starts.iter_mut().filter(|(_, (start, _))| *start == Position::Latest);
         fix_latest(&cluster, latest.map(|(name, (start, _))| (name, start)), within).await?;
         let credit = Credit::share(buffer_bytes, starts.len());
-        let source = Arc::new(Source::new(cluster, config));
+        let source = Arc::new(Source::new(Arc::clone(&cluster), config));
         let (chunks_to, chunks) = mpsc::unbounded_channel();
         let mut fetchers = JoinSet::new();
         let mut positions = BTreeMap::new();
@@ -123,6 +130,11 @@ impl ReaderBuilder {
             let (source, credit, chunks) = (Arc::clone(&source), credit.clone(), chunks_to.clone());
             let fetcher = Fetcher::new(source, name, topic_id, start, None, credit, chunks);
             fetchers.spawn(async move { _ = fetcher.run().await });
+        }
+        if !followed.is_empty() {
+            let (chunks, reading) = (chunks_to.downgrade(), positions.keys().cloned().collect());
+            let discovery = Discovery { cluster, source, credit, buffer_bytes, chunks, reading };
+            fetchers.spawn(discovery.run(followed));
         }
         let current = Vec::new().into_iter();
         Ok(Reader { chunks, current, reading: None, positions, _fetchers: fetchers })

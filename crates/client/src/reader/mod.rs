@@ -1,6 +1,7 @@
 //! The reader: partitions from a position on, without a group.
 
 mod builder;
+mod discovery;
 mod error;
 
 use std::collections::BTreeMap;
@@ -141,7 +142,7 @@ impl Reader {
         Ok(Some(records))
     }
 
-    /// How far each partition is.
+    /// How far each partition is. A partition that was added later appears with its first record.
     #[must_use]
     pub fn positions(&self) -> Vec<ReadPosition> {
         self.positions.values().cloned().collect()
@@ -172,6 +173,11 @@ impl Reader {
             };
             if let Some(position) = self.positions.get_mut(read.partition()) {
                 position.high_watermark = high_watermark;
+            } else {
+                // The partition was added after the reader was built.
+                let partition = read.partition().clone();
+                let position = ReadPosition { partition, next: None, high_watermark };
+                self.positions.insert(position.partition.clone(), position);
             }
             self.current = records.into_iter();
             self.reading = Some(read);

@@ -318,3 +318,19 @@ async fn a_partition_without_a_leader_is_given_up_in_the_end() {
     let error = reader.build().await.unwrap().recv().await.unwrap_err();
     assert!(matches!(error, ReadError::Unavailable { .. }) && error.is_retriable(), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_added_partition_is_read_from_its_beginning() {
+    let cluster = Cluster::start(1);
+    cluster.world.create(TOPIC, 1);
+    fill_batches(&cluster.world, 0, 0..1);
+    let client = cluster.client().metadata_age(Duration::from_millis(100)).connect().await.unwrap();
+    let mut reader = client.reader().topic(TOPIC, Position::Latest).build().await.unwrap();
+    cluster.world.change(|state| state.add_partitions(TOPIC, 1));
+    fill_batches(&cluster.world, 1, 0..1);
+    for offset in 0..3 {
+        let record = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap().unwrap();
+        assert_eq!((record.partition, record.offset), (PartitionId(1), Offset(offset)));
+    }
+    assert_eq!(reader.positions()[1].next, Some(Offset(3)));
+}
