@@ -49,7 +49,8 @@ pub struct GroupFacts {
     pub coordinator: Option<LeaderFacts>,
     /// Its members, by id.
     pub members: Vec<MemberFacts>,
-    /// The partitions that it has committed something for, or that a member holds, in order.
+    /// In order: the partitions that have a committed offset, are held by a member, or were added and
+    /// written to while the group had no members.
     pub partitions: Vec<GroupPartition>,
 }
 
@@ -97,8 +98,8 @@ pub struct GroupPartition {
     pub member: Option<String>,
     /// What is committed.
     pub committed: Option<CommittedOffset>,
-    /// How far that is from the end; an error when the partition's leader did not tell. `None` when
-    /// nothing is committed.
+    /// How far that is from the end; an error when the partition's leader did not tell. `None` while a
+    /// member holds the partition and has not committed its first position.
     pub lag: Option<Result<GroupLag, Error>>,
 }
 
@@ -108,8 +109,11 @@ pub struct GroupPartition {
 pub struct GroupLag {
     /// The end of the partition.
     pub high_watermark: Offset,
-    /// How many records are not done.
+    /// How many retained records the group has not committed. In a compacted topic this is an upper
+    /// bound, because it includes offsets whose records were compacted away.
     pub records: u64,
+    /// How many records retention or a trim deleted before the group committed them.
+    pub deleted_records: u64,
     /// How long ago the leader appended the first record that is not done; zero at the end. `None` when
     /// that record is gone by retention.
     pub time: Option<Duration>,

@@ -66,20 +66,24 @@ impl Admin {
 
     /// Looks up how far the end of each partition is.
     async fn measure(&self, partitions: &mut [GroupPartition]) {
+        // A partition without an offset or a holder is new, and will be read from its beginning.
+        let is_measured = |it: &&mut GroupPartition| it.committed.is_some() || it.member.is_none();
+        let partitions: Vec<_> = partitions.iter_mut().filter(is_measured).collect();
         let mut items = Vec::new();
-        for partition in partitions.iter() {
-            if let Some(committed) = &partition.committed {
-                // The time first: what comes between the two is lag, and has none before.
-                items.push((partition.partition.clone(), OffsetAt::Offset(committed.offset)));
-                items.push((partition.partition.clone(), OffsetAt::Latest));
-            }
+        for partition in &partitions {
+            let next = partition.committed.as_ref().map_or(Offset::ZERO, |it| it.offset);
+            // The time first: what comes between the two is lag, and has none before.
+            let asked = [OffsetAt::Offset(next), OffsetAt::Earliest, OffsetAt::Latest];
+            items.extend(asked.map(|at| (partition.partition.clone(), at)));
         }
         let now = self.cluster.environment().clock.now();
         let listed = self.look_up(items, self.cluster.request_timeout()).await;
         let mut listed = listed.into_iter().map(|(_, listed)| listed);
         for partition in partitions {
-            let Some(committed) = &partition.committed else { continue };
-            let (Some(at), Some(end)) = (listed.next(), listed.next()) else { return };
+            let (Some(at), Some(start), Some(end)) = (listed.next(), listed.next(), listed.next())
+            else {
+                return;
+            };
             let lag = end.and_then(|end| {
                 let time = match at {
                     Ok(at) => Some(at.timestamp.map_or(Duration::ZERO, |appended| {
@@ -89,8 +93,11 @@ impl Admin {
                     Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => None,
                     Err(error) => return Err(error),
                 };
-                let records = end.offset.0.saturating_sub(committed.offset.0);
-                Ok(GroupLag { high_watermark: end.offset, records, time })
+                let start = start?.offset;
+                let next = partition.committed.as_ref().map_or(start, |it| it.offset);
+                let records = end.offset.0.saturating_sub(next.max(start).0);
+                let deleted_records = start.0.saturating_sub(next.0);
+                Ok(GroupLag { high_watermark: end.offset, records, deleted_records, time })
             });
             partition.lag = Some(lag);
         }
