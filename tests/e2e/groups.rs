@@ -1,5 +1,9 @@
 //! Consumer groups from the command line: members that share, stop and are moved, and what they leave.
 
+mod counts;
+mod logs;
+mod starts;
+
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -7,6 +11,7 @@ use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use tidelog::local::Setup;
 
 use crate::command::{Ended, run_with, tidelog};
 use crate::stage::{PARTITIONS, Stage, TOPIC, until};
@@ -27,7 +32,13 @@ struct Shell {
 
 impl Shell {
     async fn open() -> Self {
-        let stage = Stage::ready().await;
+        Self::with(|_| ()).await
+    }
+
+    async fn with(change: impl FnOnce(&mut Setup)) -> Self {
+        let mut stage = Stage::with(3, change).await;
+        stage.start_all().await;
+        stage.create_topic().await;
         let bootstrap = stage.cluster.bootstrap().join(",");
         Self { stage, bootstrap, written: 0, members: 0 }
     }
@@ -74,13 +85,26 @@ impl Shell {
         all
     }
 
+    /// Writes the lines of `input` with `tidelog produce TARGET`.
+    #[track_caller]
+    fn write(&self, target: &str, input: &str) {
+        self.run_with(&format!("produce {target}"), input.as_bytes()).succeeded();
+    }
+
     /// Starts a member of the group, which prints into a file.
     fn member(&mut self, more: &[&str]) -> Member {
+        self.spawn(&[&["consume", TOPIC, "-g", GROUP], more].concat())
+    }
+
+    /// Starts a command that prints into a file.
+    fn spawn(&mut self, args: &[&str]) -> Member {
         self.members += 1;
         let printed = self.stage.dir().join(format!("member-{}.out", self.members));
-        let args = ["consume", TOPIC, "-g", GROUP, "-b", &self.bootstrap];
-        let mut command = tidelog(&args);
-        command.args(more).stdin(Stdio::null()).stdout(File::create(&printed).unwrap());
+        let mut command = tidelog(args);
+        command
+            .args(["-b", &self.bootstrap])
+            .stdin(Stdio::null())
+            .stdout(File::create(&printed).unwrap());
         Member { process: command.spawn().unwrap(), printed }
     }
 

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 pub(crate) use args::GroupCommand;
 pub(crate) use lag::PartitionLag;
-pub(crate) use name::{group_name, instance_id};
+pub(crate) use name::{group_name, instance_id, shell_word};
 pub(crate) use view::GroupView;
 
 use lag::Lag;

@@ -1,8 +1,14 @@
 //! Looks offsets up.
 
+mod compacted;
+mod last_records;
+
 use tidelog_client::Client;
 use tidelog_client::admin::OffsetAt;
 use tidelog_types::{Offset, TopicPartition};
+
+pub(crate) use compacted::compacted_topics;
+pub(crate) use last_records::last_records;
 
 use crate::Failure;
 

@@ -5,7 +5,6 @@ mod newest;
 use std::process::ExitCode;
 
 use clap::Args;
-use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Position, Until};
 use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 
@@ -14,7 +13,7 @@ use crate::args::Globals;
 use crate::connect::connect;
 use crate::consume::{Bounded, Shown, Sink, consumed, pour};
 use crate::interrupt::Interrupt;
-use crate::offsets;
+use crate::offsets::last_records;
 use crate::record::Consumed;
 use crate::runtime::block_on;
 use crate::topic::partition_count;
@@ -52,17 +51,19 @@ async fn tail(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
     let count = partition_count(&client, &args.topic).await?;
     let name = |partition| TopicPartition { topic: args.topic.clone(), partition };
     let partitions: Vec<_> = (0..count).map(|number| name(PartitionId(number))).collect();
-    let firsts = offsets::list(&client, &partitions, OffsetAt::Earliest).await?;
-    let ends = offsets::list(&client, &partitions, OffsetAt::Latest).await?;
+    let ranges = tokio::select! {
+        biased;
+        () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
+        ranges = last_records(&client, &partitions, args.number) => ranges?,
+    };
 
     let number = usize::try_from(args.number).unwrap_or(usize::MAX);
     let mut last = Vec::new();
-    for ((partition, first), end) in partitions.iter().zip(firsts).zip(&ends) {
-        let start = Offset(end.0.saturating_sub(args.number).max(first.0));
+    for (partition, range) in partitions.iter().zip(&ranges) {
         let read = tokio::select! {
             biased;
             () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
-            read = read(&client, partition, start, *end) => read?,
+            read = read(&client, partition, range.start, range.end) => read?,
         };
         // What is not among the newest of some partitions is not among those of all.
         last = newest::newest(vec![last, read], number);
@@ -71,9 +72,11 @@ async fn tail(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
     for record in &last {
         sink.write(record)?;
     }
-    let mut follow = client.reader();
-    for (partition, end) in partitions.iter().zip(ends) {
-        follow = follow.partition(&partition.topic, partition.partition, Position::Offset(end));
+    // Partitions that are added later start at their beginning, the existing ones at their end.
+    let mut follow = client.reader().topic(&args.topic, Position::Earliest);
+    for (partition, range) in partitions.iter().zip(ranges) {
+        let end = Position::Offset(range.end);
+        follow = follow.partition(&partition.topic, partition.partition, end);
     }
     let follow = Bounded::new(follow.build().await?, None);
     pour(follow, sink, None, false, &mut interrupt).await

@@ -10,11 +10,13 @@ use crate::record::Template;
 #[derive(Args, Debug)]
 #[command(after_help = "Positions count in each partition: -5 is the last five records of each, \
                         @-1h the records of the last hour. Without --until, new records are printed \
-                        as they come, until Ctrl-C or -n.\n\n\
+                        as they come, until Ctrl-C or -n, and partitions that are added meanwhile are \
+                        read from their beginning.\n\n\
                         With -g the partitions are shared with the other members of the group, and \
                         what was printed is committed: every 5 seconds and at the end, on SIGTERM \
                         and Ctrl-C too. The group goes on where it is; --from (start, end, @TIME) \
-                        holds only for partitions that it has committed nothing for. --until then \
+                        holds only for partitions that it has committed nothing for and that existed \
+                        when it subscribed: newer partitions start at their beginning. --until then \
                         waits until the whole group is there. Printed is not processed: where the reader of a pipe \
                         dies, what it had not read is committed.")]
 pub(crate) struct ConsumeArgs {
@@ -28,9 +30,12 @@ pub(crate) struct ConsumeArgs {
     /// comes under the same id within the session timeout of 10 s
     #[arg(long, value_name = "ID")]
     pub(crate) instance: Option<String>,
-    /// Where to begin: start, end, an offset, -N, @TIME or @-1h
+    /// Where to begin: start (or earliest), end (or latest), an offset, -N, @TIME or @-1h
     #[arg(long, value_name = "POSITION", default_value = "start", allow_hyphen_values = true)]
     pub(crate) from: From,
+    /// The same as --from start
+    #[arg(long, conflicts_with = "from")]
+    from_beginning: bool,
     /// Where to end: end, an offset, @TIME or @-1h; what is there is not printed
     #[arg(long, value_name = "POSITION")]
     pub(crate) until: Option<Until>,

@@ -9,7 +9,7 @@ use super::bounded::Bounded;
 use crate::Failure;
 use crate::args::Globals;
 use crate::moment::{Moment, Zone, now};
-use crate::offsets;
+use crate::offsets::{self, last_records};
 use crate::position::{From, Until};
 use crate::topic::{partition_count, unknown_partition};
 
@@ -25,6 +25,12 @@ pub(super) async fn reader(
     let mut builder = client.reader();
     if let Some(within) = globals.timeout {
         builder = builder.unavailable_timeout(within);
+    }
+    if args.partitions.is_empty() && args.until.is_none() {
+        // This covers partitions that are added later. The loop below overrides the existing ones.
+        for topic in &args.topics {
+            builder = builder.topic(topic, Position::Earliest);
+        }
     }
     for (name, start) in partitions.iter().zip(starts) {
         builder = builder.partition(&name.topic, name.partition, start);
@@ -78,12 +84,8 @@ async fn starts(
         From::Offset(offset) => Position::Offset(*offset),
         From::Time(moment) => Position::Timestamp(resolve(moment, zone)?),
         From::Last(count) => {
-            let first = offsets::list(client, partitions, OffsetAt::Earliest).await?;
-            let end = offsets::list(client, partitions, OffsetAt::Latest).await?;
-            let back = |(first, end): (&Offset, &Offset)| {
-                Position::Offset(Offset(end.0.saturating_sub(*count).max(first.0)))
-            };
-            return Ok(first.iter().zip(&end).map(back).collect());
+            let ranges = last_records(client, partitions, *count).await?;
+            return Ok(ranges.iter().map(|range| Position::Offset(range.start)).collect());
         }
     };
     Ok(vec![same; partitions.len()])

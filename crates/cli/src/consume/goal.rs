@@ -9,7 +9,7 @@ use tidelog_types::{Offset, TopicPartition};
 use super::args::ConsumeArgs;
 use super::begin;
 use crate::moment::Zone;
-use crate::position::Until;
+use crate::position::{From, Until};
 use crate::{Failure, offsets};
 
 /// An end in each partition. It is reached in one when this member has printed everything before it,
@@ -40,13 +40,14 @@ impl Goal {
             }
             Some(Until::Time(moment)) => begin::ends(client, moment, &partitions, zone).await?,
         };
-        Ok(Some(Self::new(ends)))
+        Ok(Some(Self::new(ends, &args.from)))
     }
 
-    fn new(ends: Vec<(TopicPartition, Offset)>) -> Self {
+    fn new(ends: Vec<(TopicPartition, Offset)>, from: &From) -> Self {
         let ends: BTreeMap<_, _> = ends.into_iter().collect();
-        // Before offset 0 there is nothing to wait for.
-        let open = ends.iter().filter(|(_, end)| **end > Offset::ZERO);
+        // An empty partition has nothing to print. But unless the group begins at the start, wait until
+        // its position is committed, or the next run would skip the records written in between.
+        let open = ends.iter().filter(|(_, end)| **end > Offset::ZERO || *from != From::Start);
         let open = open.map(|(partition, end)| (partition.clone(), *end)).collect();
         Self { ends, open }
     }
@@ -111,8 +112,8 @@ mod tests {
             topic: TopicName::new("orders").unwrap(),
             partition: PartitionId(partition),
         };
-        let mut goal =
-            Goal::new(vec![(name(0), Offset(2)), (name(1), Offset(0)), (name(2), Offset(5))]);
+        let ends = vec![(name(0), Offset(2)), (name(1), Offset(0)), (name(2), Offset(5))];
+        let mut goal = Goal::new(ends, &From::Start);
         assert!(goal.takes(&name(0), Offset(1)) && !goal.takes(&name(0), Offset(2)));
         assert!(!goal.takes(&name(1), Offset(0)), "the end is the start");
         assert!(!goal.takes(&name(3), Offset(0)), "a partition that came later");

@@ -12,6 +12,7 @@ use super::goal::Goal;
 use super::membership::Membership;
 use super::sink::Sink;
 use super::stream::consumed;
+use crate::group::shell_word;
 use crate::interrupt::Interrupt;
 use crate::moment::Zone;
 use crate::{Failure, chain};
@@ -133,6 +134,7 @@ impl Stop {
         let outer = error.to_string();
         match error {
             ConsumeError::Partition(error @ ReadError::OffsetOutOfRange { .. }) => {
+                let group = shell_word(group);
                 let seek =
                     format!("tidelog group seek {group} --to start --topic {}", error.partition());
                 Failure::from(error)

@@ -97,6 +97,10 @@ mod tests {
     fn from_is_the_start_policy_of_a_group() {
         let start = |words: &str| membership(words).unwrap().unwrap().start;
         assert_eq!(start("orders -g billing"), StartPolicy::Earliest);
+        assert_eq!(start("orders -g billing --from-beginning"), StartPolicy::Earliest);
+        assert!(
+            Line::try_parse_from(["consume", "t", "--from-beginning", "--from", "end"]).is_err()
+        );
         assert_eq!(start("orders -g billing --from end"), StartPolicy::Latest);
         let time = StartPolicy::Timestamp(Timestamp(1_700_000_000_123));
         assert_eq!(start("orders -g billing --from @1700000000123 -n 3 --until end"), time);

@@ -11,13 +11,15 @@ use crate::position::To;
 /// Look at consumer groups, move and delete them.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// List all groups
+    /// List all groups with their lag
+    #[command(visible_alias = "ls")]
     List,
     /// Describe a group with its members, or show how far it is
     Describe(DescribeArgs),
     /// Move a group to another place in its partitions, also while it runs
     Seek(SeekArgs),
     /// Delete a group without members, and what it has committed
+    #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
     /// Forget what a group has committed for topics that no member subscribes to
     DeleteOffsets(DeleteOffsetsArgs),
@@ -25,8 +27,10 @@ pub(crate) enum GroupCommand {
 
 /// Arguments of `group describe`.
 #[derive(Args, Debug)]
-#[command(after_help = "LAG is how many records are not done; SECONDS how long ago the leader \
-                        appended the first of them: 0 at the end.")]
+#[command(after_help = "LAG counts the retained records that the group has not committed; for a \
+                        compacted topic it is an upper bound. SECONDS is the age of the first of them. \
+                        DELETED (with -o wide) counts records that retention or a trim deleted before \
+                        the group committed them.")]
 pub(crate) struct DescribeArgs {
     /// Id of the group
     pub(crate) group: String,
@@ -48,7 +52,7 @@ pub(crate) struct DescribeArgs {
 pub(crate) struct SeekArgs {
     /// Id of the group
     pub(crate) group: String,
-    /// Where to go on: start, end, an offset, @TIME or @-1h
+    /// Where to go on: start (or earliest), end (or latest), an offset, @TIME or @-1h
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) to: To,
     /// Only these topics or partitions, as orders or orders/0; may be repeated or have commas.

@@ -6,7 +6,7 @@ use serde::Serialize;
 use tidelog_types::ErrorCode;
 
 use super::args::DeleteArgs;
-use super::name::group_name;
+use super::name::{group_name, shell_word};
 use crate::args::Globals;
 use crate::confirm::confirm;
 use crate::connect::connect;
@@ -27,15 +27,19 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
     if !facts.members.is_empty() {
         // Nobody is asked about what will be refused.
         let members = plural(facts.members.len() as u64, "member");
+        let word = shell_word(&group);
         return Err(Failure::new(format!(
             "group {group} has {members} ({})",
             ErrorCode::NonEmptyGroup
         ))
-        .next_step(format!("stop them first; see who they are: tidelog group describe {group}")));
+        .next_step(format!("stop them first; see who they are: tidelog group describe {word}")));
     }
     let committed = facts.partitions.iter().filter(|partition| partition.committed.is_some());
     let offsets = plural(committed.count() as u64, "partition");
-    confirm(globals, &format!("this deletes group {group}, and how far it is in {offsets}"))?;
+    confirm(
+        globals,
+        &format!("this deletes group {group} and its committed offsets for {offsets}"),
+    )?;
     admin.delete_group(group.as_str()).await?;
     let deleted = Deleted { group: group.to_string() };
     let page = |_| Page::new().sentence(format!("deleted group {group}"));

@@ -7,7 +7,7 @@ use tidelog_client::Client;
 use tidelog_types::{GroupName, Offset, TopicPartition};
 
 use super::args::{DeleteOffsetsArgs, Part};
-use super::name::group_name;
+use super::name::{group_name, shell_word};
 use crate::args::Globals;
 use crate::confirm::confirm;
 use crate::connect::connect;
@@ -98,7 +98,7 @@ async fn missing(client: &Client, group: &GroupName, part: &Part) -> Result<Fail
         None => topic.to_string(),
     };
     Ok(Failure::new(format!("group {group} has committed nothing for {name}"))
-        .next_step(format!("see where it is: tidelog group describe {group} --lag")))
+        .next_step(format!("see where it is: tidelog group describe {} --lag", shell_word(group))))
 }
 
 impl Deleted {

@@ -14,6 +14,7 @@ use super::view::GroupView;
 use crate::args::Globals;
 use crate::connect::connect;
 use crate::interrupt::Interrupt;
+use crate::offsets::compacted_topics;
 use crate::outcomes::Outcomes;
 use crate::{Failure, Output};
 
@@ -29,7 +30,7 @@ pub(super) async fn run(globals: &Globals, args: &DescribeArgs) -> Result<ExitCo
     if args.watch {
         return watch(globals.output(), args, &admin, facts).await;
     }
-    show(globals.output(), args, facts)?.finish()
+    show(globals.output(), args, &admin, facts).await?.finish()
 }
 
 /// Shows the group again and again. It ends when the group does; a cluster that does not answer for a
@@ -52,7 +53,7 @@ async fn watch(
                 io::stdout().write_all(CLEAR)?;
             }
             // A partition whose leader does not tell has dashes; the next look may know more.
-            show(output, args, facts)?;
+            show(output, args, admin, facts).await?;
         }
         let look = async {
             ticks.tick().await;
@@ -73,16 +74,31 @@ async fn watch(
 }
 
 /// Prints the group, or how far it is.
-fn show(output: Output, args: &DescribeArgs, facts: GroupFacts) -> Result<Outcomes, Failure> {
+async fn show(
+    output: Output,
+    args: &DescribeArgs,
+    admin: &Admin,
+    facts: GroupFacts,
+) -> Result<Outcomes, Failure> {
     let mut outcomes = Outcomes::default();
     if !args.lag {
         let group = GroupView::from(&facts);
         output.item("group.describe", &group, |_| group.page())?;
         return Ok(outcomes);
     }
+    let is_upper_bound = lags_in_compacted_topic(admin, &facts).await;
     let lag = Lag::from(facts);
-    output.items("group.lag", &lag.partitions, |zone| lag.page(zone))?;
+    output.items("group.lag", &lag.partitions, |zone| lag.page(zone, is_upper_bound))?;
     lag.partitions.iter().skip(lag.untold.len()).for_each(|_| outcomes.succeed());
     lag.untold.into_iter().for_each(|failure| outcomes.fail(failure));
     Ok(outcomes)
+}
+
+/// Whether the group's lag may include offsets whose records were compacted away.
+async fn lags_in_compacted_topic(admin: &Admin, facts: &GroupFacts) -> bool {
+    let behind =
+        facts.partitions.iter().filter(|it| matches!(it.lag, Some(Ok(lag)) if lag.records > 0));
+    let topics = behind.map(|it| it.partition.topic.clone()).collect();
+    // "At most" is also true when the topics cannot be described.
+    compacted_topics(admin, topics).await.map_or(true, |compacted| !compacted.is_empty())
 }

@@ -26,8 +26,10 @@ pub(crate) struct PartitionLag {
     committed: Option<u64>,
     committed_ms: Option<i64>,
     end: Option<u64>,
-    /// How many records are not done.
+    /// How many retained records the group has not committed.
     lag_records: Option<u64>,
+    /// How many records were deleted before the group committed them.
+    deleted_records: Option<u64>,
     /// How long ago the leader appended the first record that is not done; 0 at the end. Absent also
     /// when that record is gone by retention.
     lag_seconds: Option<f64>,
@@ -45,13 +47,25 @@ const COLUMNS: &[Column] = &[
     Column::text("MEMBER"),
     Column::text("CLIENT").only_wide(),
     Column::text("COMMITTED-AT").only_wide(),
+    Column::number("DELETED").only_wide(),
 ];
 
 impl Lag {
     /// The table, under a line that sums it up.
-    pub(super) fn page(&self, zone: Zone) -> Page {
+    pub(super) fn page(&self, zone: Zone, is_upper_bound: bool) -> Page {
+        let lag = self.partitions.iter().filter_map(|partition| partition.lag_records).sum();
+        let lag = plural(lag, "record");
+        let mut heading = match is_upper_bound {
+            true => format!("{}, at most {lag} behind (compacted records are counted)", self.title),
+            false => format!("{}, {lag} behind", self.title),
+        };
+        let deleted =
+            self.partitions.iter().filter_map(|partition| partition.deleted_records).sum();
+        if deleted > 0 {
+            heading += &format!(", {} deleted before being consumed", plural(deleted, "record"));
+        }
         let rows = self.partitions.iter().map(|partition| partition.cells(zone));
-        Page::new().heading(&self.title).table(COLUMNS, rows)
+        Page::new().heading(heading).table(COLUMNS, rows)
     }
 }
 
@@ -68,14 +82,8 @@ impl From<GroupFacts> for Lag {
             partitions.push(PartitionLag { client_id, ..lag });
             untold.extend(failure);
         }
-        let lag: u64 = partitions.iter().filter_map(|partition| partition.lag_records).sum();
-        let title = format!(
-            "Group {}: {}, {}, {} behind",
-            group.group,
-            state(group.state),
-            plural(group.members.len() as u64, "member"),
-            plural(lag, "record"),
-        );
+        let members = plural(group.members.len() as u64, "member");
+        let title = format!("Group {}: {}, {members}", group.group, state(group.state));
         Self { title, partitions, untold }
     }
 }
@@ -98,6 +106,7 @@ impl PartitionLag {
             committed_ms: committed.map(|committed| committed.committed.0),
             end: lag.map(|lag| lag.high_watermark.0),
             lag_records: lag.map(|lag| lag.records),
+            deleted_records: lag.map(|lag| lag.deleted_records),
             lag_seconds: lag.and_then(|lag| lag.time).map(seconds),
             member,
             client_id: None,
@@ -117,6 +126,7 @@ impl PartitionLag {
             or_dash(self.member.as_ref()),
             or_dash(self.client_id.as_ref()),
             or_dash(committed_at),
+            or_dash(self.deleted_records),
         ]
     }
 }
@@ -129,18 +139,19 @@ mod tests {
     fn what_is_not_known_is_a_dash() {
         let held =
             PartitionLag { topic: "a".into(), member: Some("m".into()), ..Default::default() };
-        assert_eq!(held.cells(Zone::Utc), ["a", "0", "-", "-", "-", "-", "m", "-", "-"]);
+        assert_eq!(held.cells(Zone::Utc), ["a", "0", "-", "-", "-", "-", "m", "-", "-", "-"]);
         let behind = PartitionLag {
             committed: Some(4),
             committed_ms: Some(0),
             end: Some(9),
             lag_records: Some(5),
+            deleted_records: Some(0),
             lag_seconds: Some(3.26),
             ..held
         };
         assert_eq!(
             behind.cells(Zone::Utc),
-            ["a", "0", "4", "9", "5", "3.3", "m", "-", "1970-01-01T00:00:00.000Z"]
+            ["a", "0", "4", "9", "5", "3.3", "m", "-", "1970-01-01T00:00:00.000Z", "0"]
         );
     }
 }

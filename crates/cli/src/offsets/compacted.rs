@@ -1,0 +1,23 @@
+//! Finds the topics whose offsets have gaps, so that a range of offsets is not a count of records.
+
+use std::collections::BTreeSet;
+
+use tidelog_client::Admin;
+use tidelog_client::admin::ConfigFacts;
+use tidelog_types::TopicName;
+
+use crate::Failure;
+
+/// Those of `topics` that exist and are compacted.
+pub(crate) async fn compacted_topics(
+    admin: &Admin,
+    topics: BTreeSet<TopicName>,
+) -> Result<BTreeSet<TopicName>, Failure> {
+    if topics.is_empty() {
+        return Ok(topics);
+    }
+    let compacts = |it: &ConfigFacts| it.name == "cleanup.policy" && it.value.contains("compact");
+    let mut described = admin.describe_topics(topics).await?;
+    described.retain(|(_, facts)| facts.as_ref().is_ok_and(|it| it.configs.iter().any(compacts)));
+    Ok(described.into_iter().map(|(topic, _)| topic).collect())
+}

@@ -1,0 +1,93 @@
+//! Finds where the last N records of a partition begin.
+//!
+//! Compaction leaves gaps in the offsets, so the last N offsets may hold fewer than N records. Brokers
+//! do not count records by range, so the search reads backwards from the end in windows that double.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tidelog_client::admin::OffsetAt;
+use tidelog_client::{Client, Position, Until};
+use tidelog_types::{Offset, TopicPartition};
+
+use super::{compacted_topics, list};
+use crate::Failure;
+
+/// Up to this count, every topic is searched: one that is not compacted now may have gaps from an
+/// earlier policy or an import. Above it, only compacted topics are worth reading twice.
+const ALWAYS_SEARCH_MAX: u64 = 10_000;
+
+/// How many partitions are searched concurrently.
+const CONCURRENCY: usize = 8;
+
+/// For each partition, the range of offsets that holds its last `count` records, or all of its records
+/// if it has fewer.
+pub(crate) async fn last_records(
+    client: &Client,
+    partitions: &[TopicPartition],
+    count: u64,
+) -> Result<Vec<Range<Offset>>, Failure> {
+    let starts = list(client, partitions, OffsetAt::Earliest).await?;
+    let ends = list(client, partitions, OffsetAt::Latest).await?;
+    let topics = partitions.iter().map(|partition| partition.topic.clone()).collect();
+    let searched = &match count <= ALWAYS_SEARCH_MAX {
+        true => topics,
+        false => compacted_topics(&client.admin(), topics).await?,
+    };
+    let logs = starts.into_iter().zip(ends).map(|(start, end)| start..end);
+    let ranges = partitions.iter().zip(logs).map(|(partition, log)| async move {
+        let start = match searched.contains(&partition.topic) {
+            true => search(client, partition, log.clone(), count).await?,
+            false => last_offsets(&log, count),
+        };
+        Ok(start..log.end)
+    });
+    stream::iter(ranges).buffered(CONCURRENCY).try_collect().await
+}
+
+/// The offset at which the last `count` records of `log` begin.
+async fn search(
+    client: &Client,
+    partition: &TopicPartition,
+    mut log: Range<Offset>,
+    count: u64,
+) -> Result<Offset, Failure> {
+    let (mut missing, mut window) = (count, count);
+    while missing > 0 {
+        if log.end.0.saturating_sub(log.start.0) <= missing {
+            return Ok(log.start);
+        }
+        let start = last_offsets(&log, window);
+        let found = read_offsets(client, partition, start..log.end, missing).await?;
+        missing -= found.len() as u64;
+        log.end = found.front().copied().filter(|_| missing == 0).unwrap_or(start);
+        window = window.saturating_mul(2);
+    }
+    Ok(log.end)
+}
+
+/// Where the last `count` offsets of `log` begin.
+fn last_offsets(log: &Range<Offset>, count: u64) -> Offset {
+    Offset(log.end.0.saturating_sub(count)).max(log.start)
+}
+
+/// The offsets of the last `count` records in `range`, in ascending order.
+async fn read_offsets(
+    client: &Client,
+    partition: &TopicPartition,
+    range: Range<Offset>,
+    count: u64,
+) -> Result<VecDeque<Offset>, Failure> {
+    let reader = client.reader().until(Until::Offset(range.end));
+    let start = Position::Offset(range.start);
+    let mut reader = reader.partition(&partition.topic, partition.partition, start).build().await?;
+    let mut offsets = VecDeque::new();
+    while let Some(record) = reader.recv().await? {
+        offsets.push_back(record.offset);
+        if offsets.len() as u64 > count {
+            offsets.pop_front();
+        }
+    }
+    Ok(offsets)
+}
