@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::stream::{BoxStream, StreamExt, unfold};
 use tidelog_proto::v1::{
     admin_service_server, group_service_server, log_service_server, metadata_service_server,
+    topic_admin_service_server,
 };
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
@@ -19,12 +20,13 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use crate::core::Core;
 
 /// The service names that a client can ask about. The empty name stands for the whole broker.
-const SERVICES: [&str; 5] = [
+const SERVICES: [&str; 6] = [
     "",
     log_service_server::SERVICE_NAME,
     metadata_service_server::SERVICE_NAME,
     group_service_server::SERVICE_NAME,
     admin_service_server::SERVICE_NAME,
+    topic_admin_service_server::SERVICE_NAME,
 ];
 
 /// How often a `Watch` stream checks for a change.

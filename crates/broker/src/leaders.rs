@@ -263,7 +263,9 @@ fn better_leader(
         return None;
     }
     let status = replica.raft_status()?;
-    let could = status.voters.contains(&preferred) && lacks_little(&status, preferred);
+    let could = status.voters.contains(&preferred)
+        && cluster.node.reaches_quorum(preferred, &status.voters)
+        && lacks_little(&status, preferred);
     could.then_some(preferred)
 }
 

@@ -99,6 +99,11 @@ CASES = {
     "MetadataService.DescribeCluster": EMPTY_REQUEST,
     "MetadataService.DescribeTopics": unknown_topic({"topics": ["missing"]}, Code.OK),
     "MetadataService.ListTopics": invalid({"max_topics": 2**31}),
+    "TopicAdminService.AlterTopicDefaults": Case(
+        {"configs": [{"name": "nonsense", "value": "1"}]}, Code.INVALID_ARGUMENT, "INVALID_CONFIG"
+    ),
+    "TopicAdminService.DescribeTopicDefaults": EMPTY_REQUEST,
+    "TopicAdminService.SetReplicationFactor": unknown_topic({**TOPIC, "replication_factor": 1}),
 }
 
 

@@ -27,7 +27,17 @@ struct Tests {
 const WAITING: [Tests; 2] = [
     Tests {
         what: "brokers that end at failpoints",
-        arguments: &["test", "-p", "tidelog", "--test", "e2e", "failpoints::", "--", "--nocapture", "--ignored"],
+        arguments: &[
+            "test",
+            "-p",
+            "tidelog",
+            "--test",
+            "e2e",
+            "failpoints::",
+            "--",
+            "--nocapture",
+            "--ignored",
+        ],
         variables: &[("TIDELOG_E2E_ROUNDS", "2100")],
     },
     Tests {

@@ -10,9 +10,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::Read;
 
 use serde::Deserialize;
+use tidelog_broker::config::{read_text, read_text_from};
 use tidelog_types::TopicName;
 use toml::{Spanned, Value};
 
@@ -21,9 +21,6 @@ use crate::{Failure, chain};
 
 /// The name that stands for stdin.
 const STDIN: &str = "-";
-/// The largest file that is read. It bounds the memory that a device or an endless pipe takes.
-const FILE_BYTES_MAX: u64 = 16 << 20;
-
 /// A topic as the file wants it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Declared {
@@ -83,15 +80,10 @@ pub(super) fn read(name: &str) -> Result<Vec<Declared>, Failure> {
 }
 
 fn text(name: &str) -> std::io::Result<String> {
-    let mut input: Box<dyn Read> = match name {
-        STDIN => Box::new(std::io::stdin().lock()),
-        path => Box::new(std::fs::File::open(path)?),
-    };
-    let mut text = String::new();
-    if input.by_ref().take(FILE_BYTES_MAX + 1).read_to_string(&mut text)? as u64 > FILE_BYTES_MAX {
-        return Err(std::io::Error::other(format!("has more than {FILE_BYTES_MAX} bytes")));
+    match name {
+        STDIN => read_text_from(std::io::stdin().lock()),
+        path => read_text(path.as_ref()),
     }
-    Ok(text)
 }
 
 pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Declared>, Failure> {
