@@ -132,7 +132,9 @@ class ErrorTest(unittest.TestCase):
         parse = message_factory.GetMessageClass(method.output_type).FromString
         if method.server_streaming:
             stream = self.channel.stream_stream(path, response_deserializer=parse)
-            return list(stream(iter([request]), timeout=TIMEOUT_S))[0]
+            # Read to the end, so that an error status is raised.
+            first, *_ = stream(iter([request]), timeout=TIMEOUT_S)
+            return first
         unary = self.channel.unary_unary(path, response_deserializer=parse)
         return unary(request, timeout=TIMEOUT_S)
 

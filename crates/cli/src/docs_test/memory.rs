@@ -5,7 +5,7 @@ use tidelog_broker::limits::memory_bytes_max;
 
 use super::pages::Page;
 
-fn mebibytes(connections: Option<usize>) -> u64 {
+fn mebibytes(connections: Option<u32>) -> u64 {
     let mut config = Config::default();
     config.limits.connections = connections.unwrap_or(config.limits.connections);
     memory_bytes_max(&config) >> 20
