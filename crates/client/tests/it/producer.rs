@@ -253,6 +253,17 @@ async fn a_full_buffer_is_an_error_in_the_end() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn delivery_times_out_and_tells_what_may_be_written() {
+    // The second record times out a moment after the first. On a busy machine that moment is long
+    // enough to send it, and then it may be written too.
+    for _ in 0..20 {
+        if times_out_with_the_second_record_unsent().await {
+            return;
+        }
+    }
+    panic!("the second record was always reported as maybe written");
+}
+
+async fn times_out_with_the_second_record_unsent() -> bool {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
@@ -268,10 +279,13 @@ async fn delivery_times_out_and_tells_what_may_be_written() {
     assert!(matches!(sent.failure(), ProduceFailure::TimedOut { .. }), "{sent}");
     assert!(sent.maybe_written() && sent.is_retriable() && !sent.is_fatal());
     assert!(matches!(unsent.failure(), ProduceFailure::TimedOut { .. }), "{unsent}");
-    assert!(!unsent.maybe_written());
+    if unsent.maybe_written() {
+        return false;
+    }
     cluster.world.hold(false);
     write(&producer, 3..5).await;
     assert_eq!(cluster.world.values(TOPIC, 0), ["0", "1", "3", "4"]);
+    true
 }
 
 /// Whoever fetches it only for the next record may be too late with that one, too, and so on.

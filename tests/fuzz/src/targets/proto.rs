@@ -56,7 +56,7 @@ messages! {
     ProduceRequest, ProduceResponse, Appended, FetchRequest, FetchOpen, FetchUntil,
     FetchCredit, FetchResponse, ListOffsetsRequest, ListOffsetsItem, ListOffsetsResponse,
     ListOffsetsResult, ListedOffset, InitProducerRequest, InitProducerResponse,
-    ProducerIdentity, ProduceRecordsRequest, ProduceRecordsResponse, ProduceRecordsResult,
+    ProducerIdentity, ProducerSequence, ProduceRecordsRequest, ProduceRecordsResponse, ProduceRecordsResult,
     FetchRecordsRequest, FetchRecordsResponse, FetchedRecord, HeartbeatRequest, Subscription,
     Holdings, HeartbeatResponse, AssignedPartition, CommittedOffset, LeaveGroupRequest,
     LeaveGroupResponse, CommitOffsetsRequest, OffsetCommit, CommitOffsetsResponse,
