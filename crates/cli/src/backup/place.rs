@@ -1,5 +1,7 @@
 //! The topic that an import fills: made for it, or left half-made by one that was interrupted.
 
+use std::collections::BTreeMap;
+
 use tidelog_client::admin::{NewTopic, OffsetAt};
 use tidelog_client::{Client, Error, ErrorCode};
 use tidelog_types::TopicName;
@@ -133,7 +135,8 @@ pub(super) async fn complete(
     contents: &Contents,
     name: &TopicName,
 ) -> Result<(), Failure> {
-    let own = |key: &str| contents.head.configs.get(key).cloned();
+    let configs = accepted(&contents.head.configs);
+    let own = |key: &str| configs.get(key).cloned();
     let changes = FILLING.map(|(key, _)| (key.to_owned(), own(key)));
     Ok(client.admin().alter_configs(name, changes).await?)
 }
@@ -143,5 +146,35 @@ fn new_topic(args: &ImportArgs, contents: &Contents, name: &TopicName) -> NewTop
     let new = NewTopic::new(name.clone())
         .partitions(head.partitions)
         .replication_factor(args.replication_factor.unwrap_or(head.replication_factor));
-    head.configs.iter().fold(new, |new, (key, value)| new.config(key, value))
+    accepted(&head.configs).iter().fold(new, |new, (key, value)| new.config(key, value))
+}
+
+/// The configs of a file, in a form that brokers accept. The first release allowed a max compaction
+/// lag below the min. The min took precedence then, so raising the max to it changes nothing.
+fn accepted(configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    const MAX: &str = "max.compaction.lag.ms";
+    let lag = |key: &str| configs.get(key)?.parse::<u64>().ok();
+    let mut accepted = configs.clone();
+    if let (Some(min), Some(max)) = (lag("min.compaction.lag.ms"), lag(MAX))
+        && min > max
+    {
+        accepted.insert(MAX.to_owned(), min.to_string());
+    }
+    accepted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lags(min: &str, max: &str) -> BTreeMap<String, String> {
+        let lags = [("min.compaction.lag.ms", min), ("max.compaction.lag.ms", max)];
+        lags.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+    }
+
+    #[test]
+    fn a_max_compaction_lag_below_the_min_is_raised_to_it() {
+        assert_eq!(accepted(&lags("5000", "1000")), lags("5000", "5000"));
+        assert_eq!(accepted(&lags("1000", "5000")), lags("1000", "5000"));
+    }
 }
