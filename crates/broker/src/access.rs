@@ -1,23 +1,23 @@
-//! Who may do what: a seam in front of every call.
+//! The authorization hook that every call passes through.
 //!
-//! Nobody is told apart yet and everything is allowed; authentication and access lists come behind
-//! this trait, and no call has to be looked for then.
+//! Clients are not authenticated yet and everything is allowed. Authentication and ACLs can be
+//! added behind [`Access`] without changing the calls.
 
 use std::fmt;
 
 use tidelog_proto::v1::Error;
 
-/// Who calls.
+/// The identity of a caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Principal {
-    /// Whoever reached the client listener.
+    /// Any caller on the client listener.
     Anonymous,
-    /// Whoever reached the internal listener: another broker.
+    /// Any caller on the internal listener, which is assumed to be another broker.
     Broker,
 }
 
-/// What is to be done.
+/// The operation that a caller requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Operation {
@@ -25,17 +25,17 @@ pub enum Operation {
     Write,
     /// Read records or offsets.
     Read,
-    /// See that something exists, and how it is.
+    /// List a resource or read its metadata.
     Describe,
-    /// Create.
+    /// Create a resource.
     Create,
-    /// Delete.
+    /// Delete a resource.
     Delete,
-    /// Change.
+    /// Modify a resource.
     Alter,
 }
 
-/// What it is to be done to.
+/// The resource that an operation applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Resource<'a> {
@@ -47,12 +47,12 @@ pub enum Resource<'a> {
     Group(&'a str),
 }
 
-/// Decides.
+/// An authorizer: decides whether a principal may perform an operation.
 pub trait Access: Send + Sync + fmt::Debug + 'static {
-    /// Lets the call pass, or refuses it.
+    /// Allows or denies a call.
     ///
     /// # Errors
-    /// What the caller is answered.
+    /// The error to return to the caller if the call is denied.
     fn check(
         &self,
         principal: &Principal,

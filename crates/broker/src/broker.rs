@@ -1,4 +1,4 @@
-//! One broker: owns its tasks and sockets, starts and stops them.
+//! Starts and stops a broker, and owns its tasks and sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -38,7 +38,7 @@ use crate::{
     registry, repair, server, voters,
 };
 
-/// Where the view lies in the data directory.
+/// The subdirectory of the data directory that holds the metadata view.
 const VIEW_DIR: &str = "view";
 
 /// How often a stopping broker checks whether its calls have ended.
@@ -47,80 +47,81 @@ const CALLS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long connections stay open after the last call, so that its response reaches the client.
 const LINGER: Duration = Duration::from_millis(250);
 
-/// How long a broker that was dropped goes on in the background.
+/// How long the Raft node may take to shut down in the background after its broker is dropped.
 const DROPPED_WITHIN: Duration = Duration::from_secs(1);
 
-/// What of a stop is kept for streams to end, after leadership was handed over.
+/// One part in this many of the shutdown timeout is reserved for streams to end after the
+/// leadership transfers.
 const STREAMS_SHARE: u32 = 4;
 
-/// Why a broker does not start. Each is one line that says what to do.
+/// Why a broker failed to start. Each message is one line that says what to do.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The configuration contradicts itself.
+    /// The configuration is inconsistent.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The data directory cannot be made or written.
-    #[error("data directory {} cannot be used: {source}", path.display())]
+    /// The data directory cannot be created or written.
+    #[error("cannot use data directory {}: {source}", path.display())]
     DataDir {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// Another process uses the data directory.
     #[error(transparent)]
     Locked(LockError),
-    /// The data directory is another broker's, or damaged.
+    /// The data directory belongs to another broker, or its identity file is corrupt.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The cluster that is to give it an id refuses.
+    /// The cluster rejected this broker's request for an id.
     #[error(transparent)]
     Formation(#[from] FormationError),
-    /// A listener's address cannot be used.
+    /// A listener cannot bind its address.
     #[error("listener.{name}.bind = {address} cannot be used: {source}")]
     Bind {
         /// The listener.
         name: ListenerName,
         /// Its address.
         address: HostPort,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
-/// Why a broker that had started came to an end by itself.
+/// Why a running broker stopped by itself.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RunError {
-    /// It does not belong to the cluster that it was sent to.
+    /// The broker does not belong to the cluster that its configuration names.
     #[error(transparent)]
     Formation(#[from] FormationError),
-    /// Its Raft node does not start.
+    /// The Raft node failed to start.
     #[error("{0}")]
     Node(String),
-    /// It does not know any more what it has voted.
-    #[error("{0}; move the data directory aside and bring the broker back as a new incarnation")]
+    /// The vote log is corrupt, so the broker could vote twice in a term if it continued.
+    #[error("{0}; move the data directory aside and rejoin the broker as a new incarnation")]
     Votes(String),
-    /// The cluster refuses it.
+    /// The cluster rejected this broker.
     #[error("{0}")]
     Refused(String),
-    /// A task of it panicked: a bug.
+    /// One of the broker's tasks panicked. This is a bug.
     #[error("a task of the broker panicked: {0}")]
     Panicked(String),
 }
 
-/// Where a broker listens, and what it tells others to dial.
+/// The bound and advertised addresses of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerAddress {
-    /// What is bound; the port is never 0.
+    /// The bound address. The port is never 0.
     pub bound: SocketAddr,
-    /// What others dial.
+    /// The address that clients or other brokers connect to.
     pub advertised: HostPort,
 }
 
-/// A running broker. Dropped without [`Broker::stop`], it closes its listeners at once and its groups
-/// soon after.
+/// A running broker. If it is dropped without [`Broker::stop`], it closes its listeners immediately
+/// and its Raft groups soon after.
 #[derive(Debug)]
 pub struct Broker {
     core: Arc<Core>,
@@ -132,9 +133,12 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Starts a broker: takes its data directory and its ports, and begins to look for its cluster.
-    /// It may wait for that however long; [`Broker::wait`] tells when it gave up. One that has no id
-    /// waits before this returns, and serves only HTTP meanwhile.
+    /// Starts a broker: locks its data directory, binds its ports and starts looking for its
+    /// cluster.
+    ///
+    /// The search continues in the background without a timeout, and [`Broker::wait`] reports if it
+    /// fails. A broker without an id waits for the cluster to assign one before this returns, and
+    /// serves only HTTP meanwhile.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -157,14 +161,16 @@ impl Broker {
         if config.broker_id.is_none() {
             let known = match identity {
                 Some(identity) => identity,
-                // Last, so that what is wrong here costs no id.
+                // Request the id after all local checks, so that a failed start does not use up an
+                // id.
                 None => {
                     let (http, _) = bound.get_mut("http").expect("all three were bound");
                     tokio::select! {
                         biased;
                         given = be_given_an_id(&config, &env) => given?,
-                        // A probe of its life must not take it for hung.
-                        () = http::serve(Subject::Nameless, &mut **http) => unreachable!("it serves for ever"),
+                        // Answer liveness probes meanwhile, or a supervisor would restart the
+                        // broker.
+                        () = http::serve(Subject::Nameless, &mut **http) => unreachable!("it serves forever"),
                     }
                 }
             };
@@ -203,35 +209,34 @@ impl Broker {
         Ok(Self { core, addresses, life: Mutex::new(Some(life)), listeners, ended, _lock: lock })
     }
 
-    /// Where the broker listens, by the name of the listener.
+    /// The broker's addresses, by listener name.
     #[must_use]
     pub const fn addresses(&self) -> &BTreeMap<&'static str, ListenerAddress> {
         &self.addresses
     }
 
-    /// The configuration that it runs with.
+    /// The effective configuration.
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.core.config
     }
 
-    /// Why the broker cannot do its work yet; `None` when it can.
+    /// The reason why the broker is not ready, or `None` if it is ready.
     #[must_use]
     pub fn not_ready(&self) -> Option<String> {
         self.core.not_ready()
     }
 
-    /// Waits until the broker comes to an end by itself. One that runs well never does.
-    /// Cancel safe.
+    /// Waits until the broker stops by itself, which a healthy broker never does. Cancel safe.
     ///
     /// # Errors
     /// See [`RunError`].
     pub async fn wait(&self) -> Result<(), RunError> {
-        // An error says that the task is gone, which its handle explains.
+        // An error means that the task is gone. Its join handle tells why.
         let _ = self.ended.clone().wait_for(Option::is_some).await;
         let life = self.life.lock().unwrap_or_else(PoisonError::into_inner).take();
         match life {
-            // Asked before: the reason was given then.
+            // An earlier call already returned the reason.
             None => Ok(()),
             Some(life) => match life.await {
                 Ok(end) => end,
@@ -241,14 +246,15 @@ impl Broker {
         }
     }
 
-    /// Stops: hands leadership over, lets what is in flight end, closes the listeners; whatever is
-    /// not done by then is dropped.
+    /// Stops gracefully: transfers leadership, lets in-flight calls finish and closes the
+    /// listeners. Work that is not done after `within` is dropped.
     pub async fn stop(mut self, within: Duration) {
         let deadline = Instant::now() + within;
         info!(broker = self.core.config.broker().0, "stopping");
         self.core.stop_requested.store(true, Ordering::Relaxed);
         if let Some(cluster) = self.core.running() {
-            // While the streams still run: they learn of the next leader by their own answers.
+            // Transfer leadership while streams are still open, so that their responses can
+            // redirect clients to the new leaders.
             cluster.node.shutdown(within - within / STREAMS_SHARE).await;
         }
         self.core.stopping.send_replace(true);
@@ -257,7 +263,7 @@ impl Broker {
         }
         let calls_deadline = deadline.min(Instant::now() + within / STREAMS_SHARE);
         let closed = async {
-            // Two of them end by themselves, the others are aborted with the set.
+            // The two gRPC listeners end by themselves. The HTTP listener is aborted below.
             let mut left = 2;
             while left > 0 && self.listeners.join_next().await.is_some() {
                 left -= 1;
@@ -269,14 +275,14 @@ impl Broker {
             () = close_connections(&self.core, calls_deadline) => {}
         }
         self.listeners.abort_all();
-        // An abort only asks: whoever starts the broker again needs its ports.
+        // Aborting is asynchronous. Wait until the ports are free, so that a restart can bind them.
         while self.listeners.join_next().await.is_some() {}
         info!(broker = self.core.config.broker().0, "stopped");
     }
 }
 
 impl Broker {
-    /// Ends without a word to the others, as a crash would: for tests.
+    /// Stops without notifying the other brokers, like a crash. For tests.
     #[doc(hidden)]
     pub async fn abandon(mut self) {
         self.core.stopping.send_replace(true);
@@ -297,7 +303,7 @@ impl Drop for Broker {
         if let Some(life) = self.life.lock().unwrap_or_else(PoisonError::into_inner).take() {
             life.abort();
         }
-        // After a stop there is nothing left of the node to shut down.
+        // This does nothing if `stop` has already shut the node down.
         let runtime = tokio::runtime::Handle::try_current();
         if let (Some(cluster), Ok(runtime)) = (self.core.running(), runtime) {
             runtime.spawn(async move { cluster.node.shutdown(DROPPED_WITHIN).await });
@@ -326,7 +332,7 @@ async fn open_data_dir(
     env.blocking(open).await.map_err(unusable)?
 }
 
-/// Joins the cluster of the seeds under an id that it gives.
+/// Joins the seeds' cluster under an id that the cluster assigns.
 async fn be_given_an_id(config: &Config, env: &Environment) -> Result<Identity, FormationError> {
     let introducer = Introducer::new(config, env.software.levels, None);
     let Settled { identity, .. } = settle(config, env, None, &introducer, |_| {}).await?;
@@ -381,7 +387,7 @@ async fn close_connections(core: &Core, deadline: Instant) {
     sleep(LINGER).await;
 }
 
-/// Finds the cluster, opens the node, and runs until something ends it.
+/// Finds the cluster, opens the Raft node and runs the background tasks until one of them fails.
 async fn live(
     core: Arc<Core>,
     identity: Option<Identity>,
@@ -447,14 +453,14 @@ async fn live(
     Ok(())
 }
 
-/// Ends when another broker says that this one was declared lost.
+/// Fails when another broker reports that this one was declared lost.
 async fn cast_out(mut told: watch::Receiver<Option<String>>) -> Result<(), String> {
     match told.wait_for(Option::is_some).await.as_deref() {
         Ok(Some(reason)) => Err(format!(
-            "{reason}. If that was no mistake, empty its data directory once its id was removed, and give \
-             seeds to join again; until then keep it"
+            "{reason}. If this was intended, wait until the broker's id is removed, then empty its \
+             data directory and set seeds to rejoin; keep the directory until then"
         )),
-        // The node is gone.
+        // The Raft node has shut down.
         _ => Ok(()),
     }
 }
@@ -496,7 +502,8 @@ async fn open_cluster(
         .map_err(RunError::Refused)?;
     introducer.follow(metadata.view());
     if config.seeds.is_empty() && metadata.raft_status().last.is_none() {
-        // It knows as little of its cluster as when it joined, and those may wait for it to whom the majority is lacking.
+        // The metadata log is empty, so the broker knows no more than when it joined. Report the
+        // cluster id now: the other brokers may be waiting for it to form a quorum.
         introducer.join(identity);
     }
     let dir = config.data_dir.join(VIEW_DIR);
@@ -508,12 +515,14 @@ async fn open_cluster(
     Ok(cluster)
 }
 
-/// Pause before another try to fill the metadata up.
+/// The delay between attempts to open or repair the metadata log.
 const REFILL_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// Opens the metadata group. Where its log is damaged it is filled up first: without metadata there is
-/// nothing that this broker could do meanwhile. Asked are the brokers of the `first` hour, and those that call this
-/// one: the leader does, and may have joined since.
+/// Opens the metadata Raft group. A corrupt log is repaired first, because the broker can do
+/// nothing without metadata.
+///
+/// The repair fetches from the initial brokers or seeds in `first`, and from any broker that
+/// connects to this one. That includes the leader, which may have joined the cluster later.
 async fn open_metadata(
     node: &Node,
     first: &[NodeId],
@@ -522,10 +531,10 @@ async fn open_metadata(
     loop {
         match node.open_metadata(initialize.clone()).await {
             Err(err @ tidelog_raft::Error::Quarantined { is_repairable: true, .. }) => {
-                error!(err = with_sources(&err), "the metadata steps out");
+                error!(err = with_sources(&err), "metadata replica is corrupt and was quarantined");
             }
             Err(tidelog_raft::Error::Io(err)) if err.kind() == io::ErrorKind::StorageFull => {
-                warn!(%err, "the metadata wait for room on the disk");
+                warn!(%err, "cannot open the metadata log until disk space is freed");
                 sleep(REFILL_AGAIN_AFTER).await;
                 continue;
             }
@@ -536,7 +545,7 @@ async fn open_metadata(
             let others: BTreeSet<NodeId> = first.iter().copied().chain(node.live()).collect();
             let others: Vec<NodeId> = others.into_iter().collect();
             let Err(err) = node.refill(GroupId::METADATA, &others).await else { break };
-            warn!(err = with_sources(&err), "the metadata stays out");
+            warn!(err = with_sources(&err), "failed to repair the metadata replica, retrying");
             sleep(REFILL_AGAIN_AFTER).await;
         }
     }

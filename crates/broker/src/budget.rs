@@ -1,11 +1,12 @@
-//! Bytes that a broker lends to what is in flight, so that its memory stays bounded.
+//! Memory budgets, which bound the bytes that in-flight requests and responses hold.
 //!
-//! Nobody waits for a budget: a producer that finds none is told to come back, a consumer gets less.
+//! No call waits for a budget. When one is exhausted, producers are told to retry and consumers get
+//! smaller responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A number of bytes that is lent and given back.
+/// A pool of bytes that callers reserve and release.
 #[derive(Debug)]
 pub(crate) struct Budget {
     used: AtomicUsize,
@@ -17,7 +18,7 @@ impl Budget {
         Arc::new(Self { used: AtomicUsize::new(0), max })
     }
 
-    /// The bytes that are lent now.
+    /// The bytes that are currently reserved.
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
@@ -29,21 +30,22 @@ impl Budget {
 
     fn give_back(&self, bytes: usize) {
         let before = self.used.fetch_sub(bytes, Ordering::Relaxed);
-        assert!(before >= bytes, "no more is given back than was lent");
+        assert!(before >= bytes, "released more bytes than were reserved");
     }
 
-    /// Lends `wanted` bytes or, when little is left, fewer, but never fewer than `least`: whoever
-    /// has nothing must get on. So the budget can be passed by `least` per borrower.
+    /// Reserves `wanted` bytes, or fewer if the budget is low. Up to `least` bytes are always
+    /// granted so that every caller makes progress, which lets each caller exceed the budget by
+    /// `least`.
     pub(crate) fn take_some(self: &Arc<Self>, wanted: usize, least: usize) -> Loan {
         let left = self.max.saturating_sub(self.used());
-        // A quarter, so that the first to come does not leave the next with nothing.
+        // Take at most a quarter of the rest, so that one caller cannot starve the next.
         let bytes = wanted.min((left / 4).max(least));
         self.used.fetch_add(bytes, Ordering::Relaxed);
         Loan { budget: Arc::clone(self), bytes }
     }
 }
 
-/// Bytes lent by a budget to one borrower, who needs now more and now less.
+/// A reservation that can grow and shrink. It is released when dropped.
 #[derive(Debug)]
 pub(crate) struct Lease {
     budget: Arc<Budget>,
@@ -51,12 +53,12 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// Nothing yet.
+    /// Creates an empty reservation.
     pub(crate) fn new(budget: Arc<Budget>) -> Self {
         Self { budget, bytes: 0 }
     }
 
-    /// Takes `bytes` more, or nothing when there are not so many.
+    /// Reserves `bytes` more. Returns `false` and reserves nothing if the budget is too low.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
         let taken = self.budget.take(bytes);
         if taken {
@@ -65,7 +67,7 @@ impl Lease {
         taken
     }
 
-    /// Keeps `bytes` of what was lent.
+    /// Releases everything above `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         let back = self.bytes.saturating_sub(bytes);
         self.budget.give_back(back);
@@ -79,7 +81,7 @@ impl Drop for Lease {
     }
 }
 
-/// What [`Budget::take_some`] lent; given back when dropped.
+/// A reservation made by [`Budget::take_some`]. It is released when dropped.
 #[derive(Debug)]
 pub(crate) struct Loan {
     budget: Arc<Budget>,
@@ -91,7 +93,7 @@ impl Loan {
         self.bytes
     }
 
-    /// Corrects the amount to what was used in the end.
+    /// Adjusts the reservation to the bytes that were actually used.
     pub(crate) fn settle(&mut self, bytes: usize) {
         self.budget.used.fetch_add(bytes, Ordering::Relaxed);
         self.budget.give_back(self.bytes);
@@ -105,7 +107,8 @@ impl Drop for Loan {
     }
 }
 
-/// Bytes lent by the node's budget and by one partition's share of it; given back when dropped.
+/// A reservation in both the broker's budget and one partition's share. It is released when
+/// dropped.
 #[derive(Debug)]
 pub(crate) struct Permit {
     node: Arc<Budget>,
@@ -114,7 +117,7 @@ pub(crate) struct Permit {
 }
 
 impl Permit {
-    /// Takes `bytes` from both, or from neither.
+    /// Reserves `bytes` in both budgets, or in neither.
     pub(crate) fn take(node: &Arc<Budget>, share: &Arc<Budget>, bytes: usize) -> Option<Self> {
         if !share.take(bytes) {
             return None;

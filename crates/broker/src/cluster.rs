@@ -1,5 +1,5 @@
-//! The cluster as this broker sees it: who is who, where partitions are led, and how the metadata is
-//! changed from here.
+//! This broker's handle on the cluster: looks up brokers and partition leaders, and proposes
+//! metadata changes to the controller (the leader of the metadata Raft group).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,16 +25,16 @@ use crate::others::Others;
 use crate::producer_ids::ProducerIds;
 use crate::view::View;
 
-/// Pause before the leader of the metadata group is asked again.
+/// The delay before a request to the controller is retried.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// How long one try may take: a leader that is frozen must not use up the whole time.
+/// The timeout of one attempt, so that a frozen controller cannot use up the whole deadline.
 const TRY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a lookup may take to make sure that a topic is unknown.
+/// The timeout for refreshing the metadata, such as before reporting that a topic does not exist.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The cluster, seen from here.
+/// The cluster as this broker sees it.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) me: NodeId,
@@ -45,18 +45,18 @@ pub(crate) struct Cluster {
     pub(crate) hosted: Hosted,
     pub(crate) others: Others,
     pub(crate) producer_ids: ProducerIds,
-    /// Told when a replica may be opened that stepped out.
+    /// Notified when a quarantined replica should be reopened.
     pub(crate) reopen: Notify,
-    /// Since when brokers have been missed; `None` unless this broker leads the metadata.
+    /// How long each unreachable broker has been down. `None` unless this broker is the controller.
     pub(crate) missed: watch::Sender<Option<Missed>>,
     machine: watch::Receiver<Arc<Machine>>,
     /// When the last successful catch-up began.
     caught_up: Mutex<Option<Instant>>,
-    /// Whether all shows here that was changed before the broker started.
+    /// Whether this broker has applied all metadata changes committed before it started.
     knows_the_past: AtomicBool,
-    /// What this broker registers as.
+    /// The software version that this broker registers with.
     software: Software,
-    /// Where the initial brokers are, until they have registered.
+    /// The configured addresses of the initial brokers, used until they register.
     initial: BTreeMap<BrokerId, String>,
 }
 
@@ -90,26 +90,27 @@ impl Cluster {
         })
     }
 
-    /// The metadata as it is applied here.
+    /// The metadata as applied on this broker.
     pub(crate) fn machine(&self) -> Arc<Machine> {
         Arc::clone(&self.machine.borrow())
     }
 
-    /// The metadata as it changes.
+    /// Subscribes to metadata changes.
     pub(crate) fn machine_changes(&self) -> watch::Receiver<Arc<Machine>> {
         self.machine.clone()
     }
 
-    /// Why this broker cannot do its work yet.
+    /// The reason why this broker is not ready, if any.
     pub(crate) fn not_ready(&self) -> Option<String> {
         if let Some(reason) = self.metadata.raft_status().stopped {
-            return Some(format!("a restart: its replica of the metadata has stopped: {reason}"));
+            return Some(format!("the metadata replica has stopped, restart the broker: {reason}"));
         }
         let machine = self.machine();
         if machine.cluster().is_none() {
             return Some("the cluster is forming".to_owned());
         }
-        // What it ran before may support levels that this build does not: nothing may rest on that.
+        // Wait until this build is registered. The previous build may have supported more feature
+        // levels, and an upgrade must not be finalized based on those.
         let is_registered = |broker: &Broker| {
             !broker.addresses.is_empty() && broker.software.as_ref() == Some(&self.software)
         };
@@ -119,25 +120,25 @@ impl Cluster {
         if self.controller().is_none() {
             return Some("the metadata group has no leader".to_owned());
         }
-        // Until then the leader is only the one that it remembers, which may be long gone.
+        // Until the broker has caught up, the leader that it remembers may be long gone.
         if !self.knows_the_past.load(Ordering::Acquire) {
             return Some("the broker has not caught up with the metadata yet".to_owned());
         }
         None
     }
 
-    /// The leader of the metadata group.
+    /// The leader of the metadata Raft group.
     pub(crate) fn controller(&self) -> Option<NodeId> {
         self.metadata.leadership().borrow().leader
     }
 
-    /// The brokers that answer, this one included.
+    /// The reachable brokers, including this one.
     pub(crate) fn live_brokers(&self) -> BTreeSet<BrokerId> {
         self.node.live().into_iter().map(|node| node.broker).collect()
     }
 
-    /// The brokers that are dead, as far as this one sees: none of them should hold or begin a new group. One that was not
-    /// reached yet is none of them.
+    /// The brokers that this one considers dead, which should not host or bootstrap new Raft
+    /// groups. A broker that has not been probed yet does not count as dead.
     pub(crate) fn dead_brokers(&self) -> Vec<BrokerId> {
         let liveness = self.node.liveness_changes();
         let liveness = liveness.borrow();
@@ -146,7 +147,7 @@ impl Cluster {
         machine.brokers().filter(is_dead).map(|broker| broker.id).collect()
     }
 
-    /// Where a listener of a broker is reached.
+    /// The advertised address of a broker's listener.
     pub(crate) fn address(&self, broker: BrokerId, listener: ListenerName) -> Option<String> {
         let machine = self.machine.borrow();
         let found = machine.broker(broker).and_then(|broker| broker.address(listener.as_str()));
@@ -156,7 +157,7 @@ impl Cluster {
         found.or_else(|| (listener == ListenerName::Internal).then(initial).flatten())
     }
 
-    /// Where the internal listeners of all nodes are.
+    /// The internal addresses of all nodes.
     pub(crate) fn internal_addresses(&self) -> BTreeMap<NodeId, String> {
         let machine = self.machine();
         let registered = machine.brokers().map(|broker| broker.node());
@@ -171,7 +172,7 @@ impl Cluster {
 
     // Partitions.
 
-    /// The group of a partition, as far as is known here.
+    /// Looks up a partition's Raft group in the local metadata.
     pub(crate) fn find(
         &self,
         topic: &str,
@@ -183,7 +184,7 @@ impl Cluster {
             return Err(unknown_topic(topic));
         };
         if found.id.is_internal() {
-            let message = format!("topic {topic} is the cluster's own: it holds no records");
+            let message = format!("topic {topic} is internal and cannot be produced to or fetched");
             return Err(Error::new(ErrorCode::InvalidTopic, message));
         }
         if !topic_id.is_empty() && topic_id.parse::<TopicId>() != Ok(found.id) {
@@ -192,14 +193,16 @@ impl Cluster {
         }
         if partition as usize >= found.partitions.len() {
             let count = found.partitions.len();
-            let message = format!("topic {topic} has {count} partitions, there is no {partition}");
+            let message = format!(
+                "partition {partition} does not exist: topic {topic} has {count} partitions"
+            );
             return Err(Error::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         Ok(GroupId::new(found.id, PartitionId(partition)))
     }
 
-    /// The group of a partition. What is not known here is asked of the leader of the metadata
-    /// group first: a topic that another broker has just created is no unknown topic.
+    /// Looks up a partition's Raft group, refreshing the metadata before it fails. Otherwise a
+    /// topic that was just created through another broker would be reported as unknown.
     pub(crate) async fn find_fresh(
         &self,
         topic: &str,
@@ -215,8 +218,8 @@ impl Cluster {
         }
     }
 
-    /// The leader of a partition and its term: what a replica here knows is newer than what was
-    /// reported.
+    /// A partition's leader and its term, from the local replica or the metadata, whichever has the
+    /// higher term.
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<(NodeId, tidelog_types::Term)> {
         let here = self.hosted.find(group).and_then(|replica| replica.leadership());
         let here = here.and_then(|known| known.leader.map(|leader| (leader, known.term)));
@@ -226,16 +229,16 @@ impl Cluster {
         here.into_iter().chain(reported).max_by_key(|(_, term)| *term)
     }
 
-    /// Where the leader of a partition is, on `listener`.
+    /// A redirect to the partition leader's address on `listener`.
     pub(crate) fn hint(&self, group: GroupId, listener: ListenerName) -> Option<LeaderHint> {
         let (leader, term) = self.leader_of(group)?;
         let address = self.address(leader.broker, listener);
         Some(LeaderHint::new(leader.broker, address, term.to_leader_epoch()))
     }
 
-    /// The answer of a broker that does not lead a partition.
+    /// The error for a request to a partition that this broker does not lead.
     pub(crate) fn not_leader(&self, group: GroupId, listener: ListenerName) -> Error {
-        // A leader that is not ready, or lost its quorum, knows no better one.
+        // A leader that is not ready or has lost its quorum must not redirect the client to itself.
         let hint = self.hint(group, listener).filter(|hint| hint.broker() != self.me.broker);
         let (me, name) = (self.me.broker, self.machine.borrow().partition_name(group));
         let message = match &hint {
@@ -245,12 +248,12 @@ impl Cluster {
                     hint.broker_id
                 )
             }
-            None => format!("partition {name} has no leader that broker {me} knows of"),
+            None => format!("broker {me} knows of no leader for partition {name}"),
         };
         Error::new(ErrorCode::NotLeader, message).with_leader(hint)
     }
 
-    /// The replica of a partition that this broker leads and may serve.
+    /// Returns the local replica of a partition if it is the leader and ready to serve.
     pub(crate) fn serving(
         &self,
         group: GroupId,
@@ -260,7 +263,8 @@ impl Cluster {
             return Err(self.not_leader(group, listener));
         };
         if let ReplicaState::Out(reason) = &replica.state {
-            // Another replica may lead by now: then that is the better answer.
+            // If another replica has become leader, a redirect is more useful than the quarantine
+            // error.
             let elsewhere = self.hint(group, listener);
             if elsewhere.is_some_and(|hint| hint.broker() != self.me.broker) {
                 return Err(self.not_leader(group, listener));
@@ -273,7 +277,7 @@ impl Cluster {
         }
     }
 
-    /// Why a replica here does not serve: another one does, or its disk failed.
+    /// The error from a local replica that cannot serve: it is not the leader, or its disk failed.
     fn not_serving(&self, replica: &Replica, listener: ListenerName) -> Error {
         let not_leader = self.not_leader(replica.group, listener);
         let stopped = replica.raft_status().and_then(|status| status.stopped);
@@ -285,9 +289,9 @@ impl Cluster {
         }
     }
 
-    // Changes of the metadata.
+    // Metadata changes.
 
-    /// Has a command carried out, wherever the leader is, and waits until its effect shows here.
+    /// Proposes a command to the controller and waits until its effect is visible on this broker.
     pub(crate) async fn propose(
         &self,
         command: &Command,
@@ -302,13 +306,13 @@ impl Cluster {
         Ok(outcome)
     }
 
-    /// Waits until everything that was committed before the call shows here.
+    /// Waits until all metadata changes committed before this call are visible on this broker.
     ///
-    /// One question serves all who called before it was asked: whoever looks for topics that do not
-    /// exist must not flood the leader.
+    /// One request to the controller serves all callers that arrived before it was sent, so that
+    /// lookups of nonexistent topics cannot flood the controller.
     pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
         let called = Instant::now();
-        let late = |_| Error::new(ErrorCode::RequestTimedOut, "no news of the metadata in time");
+        let late = |_| Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");
         let mut caught_up = timeout_at(deadline, self.caught_up.lock()).await.map_err(late)?;
         if caught_up.is_some_and(|began| began >= called) {
             return Ok(());
@@ -319,12 +323,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Learns what was changed while this broker was away, however long that takes; it is not ready before.
+    /// Catches up with the metadata changes made while this broker was down, retrying forever. The
+    /// broker is not ready until this completes.
     pub(crate) async fn catch_up_with_the_past(&self) {
         if self.machine_changes().wait_for(|machine| machine.cluster().is_some()).await.is_err() {
             return;
         }
-        // Not by `catch_up`: whoever else asks would wait in line behind tries that find no majority.
+        // Don't use `catch_up`: without a quorum, other callers would queue behind these retries.
         let attempt =
             |deadline| async move { self.reach(self.newest(deadline).await?, deadline).await };
         while let Err(error) = attempt(Instant::now() + CATCH_UP_TIMEOUT).await {
@@ -334,24 +339,26 @@ impl Cluster {
         self.knows_the_past.store(true, Ordering::Release);
     }
 
-    /// As [`Cluster::catch_up`], for who looks at the machine alone: the view on disk may wait for room.
+    /// Like [`Cluster::catch_up`], but waits only for the in-memory metadata. The on-disk view can
+    /// be blocked by a full disk.
     pub(crate) async fn hear_news(&self, deadline: Instant) -> Result<(), Error> {
         let newest = self.newest(deadline).await?;
-        let late = || Error::new(ErrorCode::RequestTimedOut, "no news of the metadata in time");
+        let late = || Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");
         let applied = timeout_at(deadline, self.applied(newest)).await;
         applied.unwrap_or(false).then_some(()).ok_or_else(late)
     }
 
-    /// An entry that is behind all changes that were committed before the call, by the word of a majority.
+    /// Returns a read index: a log index, confirmed by a quorum, that covers all changes committed
+    /// before this call.
     async fn newest(&self, deadline: Instant) -> Result<LogIndex, Error> {
         let request = CommandRequest { command: Bytes::new(), forward: false };
         Ok(LogIndex(self.ask_controller(&request, deadline).await?.applied))
     }
 
-    /// Waits until the entry at `index` is applied; `false` when that will never be.
+    /// Waits until the entry at `index` is applied. Returns `false` if the replica has stopped.
     async fn applied(&self, index: LogIndex) -> bool {
-        // Not the machine's own position: entries that change nothing show there with the next change
-        // only, and not with the same one at each broker.
+        // Use Raft's applied index. The published metadata skips no-op entries until the next real
+        // change, so its position differs between brokers.
         let at = |progress: &Progress| progress.applied.is_some_and(|at| at.index >= index);
         self.metadata.progress().wait_for(at).await.is_ok()
     }
@@ -361,14 +368,15 @@ impl Cluster {
             if !self.applied(index).await {
                 return false;
             }
-            // What has changed up to there was published before.
+            // All changes up to `index` are published by now. Wait for the view to apply them.
             if let Some(changed) = self.machine().applied() {
                 self.view.reach(changed.index).await;
             }
             true
         };
-        // It is carried out; a describe here may not show it for a moment.
-        let late = || Error::new(ErrorCode::RequestTimedOut, "the change does not show here yet");
+        // The change is committed, but describe calls on this broker may not show it yet.
+        let message = "timed out waiting for this broker to apply the latest metadata";
+        let late = || Error::new(ErrorCode::RequestTimedOut, message);
         timeout_at(deadline, shown).await.unwrap_or(false).then_some(()).ok_or_else(late)
     }
 
@@ -381,13 +389,13 @@ impl Cluster {
             let until = deadline.min(Instant::now() + TRY_TIMEOUT);
             let problem = match timeout_at(until, self.ask_once(request)).await {
                 Ok(Ok(response)) => return Ok(response),
-                // Refusals of the machine come as replies; what fails here may be tried again, for
-                // every command may be proposed twice.
+                // Rejected commands arrive as responses. Any other failure can be retried, because
+                // every command is safe to propose twice.
                 Ok(Err(problem)) => problem,
-                Err(_) => "no answer in time".to_owned(),
+                Err(_) => "timed out".to_owned(),
             };
             if Instant::now() + AGAIN_AFTER >= deadline {
-                let message = format!("leader of the metadata group: {problem}");
+                let message = format!("request to the metadata leader failed: {problem}");
                 return Err(Error::new(ErrorCode::RequestTimedOut, message));
             }
             sleep(AGAIN_AFTER).await;
@@ -395,7 +403,7 @@ impl Cluster {
     }
 
     async fn ask_once(&self, request: &CommandRequest) -> Result<CommandResponse, String> {
-        let leader = self.controller().ok_or("none is elected")?;
+        let leader = self.controller().ok_or("no leader is elected")?;
         if leader == self.me {
             return controller::execute(&self.metadata, request)
                 .await
@@ -415,14 +423,14 @@ pub(crate) fn rejected(refusal: Refusal) -> Error {
     Error::new(refusal.code, refusal.message)
 }
 
-/// The answer of the metadata group to some other command: a bug.
+/// The error for an outcome that does not match the proposed command, which is a bug.
 pub(crate) fn unexpected(outcome: &Outcome) -> Error {
-    let message = format!("the metadata group answered {outcome:?}");
+    let message = format!("unexpected response from the metadata leader: {outcome:?}");
     Error::new(ErrorCode::UnknownServerError, message)
 }
 
 pub(crate) fn unknown_topic(topic: &str) -> Error {
-    // The name is whatever a client sent, megabytes included.
+    // Truncate the name: it comes from a client and can be megabytes long.
     let shown: String = topic.chars().take(tidelog_types::TOPIC_NAME_BYTES_MAX).collect();
     let message = format!("topic {shown:?} does not exist");
     Error::new(ErrorCode::UnknownTopicOrPartition, message)

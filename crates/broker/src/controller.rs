@@ -1,14 +1,15 @@
-//! How a broker reaches the leader of the metadata group: one call between brokers.
+//! The RPC that brokers use to send commands to the controller (the metadata leader).
 //!
 //! ```text
 //! /tidelog.v1.ControllerService/Command      on the internal listener only
-//! request    1 command bytes    a metadata command; empty: only catch up
-//!            2 forward bool     pass it on to the leader: from a broker that joins, and knows none
-//! response   1 reply   bytes    the machine's reply; empty for an empty command
-//!            2 applied uint64   index of an entry as of which the reply holds
+//! request    1 command bytes    a metadata command, or empty to get only a read index
+//!            2 forward bool     forward to the controller; set by a joining broker, which knows
+//!            none
+//! response   1 reply   bytes    the state machine's reply; empty for an empty command
+//!            2 applied uint64   a log index at which the command has taken effect
 //! ```
-//! Whoever is not the leader answers `NOT_CONTROLLER`, unless it is to forward; nobody forwards what
-//! was forwarded.
+//! Any other broker responds with `NOT_CONTROLLER`, unless `forward` is set. A request is forwarded
+//! at most once.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -33,12 +34,12 @@ use tower::Service;
 use crate::core::Core;
 use crate::limits;
 
-/// How long the leader may take to answer what is passed on to it.
+/// The timeout for a request that is forwarded to the controller.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PATH: &str = "/tidelog.v1.ControllerService/Command";
 
-/// Asks the leader.
+/// A request to the controller.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct CommandRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -47,7 +48,7 @@ pub(crate) struct CommandRequest {
     pub(crate) forward: bool,
 }
 
-/// The leader's answer.
+/// The controller's response.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct CommandResponse {
     #[prost(bytes = "bytes", tag = "1")]
@@ -56,7 +57,7 @@ pub(crate) struct CommandResponse {
     pub(crate) applied: u64,
 }
 
-/// Asks over `channel`.
+/// Sends a request over `channel`.
 pub(crate) async fn call(
     channel: Channel,
     request: CommandRequest,
@@ -70,7 +71,7 @@ pub(crate) async fn call(
     Ok(grpc.unary(Request::new(request), path, codec).await?.into_inner())
 }
 
-/// Carries a command out, as the leader.
+/// Executes a request on the controller.
 pub(crate) async fn execute(
     metadata: &Metadata,
     request: &CommandRequest,
@@ -114,7 +115,7 @@ impl ControllerServer {
         execute(&cluster.metadata, request).await.map_err(|err| match err {
             CommandError::NotLeader { .. } => Error::new(
                 ErrorCode::NotController,
-                format!("broker {} does not lead the metadata", self.0.config.broker().0),
+                format!("broker {} is not the metadata leader", self.0.config.broker().0),
             ),
             _ => Error::new(ErrorCode::RequestTimedOut, err.to_string()),
         })

@@ -1,4 +1,4 @@
-//! What all parts of one broker share.
+//! The state that all parts of a broker share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,24 +16,24 @@ use crate::environment::Environment;
 use crate::groups::{Lags, Sessions};
 use crate::limits;
 
-/// One broker, whatever phase of its life it is in.
+/// A broker's shared state. It exists from startup, before the broker has found its cluster.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) config: Config,
     pub(crate) env: Environment,
     pub(crate) access: Arc<dyn Access>,
     pub(crate) counters: Counters,
-    /// Signs of life of the members of consumer groups.
+    /// The sessions of consumer group members.
     pub(crate) sessions: Sessions,
-    /// How far consumer groups are behind.
+    /// The measured lag of consumer groups.
     pub(crate) lags: Lags,
-    /// Bytes of batches that wait for their ack.
+    /// The budget for batches that are waiting for an ack.
     pub(crate) in_flight: Arc<Budget>,
-    /// Bytes of batches read for consumers.
+    /// The budget for batches that were read for consumers.
     pub(crate) fetched: Arc<Budget>,
-    /// Bytes of messages that have not arrived whole.
+    /// The budget for partially received requests and large unsent responses.
     pub(crate) received: Arc<Budget>,
-    /// Places of calls that inflate batches.
+    /// Slots for decompressing large batches and batches for `FetchRecords`.
     pub(crate) inflating: Arc<Semaphore>,
     /// Slots for validating small compressed batches.
     pub(crate) searching: Arc<Semaphore>,
@@ -48,12 +48,12 @@ pub(crate) struct Core {
     pub(crate) closing: watch::Sender<bool>,
 }
 
-/// How far the broker is.
+/// Whether the broker has found its cluster.
 #[derive(Clone, Debug)]
 pub(crate) enum Phase {
-    /// It has no cluster yet; the text says for whom it waits.
+    /// The broker has no cluster yet. The text says what it is waiting for.
     Waiting(Arc<str>),
-    /// It is part of a cluster.
+    /// The broker is part of a cluster.
     Running(Arc<Cluster>),
 }
 
@@ -89,7 +89,7 @@ impl Core {
             Phase::Waiting(_) if self.was_member => Err(self.unavailable("starting")),
             Phase::Waiting(reason) => Err(Error::new(
                 ErrorCode::ClusterNotFormed,
-                format!("broker {} waits for {reason}", self.config.broker().0),
+                format!("broker {} is waiting for {reason}", self.config.broker().0),
             )
             .with_retry_after(limits::RETRY_AFTER)),
         }
@@ -100,7 +100,7 @@ impl Core {
         self.cluster().ok()
     }
 
-    /// Why the broker cannot do its work yet; `None` when it can.
+    /// The reason why the broker is not ready, or `None` if it is ready.
     pub(crate) fn not_ready(&self) -> Option<String> {
         if self.stop_requested.load(Ordering::Relaxed) || *self.stopping.borrow() {
             return Some("stopping".to_owned());

@@ -1,4 +1,4 @@
-//! What a broker counts; `metrics` shows it.
+//! The broker's counters and gauges, which `metrics` exports.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -33,21 +33,21 @@ impl Default for ByCode {
 }
 
 impl ByCode {
-    /// Counts an error by its number; one that this version does not know, as one without a code.
+    /// Counts an error by its numeric code. An unknown code counts as `UNKNOWN_SERVER_ERROR`.
     pub(crate) fn count(&self, number: i32) {
         let code = ErrorCode::from_number(number).unwrap_or(ErrorCode::UnknownServerError);
         let place = ErrorCode::ALL.iter().position(|one| *one == code);
         self.0[place.expect("all codes are listed")].add(1);
     }
 
-    /// The codes that were counted.
+    /// The codes with a nonzero count.
     pub(crate) fn counted(&self) -> impl Iterator<Item = (ErrorCode, u64)> {
         let all = ErrorCode::ALL.iter().zip(&self.0);
         all.map(|(code, counter)| (*code, counter.value())).filter(|(_, count)| *count > 0)
     }
 }
 
-/// What went through a replica.
+/// The traffic of one replica.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     /// Bytes of batches that were acked.
@@ -61,7 +61,7 @@ pub(crate) struct Traffic {
 pub(crate) struct Gauge(AtomicU64);
 
 impl Gauge {
-    /// Takes one place unless `most` are taken; the place is given back when dropped.
+    /// Increments the gauge unless it has reached `most`. Dropping the guard decrements it.
     pub(crate) fn enter(self: &std::sync::Arc<Self>, most: u64) -> Option<Place> {
         let free = |taken: u64| (taken < most).then_some(taken + 1);
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free).ok()?;
@@ -73,7 +73,7 @@ impl Gauge {
     }
 }
 
-/// A place under a [`Gauge`].
+/// A guard that decrements a [`Gauge`] when dropped.
 #[derive(Debug)]
 pub(crate) struct Place(std::sync::Arc<Gauge>);
 
@@ -83,7 +83,7 @@ impl Drop for Place {
     }
 }
 
-/// The bytes that all subscriptions may hold.
+/// The memory budget that all subscriptions share.
 #[derive(Debug)]
 pub(crate) struct SubscribeBytes(pub(crate) std::sync::Arc<Budget>);
 
@@ -98,46 +98,47 @@ impl Default for SubscribeBytes {
 pub(crate) struct Counters {
     /// Batches that were acked.
     pub(crate) produce_batches: Counter,
-    /// Records in them.
+    /// Records in acked batches.
     pub(crate) produce_records: Counter,
-    /// Bytes in them.
+    /// Bytes of acked batches.
     pub(crate) produce_bytes: Counter,
-    /// From when a batch was taken in to its ack.
+    /// The latency from accepting a batch to its ack.
     pub(crate) produce_times: Histogram,
-    /// Batches that were answered with an error.
+    /// Batches that failed with an error.
     pub(crate) produce_errors: ByCode,
-    /// Batches that were not taken for lack of room.
+    /// Batches rejected by a memory budget or a rate limit.
     pub(crate) produce_throttled: Counter,
     /// Batches sent to consumers.
     pub(crate) fetch_batches: Counter,
-    /// Records in them.
+    /// Records sent to consumers.
     pub(crate) fetch_records: Counter,
-    /// Bytes in them.
+    /// Bytes of batches sent to consumers.
     pub(crate) fetch_bytes: Counter,
     /// How long reads for fetch streams took.
     pub(crate) fetch_read_times: Histogram,
     /// Fetch streams that ended with an error.
     pub(crate) fetch_errors: ByCode,
-    /// Calls of the client listener that are under way, streams among them.
+    /// In-flight calls on the client listener, including streams.
     pub(crate) calls: std::sync::Arc<Gauge>,
     /// Fetch streams that are open.
     pub(crate) fetch_streams: std::sync::Arc<Gauge>,
-    /// Calls of the admin service that are under way.
+    /// In-flight calls of the admin service.
     pub(crate) admin_calls: std::sync::Arc<Gauge>,
-    /// Calls of `ScrubPartition` now.
+    /// In-flight `ScrubPartition` calls.
     pub(crate) scrub_calls: std::sync::Arc<Gauge>,
-    /// Calls with structured records that are under way.
+    /// In-flight `ProduceRecords` and `FetchRecords` calls.
     pub(crate) records_calls: std::sync::Arc<Gauge>,
-    /// Calls of the group service that are under way.
+    /// In-flight calls of the group service.
     pub(crate) group_calls: std::sync::Arc<Gauge>,
     /// Subscriptions that are open.
     pub(crate) subscriptions: std::sync::Arc<Gauge>,
-    /// Bytes of records that subscriptions have read and HTTP/2 has not passed on.
+    /// Bytes of records that subscriptions have read but HTTP/2 has not sent yet.
     pub(crate) subscribe_bytes: SubscribeBytes,
-    /// Leaderships handed over to their preferred replica.
+    /// Leadership transfers to a preferred replica, or away from this broker while it is unfit to
+    /// lead.
     pub(crate) rebalanced: Counter,
-    /// Times that a replica here became leader.
+    /// How often a local replica became leader.
     pub(crate) elections_won: Counter,
-    /// Times that a replica here learned of another leader or a new epoch.
+    /// How often a local replica learned of a new leader or leader epoch.
     pub(crate) leader_changes: Counter,
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-/// Fails when the page at `path` differs from `text`; with `UPDATE=1` it writes it instead.
+/// Fails if the page at `path` differs from `text`. With `UPDATE=1`, rewrites the page instead.
 pub(crate) fn assert_page(path: &str, text: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path);
     if std::env::var_os("UPDATE").is_some() {

@@ -1,6 +1,8 @@
-//! Takes replicas off the brokers that are being drained, and off those that have been gone for too long,
-//! a few at a time. Only the leader of the metadata does anything, and it keeps nothing: whoever leads
-//! next goes on from the metadata.
+//! Moves replicas off brokers that are being drained or have been down too long, a few partitions
+//! at a time.
+//!
+//! Only the controller acts. Progress is stored in the metadata, so the next controller continues
+//! the work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,17 +21,17 @@ use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::config::Config;
 use crate::mover::{is_settled, shown};
 
-/// How often it is looked at.
+/// How often the controller checks for replicas to move.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Partitions that move at a time, whoever asked for it. Larger: it is over sooner. Smaller: it disturbs
-/// less, and less is half done when it is called off.
+/// The most partitions that move at once, including manual moves. A higher value drains faster. A
+/// lower one disturbs clients less, and leaves fewer moves unfinished when a drain is cancelled.
 const MOVING_MAX: usize = 16;
 
-/// How long the command may take.
+/// The timeout for proposing a command.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Drains until the node stops.
+/// Runs the drain loop until the broker stops.
 pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
     let rebuild_after = Some(config.replicas.rebuild_after.0).filter(|after| !after.is_zero());
     loop {
@@ -54,8 +56,9 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
     }
 }
 
-/// Has the coordinators of consumer groups replicated like other topics once there are brokers for it: they were made
-/// with the first group, maybe on a single broker, and nobody else may move them.
+/// Raises the group coordinators' replication factor to the default once there are enough brokers.
+/// The coordinators were created with the first consumer group, possibly on a single broker, and
+/// operators cannot reassign them.
 async fn widen_coordinators(
     cluster: &Cluster,
     live: &BTreeSet<BrokerId>,
@@ -76,18 +79,18 @@ async fn widen_coordinators(
     let plan = |machine: &Machine, _: &BTreeSet<BrokerId>, grounds: Grounds<'_>| {
         widen(machine, TopicId::CONSUMER_GROUPS, replicas, grounds)
     };
-    move_some(cluster, live, lost, "coordinators of groups get more replicas", plan).await;
+    move_some(cluster, live, lost, "replicate group coordinators", plan).await;
 }
 
-/// Brokers of the cluster that were declared lost for good.
+/// The registered brokers that were declared permanently lost.
 fn shut_out(cluster: &Cluster) -> BTreeSet<BrokerId> {
     let (machine, out) = (cluster.machine(), cluster.node.lost());
     let is_known = |node: &&NodeId| machine.broker(node.broker).is_some_and(|b| b.node() == **node);
     out.iter().filter(is_known).map(|node| node.broker).collect()
 }
 
-/// Marks brokers as being drained, as soon as there are others for what they had: a leader that comes after
-/// this one need not know that they were declared lost.
+/// Marks lost brokers as draining once enough other brokers can take their replicas. This records
+/// the loss in the metadata, because the next controller may not know about it.
 async fn mark(cluster: &Cluster, shut_out: &BTreeSet<BrokerId>) {
     for broker in shut_out.iter().copied() {
         let machine = cluster.machine();
@@ -99,30 +102,31 @@ async fn mark(cluster: &Cluster, shut_out: &BTreeSet<BrokerId>) {
             continue;
         }
         match cluster.propose(&command, Instant::now() + PROPOSE_TIMEOUT).await {
-            Ok(_) => info!(%broker, "a lost broker is to be drained"),
-            Err(err) => warn!(%err, %broker, "a lost broker is not to be drained yet"),
+            Ok(_) => info!(%broker, "started draining a lost broker"),
+            Err(err) => warn!(%err, %broker, "failed to start draining a lost broker, retrying"),
         }
     }
 }
 
-/// Has some partitions moved, if there is room for more.
+/// Starts moving partitions off draining and lost brokers, up to the limit of concurrent moves.
 async fn drain(cluster: &Cluster, live: &BTreeSet<BrokerId>, lost: &BTreeSet<BrokerId>) {
     if !has_work(cluster, lost, live) {
         return;
     }
-    // What was asked for meanwhile is not undone by a leader that was.
+    // Catch up first, so that a deposed controller does not undo a newer reassignment.
     if cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await.is_err() {
         return;
     }
-    move_some(cluster, live, lost, "partitions leave brokers", evacuate).await;
+    move_some(cluster, live, lost, "drain brokers", evacuate).await;
 }
 
-/// Has the partitions moved that `plan` names, as many as there is room for; it is told which brokers are to be emptied.
+/// Proposes the moves that `plan` returns, up to the limit of concurrent moves. `plan` receives the
+/// brokers to empty.
 async fn move_some(
     cluster: &Cluster,
     live: &BTreeSet<BrokerId>,
     lost: &BTreeSet<BrokerId>,
-    what: &str,
+    purpose: &str,
     plan: impl Fn(&Machine, &BTreeSet<BrokerId>, Grounds<'_>) -> Plan,
 ) {
     let machine = cluster.machine();
@@ -143,12 +147,12 @@ async fn move_some(
     let (partitions, emptied) = (moves.len(), shown(&from));
     let command = Command::MovePartitions { moves };
     match cluster.propose(&command, Instant::now() + PROPOSE_TIMEOUT).await {
-        Ok(_) => info!(partitions, emptied, "{what}"),
-        Err(err) => warn!(%err, partitions, emptied, "not yet: {what}"),
+        Ok(_) => info!(partitions, emptied, purpose, "started partition moves"),
+        Err(err) => warn!(%err, partitions, emptied, purpose, "failed to start partition moves"),
     }
 }
 
-/// Whether a partition should have a replica on a broker that is to be emptied, and may leave it.
+/// Whether any partition is assigned to a broker that must be emptied, and may be moved off it.
 fn has_work(cluster: &Cluster, lost: &BTreeSet<BrokerId>, live: &BTreeSet<BrokerId>) -> bool {
     let machine = cluster.machine();
     let told = from(&machine, &shut_out(cluster));
@@ -158,9 +162,9 @@ fn has_work(cluster: &Cluster, lost: &BTreeSet<BrokerId>, live: &BTreeSet<Broker
     !from.is_empty() && machine.live_partitions().any(|(_, partition)| is_due(partition))
 }
 
-/// Whether a partition may be sent away from where it is. One without a majority cannot move, and the brokers that it
-/// misses may come back with all that it lacks; if it was sent elsewhere meanwhile, it would be copied for nothing. It is
-/// another matter where one of its brokers was `told` to go.
+/// Whether a partition may be reassigned. A partition without a quorum cannot move, and its brokers
+/// may return with their data intact, which would make the copy pointless. It is reassigned anyway
+/// if one of its brokers is draining or was declared lost (`told`).
 fn may_leave(partition: &Partition, told: &BTreeSet<BrokerId>, live: &BTreeSet<BrokerId>) -> bool {
     partition.has_majority(|node| live.contains(&node.broker))
         || partition.replicas.iter().any(|id| told.contains(id))
@@ -172,9 +176,9 @@ fn room(machine: &Machine, from: &BTreeSet<BrokerId>, live: &BTreeSet<BrokerId>)
     MOVING_MAX.saturating_sub(machine.live_partitions().filter(counts).count())
 }
 
-/// Whether a partition takes up one of the places of those that move. One that is on its way to a broker
-/// that is to be emptied does not, for it will be told something else; and neither does one that cannot
-/// move, for most of its replicas are gone, or most of those that it is to have.
+/// Whether a partition counts against the limit of concurrent moves. It does not count if its
+/// target includes a broker to empty, because it will be reassigned. Nor does it count if it is
+/// stuck because its current or target replicas have no live majority.
 fn is_moving(
     machine: &Machine,
     partition: &Partition,
@@ -188,13 +192,13 @@ fn is_moving(
         && !partition.replicas.iter().any(|id| from.contains(id))
 }
 
-/// Brokers to be emptied.
+/// The brokers to empty: those that are draining or lost.
 fn from(machine: &Machine, lost: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
     let draining = machine.brokers().filter(|broker| broker.is_draining).map(|broker| broker.id);
     draining.chain(lost.iter().copied()).collect()
 }
 
-/// Brokers that may be given replicas: alive, not to be emptied, with room on their disk.
+/// The brokers that can take new replicas: alive, not draining and with enough free disk space.
 pub(crate) fn takers(
     cluster: &Cluster,
     machine: &Machine,

@@ -1,4 +1,4 @@
-//! What a broker takes from outside, so that a simulation can put its own in.
+//! The broker's external dependencies, which the simulator and tests can replace.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -20,41 +20,41 @@ use crate::config::{Config, HostPort};
 use crate::limits;
 use crate::view::{OpenMap, SledMaps};
 
-/// The world of one broker.
+/// A broker's access to the network, disk, clock and randomness.
 #[derive(Clone, Debug)]
 pub struct Environment {
     /// Disk, flusher, executor, clock, randomness and connector.
     pub node: tidelog_raft::Environment,
-    /// Where listeners come from.
+    /// Creates the listeners.
     pub network: Arc<dyn Network>,
-    /// Where the view that describes the cluster is kept.
+    /// Opens the key-value store that holds the metadata view.
     pub maps: Arc<dyn OpenMap>,
-    /// What can be logged; `None` when it cannot be changed while the broker runs.
+    /// Changes the log filter at run time. `None` if it cannot be changed.
     pub log_filter: Option<Arc<dyn LogFilter>>,
-    /// Whether the data directory is locked: not on a simulated disk.
+    /// Whether to lock the data directory. A simulated disk cannot be locked.
     pub lock_data_dir: bool,
-    /// What this broker is, and which feature levels it supports.
+    /// This broker's version and supported feature levels.
     pub software: Software,
-    /// How long the disk's syncs took; empty on a disk that does not tell.
+    /// The latency of disk syncs. It stays empty if the disk does not measure them.
     pub syncs: Arc<Histogram>,
 }
 
-/// What this build is; of its commit only the binary knows.
+/// Describes this build. The caller passes the commit, which only the binary knows.
 #[must_use]
 pub fn software(commit: &str) -> Software {
     Software::new(env!("CARGO_PKG_VERSION"), commit, FeatureLevels::SUPPORTED)
 }
 
 impl Environment {
-    /// The machine that the process runs on.
+    /// The real environment: the operating system's network, disk and clock.
     ///
     /// # Errors
-    /// The operating system refuses a thread.
+    /// When a thread cannot be spawned.
     pub fn system(config: &Config) -> io::Result<Self> {
         let random = std::collections::hash_map::RandomState::new();
         let drawn = std::sync::atomic::AtomicU64::new(0);
-        // The standard library's only source of the system's randomness: each key is hashed under
-        // keys that were drawn when the process started.
+        // `RandomState` is the standard library's only source of system randomness. Hashing a
+        // counter with its random keys yields a new value on each call.
         let entropy: Arc<dyn Fn() -> u64 + Send + Sync> = Arc::new(move || {
             use std::hash::BuildHasher;
             let number = drawn.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
@@ -104,11 +104,11 @@ impl Environment {
     }
 }
 
-/// Where Linux names the present life of its kernel; see `random(4)`.
+/// The file in which Linux exposes a unique id for the current boot. See `random(4)`.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Names this life of the operating system. One that does not say has lived since now: each start of a broker
-/// counts as one after a power loss then.
+/// Returns the id of the current boot. If the system has none, the id is random, so every broker
+/// start is treated as following a power loss.
 fn boot(random: u64) -> String {
     let told = std::fs::read_to_string(BOOT_ID).ok();
     let told = told.map(|id| id.trim().to_owned()).filter(|id| !id.is_empty());
@@ -165,7 +165,7 @@ impl fmt::Display for ListenerName {
     }
 }
 
-/// Gives listeners.
+/// Creates listeners.
 pub trait Network: Send + Sync + fmt::Debug + 'static {
     /// Listens at `address`.
     fn bind<'a>(
@@ -175,15 +175,15 @@ pub trait Network: Send + Sync + fmt::Debug + 'static {
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
 }
 
-/// Takes connections.
+/// Accepts connections.
 pub trait Listener: Send + 'static {
-    /// Where it listens.
+    /// The bound address.
     ///
     /// # Errors
-    /// The system does not say.
+    /// When the operating system cannot report the address.
     fn address(&self) -> io::Result<SocketAddr>;
 
-    /// The next connection. Cancel safe.
+    /// Accepts the next connection. Cancel safe.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>>;
 }
 
@@ -218,7 +218,7 @@ impl Listener for TcpListener {
     }
 }
 
-/// Listeners that were bound before, for tests that let the system choose ports.
+/// Listeners that are already bound, for tests that let the system choose ports.
 #[derive(Default)]
 pub struct BoundNetwork(Mutex<HashMap<ListenerName, Box<dyn Listener>>>);
 
@@ -243,35 +243,35 @@ impl Network for BoundNetwork {
         _address: &'a HostPort,
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         let listener = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
-        let taken = || io::Error::new(io::ErrorKind::AddrInUse, "listener was taken before");
+        let taken = || io::Error::new(io::ErrorKind::AddrInUse, "listener is already in use");
         Box::pin(std::future::ready(listener.ok_or_else(taken)))
     }
 }
 
-/// Changes what is logged while the broker runs.
+/// Changes the log filter while the broker runs.
 pub trait LogFilter: Send + Sync + fmt::Debug + 'static {
-    /// Sets the filter and gives the one until now.
+    /// Sets the filter and returns the previous one.
     ///
     /// # Errors
-    /// One line that says what is wrong with it.
+    /// A one-line message if the filter is invalid.
     fn set(&self, filter: &str) -> Result<String, String>;
 }
 
-/// Makes `dir` and what is above it, durably: a power loss that took a data directory's own name would
-/// take everything in it, however well that was synced.
+/// Creates `dir` and its ancestors, and syncs their parents. If a power loss dropped the data
+/// directory's own entry, all data in it would be lost, even if synced.
 pub(crate) fn create_dir_all(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     match create_dir(disk, dir) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => {
             let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).ok_or(err)?;
             create_dir_all(disk, parent)?;
-            // Once more and no further: a pseudo file system answers "not found" for ever.
+            // Retry only once: a pseudo file system such as /proc always returns "not found".
             create_dir(disk, dir)
         }
         made => made,
     }
 }
 
-/// Makes `dir`, if it is not there.
+/// Creates `dir` durably unless it exists.
 fn create_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     match disk.create_dir(dir) {
         Err(err) if err.kind() == io::ErrorKind::AlreadyExists => Ok(()),

@@ -1,23 +1,26 @@
-//! How a broker finds out which cluster it belongs to, and how a cluster begins.
+//! Cluster bootstrap: how a broker learns which cluster it belongs to, and how a new cluster forms.
 //!
-//! A broker with an identity knows. One with an empty directory asks all other initial brokers, and
-//! nothing is decided before all of them have answered:
-//! - they are empty too, with the same list: the lowest id forms the cluster, the others wait for it;
-//! - they belong to a cluster that does not know this broker: it joins, as it was meant to;
-//! - they belong to a cluster that knows it: its disk was wiped, and it must not come back as if
-//!   nothing had happened, since it may have voted;
-//! - one has an identity and has heard of the metadata, but has just come back and does not know yet what
-//!   its cluster knows by now: wait.
+//! A broker with an identity file already knows its cluster. A broker with an empty data directory
+//! sends a handshake to all other initial brokers, and neither forms nor joins a cluster until all
+//! have responded:
+//! - If they are all empty and have the same `initial_brokers`, the broker with the lowest id forms
+//!   the cluster and the others wait for it.
+//! - If they belong to a cluster in which this broker never registered, it joins.
+//! - If they belong to a cluster in which this broker has registered, its disk was wiped. It stops,
+//!   because it has forgotten its votes and could vote twice in a term.
+//! - If one of them has just restarted and has not caught up with the metadata, this broker waits.
 //!
-//! A broker with `seeds` instead joins a cluster that is there: see `join`.
+//! A broker with `seeds` joins an existing cluster instead; see `join`.
 //!
-//! A list that differs from that of the broker that forms, or of a cluster, is refused, and so is a broker
-//! that does not support the cluster's feature level.
+//! A broker is rejected if its `initial_brokers` differs from that of the forming broker or of the
+//! cluster, or if it does not support the cluster's feature level.
 //!
-//! Not covered: a broker that joins, votes, and loses its disk before it has registered is not known
-//! yet and would join a second time. No record can be lost by it: it hosts no partition so early.
-//! And when the broker that forms loses its disk before a majority has joined, and those who had
-//! joined start again, everybody waits: their directories must be emptied, and hold nothing yet.
+//! Two cases are not handled:
+//! - A broker that joins, votes and loses its disk before it registers would join a second time. No
+//!   record can be lost, because it hosts no partition that early.
+//! - If the forming broker loses its disk before a majority has joined, and the brokers that did
+//!   join restart, all brokers wait forever. The operator must empty their directories, which hold
+//!   no records yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,19 +38,19 @@ use crate::identity::{self, Identity, IdentityError};
 use crate::introducer::Introducer;
 use crate::join::{self, Joined};
 
-/// Pause between two rounds of questions.
+/// The interval between rounds of handshakes.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// How often a waiting broker says again for whom.
+/// How often a waiting broker logs what it is waiting for.
 const SAY_EVERY: Duration = Duration::from_secs(10);
 
 /// The incarnation that initial brokers begin with.
 const FIRST: Incarnation = Incarnation(1);
 
-/// Why a broker does not take part.
+/// Why a broker cannot form or join a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum FormationError {
-    /// The others say that it does not belong to them.
+    /// The other brokers' responses show that this broker does not belong to their cluster.
     #[error("{0}")]
     Refused(String),
     /// The identity cannot be written.
@@ -55,25 +58,25 @@ pub enum FormationError {
     Identity(#[from] IdentityError),
 }
 
-/// Who this broker is, for good.
+/// The result of bootstrap: this broker's persisted identity.
 #[derive(Debug)]
 pub(crate) struct Settled {
     pub(crate) identity: Identity,
-    /// The first members of the metadata group, when it is this broker that makes it.
+    /// The initial voters of the metadata Raft group, if this broker must initialize it.
     pub(crate) initialize: Option<BTreeSet<NodeId>>,
 }
 
-/// What another initial broker answered.
+/// The handshake response of each other initial broker.
 type Answers = BTreeMap<BrokerId, Result<Introduction, String>>;
 
-/// What follows from the answers.
+/// What to do after a round of handshakes.
 #[derive(Debug, PartialEq, Eq)]
 enum Decision {
-    /// Ask again; the text says for whom the broker waits.
+    /// Retry. The text says what the broker is waiting for.
     Wait(String),
-    /// Choose the cluster's id and begin.
+    /// Choose a cluster id and form the cluster.
     Form,
-    /// Belong to this cluster.
+    /// Join the cluster with this id.
     Join(String),
     /// Stop, for this reason.
     Refuse(String),
@@ -85,7 +88,8 @@ pub(crate) fn initial_nodes(config: &Config) -> BTreeSet<NodeId> {
     config.initial_brokers.iter().map(node).collect()
 }
 
-/// Finds out who this broker is, however long that takes; `waiting` is told for whom it waits.
+/// Determines this broker's identity, retrying forever. Calls `waiting` with what it is waiting
+/// for.
 pub(crate) async fn settle(
     config: &Config,
     env: &Environment,
@@ -142,7 +146,7 @@ pub(crate) async fn settle(
     }
 }
 
-/// Writes down who this broker is, before it does anything as such.
+/// Persists the identity before the broker acts under it.
 async fn join_as(
     config: &Config,
     env: &Environment,
@@ -157,7 +161,7 @@ async fn join_as(
     Ok(Settled { identity, initialize })
 }
 
-/// Writes the identity off the tasks.
+/// Writes the identity file on the blocking executor.
 pub(crate) async fn write(
     env: &Environment,
     config: &Config,
@@ -169,7 +173,7 @@ pub(crate) async fn write(
     written.map_err(|source| IdentityError::Io { doing: "write the identity in", path, source })?
 }
 
-/// With which token this broker asks to join.
+/// Returns the token that makes this broker's join request idempotent.
 async fn token(env: &Environment, config: &Config) -> Result<u128, IdentityError> {
     let fresh = env.random_uuid();
     if config.broker_id.is_some() {
@@ -204,7 +208,7 @@ async fn ask(config: &Config, env: &Environment, introducer: &Introducer) -> Ans
     answers
 }
 
-/// What those say who can be asked: the other initial brokers, or the seeds.
+/// Collects handshake responses from the reachable initial brokers or seeds.
 pub(crate) async fn others(
     config: &Config,
     env: &Environment,
@@ -217,19 +221,21 @@ pub(crate) async fn others(
     answers.into_iter().filter_map(|(_, answer)| answer.ok()).collect()
 }
 
-/// A broker that was removed while it was down does not hear of it any other way.
+/// Fails if a peer reports that this broker was removed. A broker that was down at the time has no
+/// other way to find out.
 pub(crate) fn refuse_removed(others: &[Introduction]) -> Result<(), FormationError> {
     match others.iter().find(|other| other.removed) {
         None => Ok(()),
         Some(other) => Err(FormationError::Refused(format!(
-            "broker {} says that this broker was removed from the cluster: its data directory is of no \
-             use any more. To join again, empty it and give seeds",
+            "broker {} reports that this broker was removed from the cluster; to rejoin, empty \
+             the data directory and set seeds",
             other.broker
         ))),
     }
 }
 
-/// A broker that does not support the cluster's feature level could not read what the others write.
+/// Fails if this broker does not support the cluster's feature level, because it could not read
+/// what the other brokers write.
 pub(crate) fn refuse_level<'a>(
     config: &Config,
     introducer: &Introducer,
@@ -240,10 +246,10 @@ pub(crate) fn refuse_level<'a>(
     levels.try_for_each(check).map_err(FormationError::Refused)
 }
 
-/// The newest feature level that all initial brokers support; `None` while some have not said.
+/// The highest feature level that all initial brokers support, or `None` until all have responded.
 ///
 /// # Errors
-/// One line, when there is none.
+/// When they have no level in common.
 pub(crate) fn founding_level(
     config: &Config,
     introducer: &Introducer,
@@ -257,7 +263,7 @@ pub(crate) fn founding_level(
     let each = config.initial_brokers.iter().zip(said);
     let each: Vec<_> = each.map(|(one, levels)| format!("broker {} {levels}", one.id)).collect();
     Err(format!(
-        "the initial brokers have no feature level in common: {}: start all with versions that do",
+        "the initial brokers have no feature level in common: {}: run compatible versions on all of them",
         each.join(", ")
     ))
 }
@@ -279,7 +285,7 @@ fn decide(config: &Config, answers: &Answers) -> Decision {
         };
         if answer.broker != *id {
             return Decision::Wait(format!(
-                "broker {id}: broker {} answers at {}",
+                "broker {id} (found broker {} at {})",
                 answer.broker,
                 address(id)
             ));
@@ -310,15 +316,15 @@ fn decide(config: &Config, answers: &Answers) -> Decision {
         if answer.known_brokers.contains(&me) && !canary!(WipedNodeAccepted) {
             return Decision::Refuse(format!(
                 "data directory {} is empty, but cluster {cluster} knows broker {me}: its disk was \
-                 wiped or is not mounted. Put the disk back; an empty one may return only as a new \
-                 incarnation",
+                 wiped or is not mounted. Restore the disk; a broker with an empty disk can rejoin \
+                 only as a new incarnation",
                 config.data_dir.display()
             ));
         }
         if answer.removed {
             return Decision::Refuse(format!(
-                "broker {me} was removed from cluster {cluster}: to join it again, give seeds instead \
-                 of initial_brokers"
+                "broker {me} was removed from cluster {cluster}: to rejoin, set seeds instead of \
+                 initial_brokers"
             ));
         }
         clusters.entry(cluster.clone()).or_insert(*id);
@@ -337,7 +343,9 @@ fn decide(config: &Config, answers: &Answers) -> Decision {
     match clusters.into_keys().next() {
         Some(cluster) => Decision::Join(cluster),
         None if founder == me => Decision::Form,
-        None => Decision::Wait(format!("broker {founder} at {} to form it", address(&founder))),
+        None => {
+            Decision::Wait(format!("broker {founder} at {} to form the cluster", address(&founder)))
+        }
     }
 }
 
@@ -346,8 +354,8 @@ fn refuse_other_cluster(identity: &Identity, answers: &Answers) -> Result<(), Fo
         let Ok(Introduction { cluster_id: Some(cluster), broker, .. }) = answer else { continue };
         if broker == id && *cluster != identity.cluster_id {
             return Err(FormationError::Refused(format!(
-                "data directory belongs to cluster {}, but broker {id} to cluster {cluster}: wrong \
-                 disk or wrong initial_brokers",
+                "data directory belongs to cluster {}, but broker {id} belongs to cluster \
+                 {cluster}: check data_dir and initial_brokers",
                 identity.cluster_id
             )));
         }
@@ -404,7 +412,7 @@ mod tests {
     fn the_lowest_forms_once_all_others_are_there_and_empty() {
         let both = |a, b| vec![(a, Some(empty(a))), (b, Some(empty(b)))];
         assert_eq!(decided(1, both(2, 3)), Decision::Form);
-        assert_eq!(decided(2, both(1, 3)), wait("broker 1 at h1:7171 to form it"));
+        assert_eq!(decided(2, both(1, 3)), wait("broker 1 at h1:7171 to form the cluster"));
         assert_eq!(
             decided(1, vec![(2, None), (3, None)]),
             wait("broker 2 at h2:7171, broker 3 at h3:7171")
@@ -421,13 +429,13 @@ mod tests {
         assert_eq!(decided(2, formed), joined);
         let one = vec![(1, Some(member(1, "c", &[1, 3]))), (3, None)];
         assert_eq!(decided(2, one), wait("broker 3 at h3:7171"));
-        // The broker that forms lost its disk before the cluster formed.
+        // The forming broker lost its disk before the cluster formed.
         let others = vec![(2, Some(member(2, "c", &[]))), (3, Some(empty(3)))];
         assert_eq!(decided(1, others), joined);
     }
 
-    /// Seed 30 of the simulation once: all brokers lost power, the one with the lowest id its disk,
-    /// too, and the others answered before they had read who they are.
+    /// All brokers lose power, the one with the lowest id also loses its disk, and the others
+    /// respond before they have loaded their metadata. It must not form a second cluster.
     #[test]
     fn who_has_just_come_back_is_waited_for() {
         let back = |id| Introduction { incarnation: Some(FIRST), ..empty(id) };
@@ -446,13 +454,14 @@ mod tests {
         let known = vec![(1, Some(member(1, "c", &[1, 2, 3]))), (3, None)];
         check(2, known, "disk was wiped");
         let removed = Introduction { removed: true, ..member(1, "c", &[1, 3]) };
-        check(2, vec![(1, Some(removed)), (3, None)], "give seeds instead");
+        check(2, vec![(1, Some(removed)), (3, None)], "set seeds instead");
         let two = vec![(1, Some(member(1, "c", &[1]))), (3, Some(member(3, "e", &[3])))];
         check(2, two, "broker 1 to c, broker 3 to e");
         let mut other = empty(1);
         other.initial_brokers.pop();
         check(2, vec![(1, Some(other.clone())), (3, None)], "all must have the same list");
-        // A list that differs elsewhere is that broker's mistake: the founder waits.
+        // If another broker's list differs, that broker is misconfigured, so the forming broker
+        // waits.
         other.broker = BrokerId(3);
         let reason = "broker 3 at h3:7171, whose initial_brokers is 1@h1:7171,2@h2:7171 instead of \
                       1@h1:7171,2@h2:7171,3@h3:7171";
@@ -462,7 +471,7 @@ mod tests {
     #[test]
     fn an_address_of_somebody_else_is_waited_for() {
         let swapped = vec![(2, Some(empty(3))), (3, Some(empty(3)))];
-        assert_eq!(decided(1, swapped), wait("broker 2: broker 3 answers at h2:7171"));
+        assert_eq!(decided(1, swapped), wait("broker 2 (found broker 3 at h2:7171)"));
     }
 
     #[test]
@@ -474,7 +483,7 @@ mod tests {
         };
         assert!(refuse_other_cluster(&identity, &answers("c")).is_ok());
         let err = refuse_other_cluster(&identity, &answers("e")).unwrap_err().to_string();
-        assert!(err.contains("belongs to cluster c, but broker 1 to cluster e"), "{err}");
+        assert!(err.contains("belongs to cluster c, but broker 1 belongs to cluster e"), "{err}");
     }
 
     fn levels(min: u32, max: u32) -> FeatureLevels {

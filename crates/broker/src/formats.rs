@@ -5,17 +5,17 @@ use tidelog_state::{group, metadata, partition};
 
 use crate::identity;
 
-/// A format that outlives a process: in a file, or between two of them.
+/// A versioned file or wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Format {
-    /// What is in it.
+    /// The format's name.
     pub name: &'static str,
-    /// The newest version that this build reads; it reads all before it, from 1 on. It writes this one
-    /// too, unless the cluster's feature level is one whose builds do not know it.
+    /// The newest version that this build reads. It also reads all earlier versions, starting at 1.
+    /// It writes this version unless the cluster's feature level requires an older one.
     pub version: u32,
 }
 
-/// The formats of brokers. Each number stands where its format is written.
+/// Lists the broker's formats. Each version constant is defined next to the code that writes it.
 #[must_use]
 pub fn formats() -> Vec<Format> {
     let format = |name, version| Format { name, version };

@@ -1,4 +1,4 @@
-//! A connection of a gRPC listener, as HTTP/2 gets it: counted, and cut off when it says nothing.
+//! Wraps a gRPC connection to count it against the connection limit and time out its handshake.
 
 use std::future::Future;
 use std::io;
@@ -12,10 +12,11 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Sleep, sleep};
 use tonic::transport::server::Connected;
 
-/// What HTTP/2 clients send first (RFC 9113, 3.4).
+/// The length of the preface that an HTTP/2 client sends first (RFC 9113, 3.4).
 const PREFACE_BYTES: usize = 24;
 
-/// A connection. Until the preface has come it must hurry; while it lives it holds a permit.
+/// A connection that holds a permit while it is open, and fails if the preface does not arrive in
+/// time.
 pub(crate) struct Guarded {
     io: BoxedIo,
     preface: Option<Waiting>,
@@ -56,7 +57,8 @@ impl AsyncRead for Guarded {
             return polled;
         }
         if polled.is_pending() && waiting.deadline.as_mut().poll(cx).is_ready() {
-            let late = io::Error::new(io::ErrorKind::TimedOut, "no HTTP/2 preface in time");
+            let late =
+                io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the HTTP/2 preface");
             return Poll::Ready(Err(late));
         }
         polled

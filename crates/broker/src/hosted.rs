@@ -21,32 +21,32 @@ pub(crate) struct Replica {
     pub(crate) group: GroupId,
     pub(crate) topic: TopicName,
     pub(crate) state: ReplicaState,
-    /// Bytes of batches in flight that this partition may hold.
+    /// This partition's budget for in-flight batches.
     pub(crate) share: Arc<Budget>,
-    /// How fast it takes them, if that is limited.
+    /// The produce rate limiter, if a limit is configured.
     pub(crate) throttle: Option<Throttle>,
     pub(crate) traffic: Arc<Traffic>,
     batch_bytes_max: AtomicUsize,
     needs_keys: AtomicBool,
 }
 
-/// What batches a topic takes.
+/// A topic's requirements for produced batches.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Takes {
-    /// The largest.
+    /// The maximum batch size.
     pub(crate) batch_bytes_max: usize,
-    /// Whether every record must have a key, for the topic is compacted.
+    /// Whether every record must have a key, because the topic is compacted.
     pub(crate) needs_keys: bool,
 }
 
-/// Whether a replica takes part in its group.
+/// Whether a replica participates in its Raft group.
 #[derive(Debug)]
 pub(crate) enum ReplicaState {
-    /// It does, and holds records.
+    /// An active replica of a topic partition.
     Open(Partition),
-    /// It does, and coordinates consumer groups.
+    /// An active replica of a group coordinator.
     Coordinator(Coordinator),
-    /// It does not: its disk is damaged or failed. It neither votes nor acks.
+    /// A replica quarantined after corruption or a disk failure. It neither votes nor acks.
     Out(String),
 }
 
@@ -65,7 +65,7 @@ impl Replica {
         Self { group, topic, state, share, throttle, traffic, batch_bytes_max, needs_keys }
     }
 
-    /// The partition, if this is one, unless the replica stepped out.
+    /// The partition, or `None` for a coordinator or a quarantined replica.
     pub(crate) fn partition(&self) -> Option<&Partition> {
         match &self.state {
             ReplicaState::Open(partition) => Some(partition),
@@ -73,7 +73,7 @@ impl Replica {
         }
     }
 
-    /// The coordinator, if this is one, unless the replica stepped out.
+    /// The coordinator, or `None` for a partition or a quarantined replica.
     pub(crate) fn coordinator(&self) -> Option<&Coordinator> {
         match &self.state {
             ReplicaState::Coordinator(coordinator) => Some(coordinator),
@@ -81,13 +81,12 @@ impl Replica {
         }
     }
 
-    /// Whether it takes no part in its group: it found damage, or its engine stopped over a disk that
-    /// failed.
+    /// Whether the replica is quarantined, or its Raft instance stopped after a disk failure.
     pub(crate) fn is_out_of_service(&self) -> bool {
         self.raft_status().is_none_or(|status| status.stopped.is_some())
     }
 
-    /// Who leads, as it changes; `None` once the replica stepped out.
+    /// Subscribes to leadership changes. Returns `None` for a quarantined replica.
     pub(crate) fn leadership_changes(&self) -> Option<watch::Receiver<Leadership>> {
         match &self.state {
             ReplicaState::Open(partition) => Some(partition.leadership()),
@@ -96,12 +95,12 @@ impl Replica {
         }
     }
 
-    /// Who leads, as this replica knows.
+    /// The current leadership, as this replica knows it.
     pub(crate) fn leadership(&self) -> Option<Leadership> {
         self.leadership_changes().map(|leadership| *leadership.borrow())
     }
 
-    /// Where Raft stands.
+    /// The replica's Raft status, or `None` if it is quarantined.
     pub(crate) fn raft_status(&self) -> Option<RaftStatus> {
         match &self.state {
             ReplicaState::Open(partition) => Some(partition.raft_status()),
@@ -110,7 +109,7 @@ impl Replica {
         }
     }
 
-    /// Bytes of its log.
+    /// The size of the replica's log in bytes.
     pub(crate) fn log_bytes(&self) -> u64 {
         match &self.state {
             ReplicaState::Open(partition) => partition.log_bytes(),
@@ -119,7 +118,7 @@ impl Replica {
         }
     }
 
-    /// Hands leadership to `to`.
+    /// Transfers leadership to `to`.
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), TransferError> {
         match &self.state {
             ReplicaState::Open(partition) => partition.transfer_leader(to).await,
@@ -128,7 +127,7 @@ impl Replica {
         }
     }
 
-    /// Takes one step towards the members that the group should have; see [`Partition::step_towards`].
+    /// Takes one step of a membership change. See [`Partition::step_towards`].
     pub(crate) async fn step_towards(
         &self,
         term: Term,
@@ -141,12 +140,12 @@ impl Replica {
         }
     }
 
-    /// Whether this replica leads, ready or not.
+    /// Whether this replica is the leader, even if it is not ready to serve.
     pub(crate) fn leads(&self) -> bool {
         self.leadership().is_some_and(|leadership| leadership.role == Role::Leader)
     }
 
-    /// What batches the topic takes.
+    /// The topic's requirements for produced batches.
     pub(crate) fn takes(&self) -> Takes {
         Takes {
             batch_bytes_max: self.batch_bytes_max.load(Ordering::Relaxed),
@@ -178,7 +177,7 @@ impl Hosted {
         self.arrivals.send_replace(());
     }
 
-    /// Changes when a replica was put here.
+    /// Returns a receiver that is notified whenever a replica is added.
     pub(crate) fn arrivals(&self) -> watch::Receiver<()> {
         self.arrivals.subscribe()
     }

@@ -19,16 +19,16 @@ use crate::core::Core;
 use crate::environment::Listener;
 use crate::{limits, metrics};
 
-/// Who is asked about.
+/// The broker that the endpoints report on.
 #[derive(Clone, Debug)]
 pub(crate) enum Subject {
-    /// A broker.
+    /// A started broker.
     Broker(Arc<Core>),
-    /// One that has not been given its id yet.
+    /// A broker that is still waiting for its id.
     Nameless,
 }
 
-/// Serves until it is dropped.
+/// Serves HTTP until the future is dropped.
 pub(crate) async fn serve(subject: Subject, listener: &mut dyn Listener) {
     let room = Arc::new(Semaphore::new(limits::HTTP_CONNECTIONS_MAX));
     let pages = Arc::new(Semaphore::new(limits::METRICS_PAGES_MAX));
@@ -39,7 +39,7 @@ pub(crate) async fn serve(subject: Subject, listener: &mut dyn Listener) {
         let io = match listener.accept().await {
             Ok(io) => io,
             Err(err) => {
-                warn!(%err, listener = "http", "connection was not accepted");
+                warn!(%err, listener = "http", "failed to accept a connection");
                 crate::server::pause_after_failed_accept().await;
                 continue;
             }
@@ -55,34 +55,40 @@ pub(crate) async fn serve(subject: Subject, listener: &mut dyn Listener) {
                 .timer(TokioTimer::new())
                 .header_read_timeout(limits::HTTP_HEAD_TIMEOUT)
                 .serve_connection(TokioIo::new(io), answer);
-            // Also one that does not take its answer: what it holds is somebody else's then.
+            // Limit the connection's lifetime, or a client that never reads would hold its permits
+            // forever.
             match timeout(limits::HTTP_CONNECTION_TIMEOUT, connection).await {
                 Ok(Ok(())) => {}
-                Ok(Err(err)) => debug!(%err, "an HTTP connection ended"),
-                Err(_) => debug!("an HTTP connection took too long"),
+                Ok(Err(err)) => debug!(%err, "HTTP connection failed"),
+                Err(_) => debug!("HTTP connection timed out"),
             }
             drop(permit);
         });
     }
 }
 
-/// A connection.
+/// The state of one HTTP connection.
 #[derive(Debug)]
 struct Visit {
     subject: Subject,
-    /// Pages of metrics that may be in memory.
+    /// Limits how many metrics pages are in memory at once.
     pages: Arc<Semaphore>,
-    /// This connection's, until it ends: only then has its page left memory for sure.
+    /// This connection's permit. It is held until the connection closes, because only then is the
+    /// page certain to be freed.
     page: OnceLock<OwnedSemaphorePermit>,
 }
 
 impl Visit {
     async fn answer(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            return text(StatusCode::METHOD_NOT_ALLOWED, "only GET\n".to_owned());
+            return text(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "only GET and HEAD are allowed\n".to_owned(),
+            );
         }
         match (request.uri().path(), &self.subject) {
-            // The process answers: that is all that a restart could mend.
+            // Liveness checks only that the process responds. A restart would not fix other
+            // problems.
             ("/healthz", _) => text(StatusCode::OK, "ok\n".to_owned()),
             ("/readyz", Subject::Broker(core)) => match core.not_ready() {
                 None => text(StatusCode::OK, "ready\n".to_owned()),
@@ -90,19 +96,20 @@ impl Visit {
             },
             ("/metrics", Subject::Broker(core)) => self.metrics(core).await,
             ("/readyz" | "/metrics", Subject::Nameless) => {
-                not_ready("it waits for a seed that gives it an id")
+                not_ready("waiting for a seed to assign this broker an id")
             }
-            _ => {
-                text(StatusCode::NOT_FOUND, "/metrics, /healthz and /readyz are here\n".to_owned())
-            }
+            _ => text(
+                StatusCode::NOT_FOUND,
+                "not found: try /metrics, /healthz or /readyz\n".to_owned(),
+            ),
         }
     }
 
     async fn metrics(&self, core: &Core) -> Response<Full<Bytes>> {
         if self.page.get().is_none() {
             let page = Arc::clone(&self.pages).acquire_owned().await;
-            // Requests of a connection follow each other, so nobody else has set it.
-            let _ = self.page.set(page.expect("pages are closed by nobody"));
+            // A connection's requests are sequential, so no other request can have set the permit.
+            let _ = self.page.set(page.expect("the semaphore is never closed"));
         }
         let mut response = text(StatusCode::OK, metrics::page(core).await);
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

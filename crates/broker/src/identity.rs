@@ -1,4 +1,4 @@
-//! Who a data directory belongs to: `<data>/node.toml`.
+//! The identity file, `<data>/node.toml`, which ties a data directory to a broker and a cluster.
 //!
 //! ```toml
 //! format = 1
@@ -8,12 +8,12 @@
 //! forming = true
 //! # crc-32c 1a2b3c4d
 //! ```
-//! `forming` is there only between the choice of the cluster's id and its formation. The last line is the CRC-32C of those
-//! above it, in hexadecimal digits; a comment, so that builds that know nothing of it read the file, too. They have written
-//! files without it.
+//! `forming` is present only from the choice of the cluster id until the cluster has formed. The
+//! last line is the CRC-32C of the lines above it, in hex. It is a comment so that older builds can
+//! read the file, and it is optional because they did not write it.
 //!
-//! It is written once, before anything else, and a directory that does not fit the configuration or
-//! the cluster is refused: a Raft node must never come back with less than it had.
+//! The file is written before any other data. A directory that does not match the configuration or
+//! the cluster is rejected, because a Raft node must never restart with less state than it had.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,13 +27,13 @@ pub(crate) const FORMAT: u32 = 1;
 
 const FILE: &str = "node.toml";
 
-/// What a broker without an id asks for one with, until it has one.
+/// The file that holds a broker's join token until the cluster has assigned it an id.
 const JOINING: &str = "joining";
 
-/// No identity is larger; what is, is damaged.
+/// The maximum size of an identity file. A larger file is corrupt.
 const BYTES_MAX: u64 = 4096;
 
-/// What stands in the file.
+/// The contents of the identity file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
@@ -47,23 +47,24 @@ pub struct Identity {
     pub forming: bool,
 }
 
-/// Why a data directory is refused.
+/// Why a data directory is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The directory or the file cannot be read or written.
-    #[error("{doing} {}", path.display())]
+    #[error("failed to {doing} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         doing: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The file is damaged. It is never guessed: a wrong identity could vote twice.
+    /// The file is corrupt. The broker never guesses its identity, because it could then vote
+    /// twice.
     #[error(
-        "{} is damaged: {reason}; put the file back, or empty the directory and bring the broker \
-         back as a new incarnation", path.display()
+        "{} is damaged: {reason}; restore the file, or empty the directory and rejoin the broker \
+         as a new incarnation", path.display()
     )]
     Damaged {
         /// The file.
@@ -82,28 +83,28 @@ pub enum IdentityError {
         /// Its format.
         format: u32,
     },
-    /// The directory is another broker's.
+    /// The directory belongs to another broker.
     #[error(
-        "data directory {} belongs to broker {found}, but broker_id is {expected}: wrong disk or \
-         wrong configuration", data.display()
+        "data directory {} belongs to broker {found}, but broker_id is {expected}: check data_dir \
+         and broker_id", data.display()
     )]
     OtherBroker {
         /// The directory.
         data: PathBuf,
-        /// Whose it is.
+        /// The broker that owns the directory.
         found: BrokerId,
-        /// Who was to start.
+        /// The configured broker id.
         expected: BrokerId,
     },
-    /// There is data, but nothing that tells whose.
+    /// The directory is not empty but has no identity file.
     #[error(
-        "data directory {} holds {what} but no {FILE}: it is no broker's, or its identity is lost; \
-         give an empty directory, or put {FILE} back", data.display()
+        "data directory {} holds {what} but no {FILE}: it is not a broker's directory, or the file \
+         was lost; use an empty directory or restore {FILE}", data.display()
     )]
     NoIdentity {
         /// The directory.
         data: PathBuf,
-        /// Something in it.
+        /// The name of one entry in the directory.
         what: String,
     },
 }
@@ -122,14 +123,14 @@ impl Identity {
         NodeId { broker: BrokerId(self.broker_id), incarnation: Incarnation(self.incarnation) }
     }
 
-    /// The same, now that the cluster has formed.
+    /// Clears `forming`, once the cluster has formed.
     #[must_use]
     pub fn formed(self) -> Self {
         Self { forming: false, ..self }
     }
 
-    /// Reads the identity in `data`, which is to be the `expected` broker's, if one is expected; `None`
-    /// when the directory is empty.
+    /// Reads the identity in `data` and checks that it belongs to `expected`, if given. Returns
+    /// `None` if the directory is empty.
     ///
     /// # Errors
     /// See [`IdentityError`].
@@ -140,7 +141,7 @@ impl Identity {
     ) -> Result<Option<Self>, IdentityError> {
         let names = disk.list(data).map_err(io_error("list", data))?;
         if !names.iter().any(|name| name == FILE) {
-            // What a start leaves behind before it has an identity, and a file system in its root.
+            // Ignore the leftovers of an interrupted first start, and a file system's `lost+found`.
             let ours = |name: &&String| {
                 !matches!(name.as_str(), "lock" | "lost+found" | JOINING) && !name.ends_with(".tmp")
             };
@@ -165,7 +166,7 @@ impl Identity {
     }
 
     fn parse(path: &Path, bytes: &[u8]) -> Result<Self, IdentityError> {
-        /// What every format has.
+        /// The field that every format version has.
         #[derive(Deserialize)]
         struct Head {
             format: u32,
@@ -185,13 +186,13 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Writes the identity so that after a crash the file is whole, old or new, and there for good
-    /// before anything that depends on it.
+    /// Writes the identity atomically and durably: after a crash, the file is either the old or the
+    /// new version.
     ///
     /// # Errors
     /// The disk failed.
     pub fn write(&self, disk: &dyn Disk, data: &Path) -> Result<(), IdentityError> {
-        let text = toml::to_string(self).expect("every field has a form in TOML");
+        let text = toml::to_string(self).expect("every field can be serialized as TOML");
         let path = data.join(FILE);
         disk::replace(disk, &path, sealed(&text).as_bytes()).map_err(io_error("write", &path))
     }
@@ -201,15 +202,15 @@ fn sealed(text: &str) -> String {
     format!("{text}# crc-32c {:08x}\n", crc32c::crc32c(text.as_bytes()))
 }
 
-/// Whether the text is what was written, if its last line tells.
+/// Verifies the checksum in the last line, if there is one.
 fn check(text: &str) -> Result<(), &'static str> {
     let body = text.trim_end().rfind('\n').map_or("", |end| &text[..=end]);
     let is_sealed = text[body.len()..].starts_with('#');
-    if is_sealed && sealed(body) != text { Err("its checksum does not fit") } else { Ok(()) }
+    if is_sealed && sealed(body) != text { Err("checksum mismatch") } else { Ok(()) }
 }
 
-/// The token with which the broker in `data` asks for an id: the one that it has asked with before, or
-/// `fresh`. It is written down first, so that who is stopped in between is given the same id again.
+/// Returns the stored join token, or stores and returns `fresh`. The token is persisted before it
+/// is used, so that a broker that restarts while joining gets the same id again.
 ///
 /// # Errors
 /// The disk failed.
@@ -230,8 +231,8 @@ pub(crate) fn joining(disk: &dyn Disk, data: &Path, fresh: u128) -> Result<u128,
     Ok(fresh)
 }
 
-/// Forgets the token, for the broker in `data` has an id: with an empty disk it must not come back under
-/// that as if nothing had happened.
+/// Deletes the join token once the broker has an id. If the broker later lost its data, the token
+/// would let it rejoin under the same identity without its votes.
 ///
 /// # Errors
 /// The disk failed.

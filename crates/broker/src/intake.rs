@@ -1,11 +1,13 @@
-//! What stands in front of every call of the client listener: calls are counted, and so are the bytes
-//! of messages that have not arrived whole.
+//! Admission control for the client listener: limits concurrent calls and the memory held by
+//! partially received messages.
 //!
-//! HTTP/2 hands a message over piece by piece, and the pieces wait in memory for the last one. A
-//! client that sends beginnings only would use up the broker without one valid request; so the pieces
-//! take room from a budget, and who finds none, or takes too long, is refused. What an answer holds,
-//! its room included, is held until HTTP/2 has passed the answer on. A long one without room of its own
-//! takes it from the same budget, while it waits for its client.
+//! HTTP/2 delivers a message in frames, which are buffered until the last one arrives. A client
+//! that only starts messages could exhaust the broker's memory without sending one valid request.
+//! So buffered bytes are reserved from `limits.receive_bytes`, and a call fails if the budget is
+//! exhausted or its message takes too long.
+//!
+//! A response keeps its reservations until HTTP/2 has sent it. A large response without a
+//! reservation of its own uses the same budget while it waits for the client.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -29,7 +31,8 @@ use crate::budget::{Budget, Lease};
 use crate::core::Core;
 use crate::limits;
 
-/// Methods whose requests are streams: these may rest after any message. All others have one message and end.
+/// The methods with streaming requests, which may idle between messages. All other requests must
+/// end after one message.
 const STREAMS: [&str; 4] = ["Produce", "Fetch", "Subscribe", "ServerReflectionInfo"];
 
 /// Puts an [`Intake`] in front of the services.
@@ -44,14 +47,15 @@ impl<S> Layer<S> for IntakeLayer {
     }
 }
 
-/// Lets calls in while there is a place.
+/// Admits calls up to `limits.calls`.
 #[derive(Clone, Debug)]
 pub(crate) struct Intake<S> {
     core: Arc<Core>,
     inner: S,
 }
 
-/// What an answer holds until it has been passed on; services put it among its extensions.
+/// Resources to hold until a response has been sent. Services add this to the response's
+/// extensions.
 #[derive(Clone, Debug)]
 pub(crate) struct Held {
     _held: Arc<dyn Send + Sync + std::fmt::Debug>,
@@ -82,7 +86,7 @@ where
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let most = u64::from(self.core.config.limits.calls);
         let Some(place) = self.core.counters.calls.enter(most) else {
-            let message = "the broker has as many calls as limits.calls allows";
+            let message = "too many concurrent calls (limits.calls); retry later";
             return Either::Left(at_once(Ok(exhausted(message).into_http())));
         };
         let received = Arc::clone(&self.core.received);
@@ -110,14 +114,14 @@ fn exhausted(message: &str) -> Status {
     Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER).into()
 }
 
-/// The body of a request. What has arrived of a message that is not whole takes room; of a single one, until the request
-/// has ended, for nobody looks at it before.
+/// A request body that reserves memory for partially received messages. A unary request keeps its
+/// reservation until the request ends, because tonic does not process it earlier.
 struct Arriving {
     body: Body,
     streams: bool,
     place: Cursor,
     lease: Lease,
-    /// Runs while more has to come.
+    /// The timeout for the rest of the current message.
     hurry: Option<Pin<Box<Sleep>>>,
     refused: bool,
 }
@@ -135,7 +139,7 @@ impl Arriving {
         }
         if !self.lease.grow(bytes.len()) {
             return Err(exhausted(
-                "messages that have not arrived whole use up limits.receive_bytes",
+                "too many bytes in partially received requests (limits.receive_bytes); retry later",
             ));
         }
         Ok(())
@@ -147,7 +151,7 @@ impl Arriving {
         }
         let timer = || Box::pin(sleep(limits::MESSAGE_TIMEOUT));
         self.hurry.get_or_insert_with(timer).as_mut().poll(cx).is_ready().then(|| {
-            let message = "a message did not arrive whole in time";
+            let message = "timed out waiting for the rest of the request message";
             Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(false).into()
         })
     }
@@ -165,7 +169,7 @@ impl HttpBody for Arriving {
         if this.refused {
             return Poll::Ready(None);
         }
-        // More is asked for only when nothing whole is left: the rest was taken over.
+        // tonic polls again only after consuming all complete messages, so release their bytes.
         if this.streams {
             this.lease.shrink_to(this.place.pending);
         }
@@ -190,16 +194,16 @@ impl HttpBody for Arriving {
     }
 }
 
-/// Where in a stream of messages we are.
+/// Tracks message boundaries in a gRPC byte stream.
 #[derive(Debug, Default)]
 struct Cursor {
     head: [u8; HEAD_BYTES],
-    /// Bytes that have come of a message that is not whole, its head included.
+    /// The bytes received of the current incomplete message, including its header.
     pending: usize,
 }
 
 impl Cursor {
-    /// Goes over what has come; tells whether a message was completed.
+    /// Advances over `bytes`. Returns whether they completed a message.
     fn advance(&mut self, mut bytes: &[u8]) -> bool {
         let mut completed = false;
         while !bytes.is_empty() {
@@ -220,22 +224,22 @@ impl Cursor {
         completed
     }
 
-    /// Bytes that are still to come of the message whose head is there.
+    /// The bytes still missing from the current message. Its header must be complete.
     fn left(&self) -> usize {
         let [_, length @ ..] = self.head;
         (u32::from_be_bytes(length) as usize + HEAD_BYTES).saturating_sub(self.pending)
     }
 }
 
-/// What HTTP/2 is given of an answer at a time.
+/// The largest chunk of a response that is passed to HTTP/2 at once.
 const PIECE_BYTES_MAX: usize = 128 * 1024;
 
-/// The body of an answer, with what must not be given back before it has left.
+/// A response body that holds its reservations until it has been sent.
 struct Leaving<T> {
     body: Body,
-    /// What is left of a frame that goes in pieces.
+    /// The unsent rest of a frame that is sent in chunks.
     rest: Bytes,
-    /// The room of that, where nothing else counts it.
+    /// The reservation for `rest`, unless the service has made its own.
     lease: Option<Lease>,
     refused: bool,
     _guards: T,
@@ -246,13 +250,14 @@ impl<T> Leaving<T> {
         Self { body, rest: Bytes::new(), lease, refused: false, _guards: guards }
     }
 
-    /// Takes a frame of the answer, if there is room for all that its first piece leaves.
+    /// Accepts a response frame if the budget covers everything after its first chunk.
     fn take(&mut self, frame: Bytes) -> Result<(), Status> {
         let rest = frame.len().saturating_sub(PIECE_BYTES_MAX);
         if self.lease.as_mut().is_some_and(|lease| !lease.grow(rest)) {
-            let message = "answers that wait for their clients use up limits.receive_bytes";
+            let message =
+                "too many bytes in responses that clients have not read (limits.receive_bytes)";
             let refused = Error::new(ErrorCode::ResourceExhausted, message);
-            // The call was carried out: only its answer is missing.
+            // The call has already taken effect. Only its response is lost.
             return Err(refused.with_maybe_written(true).into());
         }
         self.rest = frame;
@@ -286,8 +291,8 @@ impl<T: Unpin> HttpBody for Leaving<T> {
                 None => return Poll::Ready(None),
             }
         }
-        // HTTP/2 takes a frame whole as soon as there is room for a byte of it, and asks for the next one: of what
-        // waits for a slow client all but the last piece is still here, and so is its room.
+        // HTTP/2 accepts a whole frame as soon as its window has one free byte. Sending chunks
+        // keeps the rest of the response here, within the budget, while a slow client reads.
         let bytes = self.rest.len().min(PIECE_BYTES_MAX);
         let piece = self.rest.split_to(bytes);
         let left = self.rest.len();
@@ -298,7 +303,7 @@ impl<T: Unpin> HttpBody for Leaving<T> {
     }
 
     fn is_end_stream(&self) -> bool {
-        // Never before it was polled to its end: HTTP/2 would drop it, and what it holds, at once.
+        // Reporting the end early would make HTTP/2 drop the body and release its reservations.
         false
     }
 }
@@ -311,7 +316,7 @@ mod tests {
 
     use super::*;
 
-    /// A body that comes in these pieces and then neither goes on nor ends.
+    /// A body that yields these chunks and then stays pending.
     struct Pieces(VecDeque<Vec<u8>>);
 
     impl HttpBody for Pieces {
@@ -353,7 +358,7 @@ mod tests {
         let mut body = arriving(&[&stream[..3], &stream[3..35], &stream[35..]], &budget);
         next(&mut body).await.unwrap();
         assert_eq!(budget.used(), 3);
-        // Here the first two messages are whole, and five bytes of the third have come.
+        // The first two messages are now complete, and five bytes of the third have arrived.
         next(&mut body).await.unwrap();
         assert_eq!(budget.used(), 35);
         next(&mut body).await.unwrap();

@@ -1,8 +1,9 @@
-//! Answers who this broker is, in every phase of its life.
+//! This broker's side of the handshake, in which brokers exchange identities before Raft runs.
 //!
-//! A broker that comes back with an identity does not name its cluster before it has caught up with
-//! it: until then it cannot tell whom the cluster knows, and one whose disk was wiped would take that
-//! for an invitation. It says from the first moment that it has an identity.
+//! A restarted broker does not report its cluster id until it has caught up with the metadata.
+//! Before that its list of registered brokers may be incomplete, and a broker with a wiped disk
+//! would conclude that it may join. It does report its incarnation from the start, so that peers
+//! wait for it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -22,44 +23,45 @@ use crate::environment::Environment;
 use crate::formation;
 use crate::identity::Identity;
 
-/// How long one try to catch up may take.
+/// The timeout of one attempt to catch up.
 const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a broker that has caught up makes sure that it still hears from its cluster.
+/// How often a caught-up broker checks that its metadata replica still has a leader.
 const HEAR_EVERY: Duration = Duration::from_secs(10);
 
-/// How many times in a row its replica's word is taken for that. To ask the cluster wakes the metadata on all brokers; but the
-/// leader that a replica hears may be cut off with it.
+/// How many consecutive checks rely on the local replica before the broker asks a quorum. Asking
+/// wakes the metadata Raft group on all brokers, but it detects a leader that is isolated together
+/// with this broker.
 const TRUSTED_TIMES: u32 = 30;
 
-/// Pause between two tries.
+/// The delay between attempts to catch up.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// What this broker says about itself.
+/// The state from which this broker builds its handshake requests and responses.
 #[derive(Debug)]
 pub(crate) struct Introducer {
     broker: BrokerId,
     initial_brokers: Vec<String>,
     levels: FeatureLevels,
     phase: RwLock<Phase>,
-    /// What the initial brokers support, as far as they were heard.
+    /// The feature levels of the initial brokers that have responded so far.
     heard: RwLock<BTreeMap<BrokerId, FeatureLevels>>,
 }
 
 #[derive(Debug, Default)]
 struct Phase {
     identity: Option<Identity>,
-    /// Whether the cluster may be named.
+    /// Whether responses may include the cluster id.
     named: bool,
-    /// Whether what the broker knows of its cluster is as new as its start.
+    /// Whether the broker has caught up with the metadata since it started.
     caught_up: bool,
     machine: Option<watch::Receiver<Arc<Machine>>>,
 }
 
 impl Introducer {
-    /// For a broker that found `identity` in its data directory.
+    /// Creates the state for a broker that found `identity` in its data directory.
     pub(crate) fn new(config: &Config, levels: FeatureLevels, identity: Option<&Identity>) -> Self {
-        // A cluster that is still forming knows nobody, and waits for those who ask.
+        // A forming cluster has no registered brokers, and its peers need the cluster id to join.
         let named = identity.is_some_and(|identity| identity.forming);
         let phase = Phase { identity: identity.cloned(), named, ..Phase::default() };
         Self {
@@ -71,25 +73,25 @@ impl Introducer {
         }
     }
 
-    /// From now on the broker belongs to a cluster, for the first time.
+    /// Records that the broker has just joined a cluster.
     pub(crate) fn join(&self, identity: &Identity) {
         let mut phase = self.phase.write().unwrap_or_else(PoisonError::into_inner);
         (phase.identity, phase.named) = (Some(identity.clone()), true);
     }
 
-    /// What the broker knows of its cluster is as new as the broker's start.
+    /// Records that the broker has caught up with the metadata.
     pub(crate) fn caught_up(&self) {
         let mut phase = self.phase.write().unwrap_or_else(PoisonError::into_inner);
         (phase.named, phase.caught_up) = (true, true);
     }
 
-    /// Another initial broker has said what it supports.
+    /// Records the feature levels that another initial broker supports.
     pub(crate) fn hear(&self, said: &Introduction) {
         let mut heard = self.heard.write().unwrap_or_else(PoisonError::into_inner);
         heard.insert(said.broker, said.levels);
     }
 
-    /// What an initial broker supports, this one included, if it was heard.
+    /// The feature levels of an initial broker, including this one, if they are known.
     pub(crate) fn heard(&self, broker: BrokerId) -> Option<FeatureLevels> {
         if broker == self.broker {
             return Some(self.levels);
@@ -102,12 +104,13 @@ impl Introducer {
         self.levels
     }
 
-    /// From now on the broker knows what its cluster knows.
+    /// Supplies the metadata that later responses are based on.
     pub(crate) fn follow(&self, machine: watch::Receiver<Arc<Machine>>) {
         self.phase.write().unwrap_or_else(PoisonError::into_inner).machine = Some(machine);
     }
 
-    /// What this broker says when it asks: which cluster it is of, caught up or not.
+    /// Builds a handshake request. Unlike a response, it includes the cluster id before catching
+    /// up.
     pub(crate) fn question(&self) -> Introduction {
         let phase = self.phase.read().unwrap_or_else(PoisonError::into_inner);
         let cluster_id = phase.identity.as_ref().map(|identity| identity.cluster_id.clone());
@@ -117,8 +120,8 @@ impl Introducer {
 
     fn introduction(&self) -> Introduction {
         let phase = self.phase.read().unwrap_or_else(PoisonError::into_inner);
-        // Initial brokers are known by name from the start; only a registration shows that a broker
-        // had a disk to lose.
+        // Initial brokers are in the metadata from the start. Only a registered address shows that
+        // a broker has run, and so had state to lose.
         let registered = |machine: &Machine| {
             let brokers = machine.brokers().filter(|broker| !broker.addresses.is_empty());
             brokers.map(|broker| broker.id).collect()
@@ -136,7 +139,8 @@ impl Introducer {
                 .unwrap_or_default(),
             removed: false,
             levels: self.levels,
-            // An old level would turn away who no longer supports that.
+            // Report the level only after catching up. A stale level would turn away brokers that
+            // no longer support it.
             feature_level: phase
                 .machine
                 .as_ref()
@@ -147,7 +151,7 @@ impl Introducer {
         }
     }
 
-    /// Whether the cluster of this broker has removed the one that asks.
+    /// Whether the requesting broker was removed from this broker's cluster.
     fn has_removed(&self, asker: &v1::IntroduceRequest) -> bool {
         let phase = self.phase.read().unwrap_or_else(PoisonError::into_inner);
         let (Some(identity), Some(machine)) = (&phase.identity, &phase.machine) else {
@@ -158,7 +162,7 @@ impl Introducer {
         }
         let (id, machine) = (BrokerId(asker.broker_id), machine.borrow());
         match asker.incarnation {
-            // It has no disk, and would take the place that it had at first.
+            // The requester has an empty disk, and would rejoin under its original incarnation.
             0 => machine.was_removed(id),
             _ if identity.cluster_id != asker.cluster_id => false,
             incarnation => machine.has_removed(NodeId::new(id.0, incarnation)),
@@ -166,12 +170,12 @@ impl Introducer {
     }
 }
 
-/// Lets the broker name its cluster as soon as it knows whom the cluster knows, and sees to it that it
-/// goes on hearing from it.
+/// Catches up with the metadata, lets the handshake report the cluster id, and keeps checking that
+/// the broker is still in contact with its cluster.
 ///
 /// # Errors
-/// One line, when the cluster has removed this broker: nobody sends it the metadata any more that say so;
-/// or when the cluster is at a feature level that this broker does not support.
+/// When the cluster is at an unsupported feature level, or has removed this broker. A removed
+/// broker no longer receives metadata, so it learns of its removal from a handshake.
 pub(crate) async fn catch_up(
     cluster: Arc<Cluster>,
     config: Config,
@@ -199,7 +203,7 @@ pub(crate) async fn catch_up(
     }
 }
 
-/// Completes when it is time to ask the cluster again.
+/// Completes when the broker should confirm its metadata with a quorum again.
 async fn until_in_doubt(cluster: &Cluster) {
     for _ in 0..TRUSTED_TIMES {
         cluster.node.cadence().tick(HEAR_EVERY).await;
@@ -211,14 +215,14 @@ async fn until_in_doubt(cluster: &Cluster) {
 
 impl Introduce for Introducer {
     fn introduce(&self, asker: &v1::IntroduceRequest) -> v1::IntroduceResponse {
-        // Who joins a cluster that is there has no such list.
+        // A broker that joins through seeds has no `initial_brokers`.
         let has_list = !asker.initial_brokers.is_empty() && !self.initial_brokers.is_empty();
         if has_list && asker.initial_brokers != self.initial_brokers {
             warn!(
                 broker = asker.broker_id,
                 theirs = asker.initial_brokers.join(","),
                 ours = self.initial_brokers.join(","),
-                "a broker with other initial_brokers asks"
+                "handshake from a broker with different initial_brokers"
             );
         }
         let me = self.introduction();

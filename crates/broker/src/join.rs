@@ -1,14 +1,14 @@
-//! How a broker becomes part of a cluster that is there: `seeds` names some of its brokers.
+//! How a broker joins an existing cluster through the brokers listed in `seeds`.
 //!
-//! 1. It asks them which cluster that is, and whether it is known there: then its disk was wiped, and it
-//!    must not come back as if nothing had happened.
-//! 2. It asks for an incarnation, and for an id if it has none, writes down who it is, and only then takes
-//!    part in anything.
-//! 3. It tells where it is reached. The leader of the metadata dials it there and makes it a learner of
-//!    them; from then on it is a broker like any other.
+//! 1. The broker asks the seeds for their cluster id. If the cluster already knows this broker, its
+//!    disk was wiped. It stops, because it has forgotten its votes.
+//! 2. The broker requests an incarnation, and an id if it has none. It persists its identity before
+//!    it participates in any Raft group.
+//! 3. The broker registers its addresses. The controller connects to it and adds it to the metadata
+//!    Raft group as a learner.
 //!
-//! A broker that dies between 2 and 3 goes on with 3 when it starts again, one that dies within 2 asks
-//! once more: it has promised nothing yet.
+//! A broker that crashes after step 2 resumes with step 3. A broker that crashes during step 2
+//! repeats it, which is safe because it has not voted yet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,24 +31,25 @@ use crate::introducer::Introducer;
 use crate::others::Others;
 use crate::registry::Advertised;
 
-/// How long a seed may take to have a command carried out.
+/// The timeout for a command that is sent through a seed.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Pause between two tries to tell where this broker is.
+/// The delay between attempts to register.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// What became of a question to the seeds.
+/// The result of one attempt to join.
 #[derive(Debug)]
 pub(crate) enum Joined {
-    /// Who this broker is from now on.
+    /// The broker joined with this identity.
     As(Identity),
-    /// Ask again; the text says for whom the broker waits.
+    /// Retry. The text says what the broker is waiting for.
     Wait(String),
     /// Stop, for this reason.
     Refuse(String),
 }
 
-/// Asks the seeds once. Who asks again has the same `token`: an answer may have been lost.
+/// Makes one attempt to join. Retries must pass the same `token`, because a response may have been
+/// lost.
 pub(crate) async fn join(
     config: &Config,
     env: &Environment,
@@ -72,20 +73,20 @@ pub(crate) async fn join(
     let node = match tell(config, env, &command).await {
         Ok(Outcome::Incarnation { incarnation }) => NodeId { broker: config.broker(), incarnation },
         Ok(Outcome::Joined { node }) => node,
-        Ok(other) => return Joined::Wait(format!("a seed that knows the way: one said {other:?}")),
+        Ok(other) => return Joined::Wait(format!("a valid response from a seed (got {other:?})")),
         Err(Told::Refused(reason)) => return Joined::Refuse(reason),
         Err(Told::NotYet(reason)) => {
-            return Joined::Wait(format!("cluster {cluster_id} to take it: {reason}"));
+            return Joined::Wait(format!("cluster {cluster_id} to admit it: {reason}"));
         }
     };
-    info!(%node, cluster = cluster_id, "joins a cluster");
+    info!(%node, cluster = cluster_id, "joining a cluster");
     Joined::As(Identity::new(cluster_id, node, false))
 }
 
-/// Tells the seeds where this broker is reached, until the metadata shows it here.
+/// Registers this broker through the seeds, retrying until it appears in the local metadata.
 ///
 /// # Errors
-/// One line, when the cluster does not take this broker.
+/// When the cluster rejects this broker.
 pub(crate) async fn announce(
     cluster: Arc<Cluster>,
     config: Config,
@@ -94,13 +95,13 @@ pub(crate) async fn announce(
 ) -> Result<(), String> {
     let broker = advertised.spec(&config, cluster.me.incarnation);
     let command = Command::RegisterBroker { broker };
-    // Once it is a member it registers by itself.
+    // Once the broker receives metadata, `registry` keeps its registration up to date.
     while cluster.machine().broker(config.broker()).is_none() {
         match tell(&config, &env, &command).await {
-            Ok(_) => debug!("told the cluster where this broker is"),
-            Err(Told::NotYet(err)) => debug!(err, "the cluster does not hear where this broker is"),
+            Ok(_) => debug!("registered through a seed"),
+            Err(Told::NotYet(err)) => debug!(err, "failed to register through a seed, retrying"),
             Err(Told::Refused(reason)) => {
-                return Err(format!("the cluster refuses this broker: {reason}"));
+                return Err(format!("the cluster rejected this broker: {reason}"));
             }
         }
         sleep(AGAIN_AFTER).await;
@@ -108,7 +109,7 @@ pub(crate) async fn announce(
     Ok(())
 }
 
-/// The nodes among the seeds that answer, with their addresses.
+/// The node ids and addresses of the seeds that respond.
 pub(crate) async fn known(
     config: &Config,
     env: &Environment,
@@ -142,13 +143,15 @@ pub(crate) async fn ask(config: &Config, env: &Environment, introducer: &Introdu
     join_all(questions).await
 }
 
-/// The cluster of the seeds, once one of them names it and knows its feature level: who does not support that
-/// must not be given an incarnation.
+/// Returns the seeds' cluster id once a seed reports both it and the feature level. Without the
+/// level, a broker that does not support it could be given an incarnation.
 fn decide(config: &Config, answers: &Answers) -> Result<Option<String>, String> {
     let me: BrokerId = config.broker();
     let answered = || answers.iter().filter_map(|(at, answer)| Some((at, answer.as_ref().ok()?)));
     if let Some((address, _)) = answered().find(|(_, answer)| answer.broker == me) {
-        return Err(format!("broker {me} is at {address} already: give this one another id"));
+        return Err(format!(
+            "broker {me} is already running at {address}: choose another broker_id"
+        ));
     }
     let mut clusters = BTreeMap::new();
     for (address, answer) in answered() {
@@ -156,7 +159,7 @@ fn decide(config: &Config, answers: &Answers) -> Result<Option<String>, String> 
         if answer.known_brokers.contains(&me) {
             return Err(format!(
                 "data directory {} is empty, but cluster {cluster} knows broker {me}: its disk was \
-                 wiped or is not mounted. Put the disk back, or give this broker another id",
+                 wiped or is not mounted. Restore the disk, or give this broker another id",
                 config.data_dir.display()
             ));
         }
@@ -172,18 +175,18 @@ fn decide(config: &Config, answers: &Answers) -> Result<Option<String>, String> 
     Ok(clusters.into_keys().next().filter(|_| is_known))
 }
 
-/// Why a command was not carried out.
+/// Why a command failed.
 enum Told {
-    /// It may be tried again.
+    /// The command can be retried.
     NotYet(String),
-    /// It never will be.
+    /// The cluster rejected the command permanently.
     Refused(String),
 }
 
-/// Has a command carried out by whichever seed can.
+/// Sends a command to the controller through the first seed that can forward it.
 async fn tell(config: &Config, env: &Environment, command: &Command) -> Result<Outcome, Told> {
     let others = Others::new(Arc::clone(&env.node.connector));
-    let mut problem = "no seed is given".to_owned();
+    let mut problem = "no seeds are configured".to_owned();
     for seed in &config.seeds {
         let request = CommandRequest { command: command.encode().into(), forward: true };
         let channel = match others.channel(&seed.to_string()) {
@@ -200,7 +203,7 @@ async fn tell(config: &Config, env: &Environment, command: &Command) -> Result<O
                 continue;
             }
             Err(_) => {
-                problem = format!("{seed}: no answer in time");
+                problem = format!("{seed}: timed out");
                 continue;
             }
         };
@@ -278,7 +281,7 @@ mod tests {
         };
         let there = || member(1, Some("c"), &[1, 2, 3]);
         check([there(), member(2, Some("c"), &[1, 2, 3, 4])], "disk was wiped");
-        check([there(), member(4, Some("c"), &[1, 2, 3])], "is at h2:7171 already");
+        check([there(), member(4, Some("c"), &[1, 2, 3])], "is already running at h2:7171");
         check([there(), member(2, Some("e"), &[2])], "h1:7171 to c, h2:7171 to e");
     }
 }

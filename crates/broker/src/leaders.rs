@@ -1,5 +1,6 @@
-//! What this broker does about the partitions that it leads: it reports them, so that the metadata
-//! knows, and slowly hands those over that another replica should lead.
+//! Background tasks for the partitions that this broker leads: report new leaderships to the
+//! controller, transfer leadership back to preferred replicas, and give up leadership while the
+//! broker is unfit to lead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,45 +18,45 @@ use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::hosted::Replica;
 
-/// Reports gathered before they are sent: many groups elect at once. It doubles while they go on doing so, for each
-/// report has every broker look at all its replicas.
+/// How long reports are batched, since many Raft groups elect at once. The delay doubles while
+/// elections continue, because each report makes every broker scan all its replicas.
 const GATHER_MIN: Duration = Duration::from_millis(5);
 const GATHER_MAX: Duration = Duration::from_millis(320);
 
-/// Without a change for so long they have ended, and what was gathered is sent.
+/// A batch of reports is sent early after this long without a leadership change.
 const GATHER_LULL: Duration = Duration::from_millis(40);
 
-/// How soon it is looked whether a report has arrived.
+/// How soon after sending reports the broker checks that the metadata has them.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// How often everything is looked at, whatever was missed.
+/// How often all replicas are checked, in case a notification was missed.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// Reports in one command.
+/// The most reports in one command.
 const REPORTS_MAX: usize = 1_000;
 
-/// How long a report may take.
+/// The timeout for proposing reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause between two looks at who should lead.
+/// The interval between rounds of preferred leader balancing.
 const BALANCE_EVERY: Duration = Duration::from_secs(5);
 
-/// How long a broker must have been alive before leadership goes back to it.
+/// How long a broker must have been alive before leadership is transferred back to it.
 const ALIVE_FOR: Duration = Duration::from_secs(10);
 
-/// Partitions handed over in one look: each costs its producers a moment.
+/// The most leadership transfers per round. Each one briefly stalls the partition's producers.
 const HANDED_OVER_MAX: usize = 8;
 
-/// Pause between two of them.
+/// The delay between transfers within a round.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(200);
 
-/// Pause between two looks at whether the disk is nearly full.
+/// How often the broker checks whether it is unfit to lead.
 const RELIEVE_EVERY: Duration = Duration::from_millis(200);
 
-/// Partitions that are handed over at a time then.
+/// The most concurrent transfers away from a broker that is unfit to lead.
 const RELIEVED_AT_A_TIME: usize = 32;
 
-/// Entries that the next leader may lack.
+/// The most entries by which the target of a transfer may lag.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// Reports leaderships until the node stops.
@@ -71,7 +72,8 @@ pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
             send(&cluster, reports).await;
         }
         let looked = Instant::now();
-        // Neither ends, for their senders live as long as this. Whatever is first, everything is looked at.
+        // The channels never close, because their senders outlive this loop. Any event triggers a
+        // full scan.
         tokio::select! {
             biased;
             _ = changes.recv() => {}
@@ -79,7 +81,7 @@ pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
             () = sleep(pause) => {}
         }
         gather = if looked.elapsed() < gather { (gather * 2).min(GATHER_MAX) } else { GATHER_MIN };
-        // Either is reason enough.
+        // Send after a quiet period or after the batching delay, whichever comes first.
         let _ = timeout(gather, lull(&mut changes, &mut arrivals)).await;
     }
 }
@@ -96,7 +98,7 @@ async fn lull(changes: &mut mpsc::Receiver<()>, arrivals: &mut watch::Receiver<(
     }
 }
 
-/// Has each replica's changes of leadership counted, and ring the bell.
+/// Spawns a task for each new replica that counts its leadership changes and signals `notify`.
 fn watch_new(
     core: &Arc<Core>,
     cluster: &Cluster,
@@ -114,7 +116,7 @@ fn watch_new(
                     let now = *leadership.borrow_and_update();
                     count(&core, before, now);
                     before = now;
-                    // A full bell rings already.
+                    // A full channel means that a notification is already pending.
                     let _ = bell.try_send(());
                     if leadership.changed().await.is_err() {
                         return;
@@ -125,7 +127,7 @@ fn watch_new(
     }
 }
 
-/// Counts what has changed; of changes that follow each other at once the last one only.
+/// Updates the leadership metrics. Changes in quick succession may be counted as one.
 fn count(core: &Core, before: Leadership, now: Leadership) {
     if now.leader.is_some() && (now.leader, now.term) != (before.leader, before.term) {
         core.counters.leader_changes.add(1);
@@ -135,7 +137,7 @@ fn count(core: &Core, before: Leadership, now: Leadership) {
     }
 }
 
-/// What the metadata does not know yet.
+/// The leaderships of this broker that the metadata does not have yet.
 fn due(cluster: &Cluster) -> Vec<LeaderReport> {
     let machine = cluster.machine();
     let report = |replica: Arc<Replica>| {
@@ -154,11 +156,11 @@ async fn send(cluster: &Cluster, reports: Vec<LeaderReport>) {
     let command = Command::ReportLeaders { reports };
     match cluster.propose(&command, Instant::now() + REPORT_TIMEOUT).await {
         Ok(_) => debug!(count, "reported leaderships"),
-        Err(err) => warn!(%err, count, "leaderships are not reported yet"),
+        Err(err) => warn!(%err, count, "failed to report leaderships, retrying"),
     }
 }
 
-/// Hands leaderships to their preferred replicas until the node stops.
+/// Transfers leaderships to their preferred replicas until the broker stops.
 pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
     let mut alive_since: BTreeMap<NodeId, Instant> = BTreeMap::new();
     let (mut changes, mut is_balanced) = (cluster.machine_changes(), false);
@@ -172,7 +174,8 @@ pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
         for node in live {
             alive_since.entry(node).or_insert_with(Instant::now);
         }
-        // Whatever comes to be led here is reported, and so changes the metadata.
+        // Every new leadership is reported to the metadata, so only a metadata change can upset the
+        // balance.
         if changes.borrow_and_update().has_changed() || !is_balanced {
             let is_astray = |replica: &Arc<Replica>| preferred_leader(&cluster, replica).is_some();
             is_balanced = !cluster.hosted.all().iter().any(is_astray);
@@ -196,8 +199,8 @@ pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
     }
 }
 
-/// Hands partitions over while the disk is nearly full, to replicas whose disk is not, until the node
-/// stops. Where there is none, producers are told.
+/// Transfers leaderships to healthy replicas while this broker is unfit to lead, such as when its
+/// disk is nearly full or its clock is skewed. A partition without a healthy replica stays here.
 pub(crate) async fn relieve(core: Arc<Core>, cluster: Arc<Cluster>) {
     loop {
         cluster.node.cadence().tick(RELIEVE_EVERY).await;
@@ -209,7 +212,7 @@ pub(crate) async fn relieve(core: Arc<Core>, cluster: Arc<Cluster>) {
         }
         let unfit = cluster.node.unfit_to_lead();
         let live = cluster.node.live();
-        // Side by side: on a disk that hangs none of them sees that it is done.
+        // Transfer concurrently: if the disk hangs, every transfer waits for its full timeout.
         let led = cluster.hosted.all().into_iter();
         let led = led.filter_map(|replica| Some((relief(&replica, &live, &unfit)?, replica)));
         let hand_over = |(to, replica): (NodeId, Arc<Replica>)| {
@@ -220,8 +223,8 @@ pub(crate) async fn relieve(core: Arc<Core>, cluster: Arc<Cluster>) {
     }
 }
 
-/// Who lacks least of those that could lead a partition instead of this broker; nobody, where too few
-/// replicas have room for writes to go on.
+/// Picks the most up-to-date healthy voter to take over a partition. Returns `None` if the healthy
+/// voters are not a majority, because writes would fail under any leader.
 fn relief(replica: &Replica, live: &BTreeSet<NodeId>, unfit: &BTreeSet<NodeId>) -> Option<NodeId> {
     replica.partition()?;
     replica.leadership().filter(|now| now.role == Role::Leader && now.ready)?;
@@ -235,14 +238,15 @@ fn relief(replica: &Replica, live: &BTreeSet<NodeId>, unfit: &BTreeSet<NodeId>) 
     lacks_little(&status, *best).then_some(*best)
 }
 
-/// Whether a node lacks so little that it could lead at once.
+/// Whether a node is close enough to the leader's log to take over immediately.
 fn lacks_little(status: &RaftStatus, node: NodeId) -> bool {
     let last = status.last.map_or(0, |last| last.index.0);
     let matched = status.matched.get(&node).copied().flatten();
     matched.is_some_and(|matched| last.saturating_sub(matched.0) <= LAG_ENTRIES_MAX)
 }
 
-/// Who should lead what this broker leads, if another one: the first replica that is not on a broker that is being drained.
+/// The preferred leader of a partition that this broker leads, unless it is this broker. That is
+/// the first replica whose broker is not draining.
 fn preferred_leader(cluster: &Cluster, replica: &Replica) -> Option<NodeId> {
     replica.leadership().filter(|now| now.role == Role::Leader)?;
     let machine = cluster.machine();
@@ -251,7 +255,7 @@ fn preferred_leader(cluster: &Cluster, replica: &Replica) -> Option<NodeId> {
     machine.target_nodes(partition).into_iter().find(stays).filter(|node| *node != cluster.me)
 }
 
-/// The same, once it has been alive for a while and lacks little.
+/// The preferred leader, once it has been alive for a while, is healthy and has caught up.
 fn better_leader(
     cluster: &Cluster,
     replica: &Replica,
@@ -274,8 +278,10 @@ async fn hand_over(core: &Core, replica: &Replica, to: NodeId) {
     match replica.transfer_leader(to).await {
         Ok(()) => {
             core.counters.rebalanced.add(1);
-            info!(%topic, partition = %number, node = %to, "handed leadership over");
+            info!(%topic, partition = %number, node = %to, "transferred leadership");
         }
-        Err(err) => info!(%topic, partition = %number, node = %to, %err, "kept leadership"),
+        Err(err) => {
+            info!(%topic, partition = %number, node = %to, %err, "leadership transfer failed")
+        }
     }
 }

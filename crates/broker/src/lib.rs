@@ -1,24 +1,29 @@
-//! A broker: serves the log, keeps its part of the cluster, owns tasks and sockets.
+//! The Tidelog broker: serves clients, hosts partition replicas and takes part in the cluster.
 //!
-//! The way of a produce: `services::produce` (check, budget, queue) -> [`tidelog_raft::Partition`]
-//! -> the answer, in order per partition (`services::produce_lanes`). The way of a fetch:
-//! `services::fetch` reads from the partition what is committed, as credit allows.
+//! Every partition is a Raft group. One more Raft group replicates the cluster metadata to all
+//! brokers, and its leader is the controller, as in Kafka's KRaft mode (KIP-500).
 //!
-//! What stands where:
-//! - [`config`], [`limits`]: what can be set, and every bound; both generate their page in `docs`.
-//! - [`Environment`]: network, disk, clock, randomness and maps, as arguments.
-//! - `identity`, `formation`, `introducer`, `registry`: who this broker is, and in which cluster.
-//! - `cluster`: who is who, where partitions are led, and how the metadata is changed from here.
-//! - `reconcile`, `leaders`, `hosted`: the replicas of this broker, opened, deleted and led.
-//! - `view`: what describe and list calls read.
+//! `services::produce` validates a batch, reserves memory for it and queues it on a
+//! [`tidelog_raft::Partition`]. `services::produce_lanes` returns the responses in order for each
+//! partition. `services::fetch` streams committed batches as far as the consumer's credit allows.
+//!
+//! Modules:
+//! - [`config`], [`limits`]: settings and fixed limits. Each generates its page in `docs`.
+//! - [`Environment`]: the network, disk, clock, randomness and key-value store, which tests
+//!   replace.
+//! - `identity`, `formation`, `introducer`, `registry`: bootstrap, handshake and registration.
+//! - `cluster`: looks up brokers and leaders, and proposes metadata changes.
+//! - `reconcile`, `leaders`, `hosted`: open and delete local replicas, and manage their leadership.
+//! - `view`: the copy of the metadata that describe and list calls read.
 //! - `services`, `server`, `guard`, `http`: the three listeners.
-//! - `counters`, `metrics`: what is counted, and what monitoring is shown.
+//! - `counters`, `metrics`: monitoring.
 //!
-//! Invariants, above all what is deliberately absent:
-//! - The broker never decides what is committed, and never reads above it.
+//! Invariants:
+//! - Only Raft decides what is committed, and the broker never reads above the high watermark.
 //! - A batch's bytes are not copied between the socket and the log.
-//! - Nothing but a committed command deletes a replica.
-//! - Nobody waits for a budget: producers are told to come back, consumers get less.
+//! - Only a committed metadata command deletes a replica.
+//! - No call waits for a memory budget. Producers are told to retry, and consumers get smaller
+//!   responses.
 
 pub mod access;
 mod broker;

@@ -66,7 +66,7 @@ where
             "Fetch" | "FetchRecords" | "ScrubPartition" => {
                 Box::pin(interrupt_on_stop(core, self.inner.call(request), identity))
             }
-            // So can these, and the member may have joined its group by then.
+            // These can also wait long, and the member may already have joined its group.
             "Heartbeat" | "Subscribe" => {
                 let in_doubt = |error: Error| error.with_maybe_written(true);
                 Box::pin(interrupt_on_stop(core, self.inner.call(request), in_doubt))

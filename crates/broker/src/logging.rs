@@ -1,4 +1,4 @@
-//! What the process logs: format, level, and how to change it while it runs.
+//! Sets up the process's logger, whose filter can be changed at run time.
 
 mod escape;
 
@@ -20,15 +20,16 @@ use crate::config::{LogConfig, LogFormat, LogLevel};
 use crate::environment::LogFilter;
 use crate::log_names::WithTopicNames;
 
-/// What libraries may say at most: HTTP/2 logs a line per frame, openraft one per message, and a warning for
-/// each of them that is not answered, which is thousands a second when a broker with many partitions is gone.
+/// The default levels of libraries. HTTP/2 logs every frame. openraft logs every message and warns
+/// about each unanswered one, which is thousands of lines a second when a broker with many
+/// partitions is down.
 const QUIET: &str =
     "openraft=error,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,sled=warn";
 
-/// Installs the process's logger, on stderr, and gives what changes it.
+/// Installs the global logger, which writes to stderr. Returns a handle that changes its filter.
 ///
 /// # Errors
-/// One line, when the process has a logger already.
+/// When the process already has a logger.
 pub fn install(config: &LogConfig) -> Result<Arc<dyn LogFilter>, String> {
     let filter = parse(config.level.word())?;
     let (filter, handle) = reload::Layer::new(filter);
@@ -66,13 +67,14 @@ impl LogFilter for Handle {
     }
 }
 
-/// A level, or a list as `info,tidelog_raft=trace`; libraries stay quiet unless they are named.
+/// Parses a level, or a list such as `info,tidelog_raft=trace`. Libraries stay quiet unless the
+/// list names them.
 fn parse(filter: &str) -> Result<EnvFilter, String> {
     let named = filter.split(',').any(|part| part.contains('='));
     if !named && LogLevel::from_word(filter).is_none() {
         return Err(format!(
             "log filter {filter:?} is not allowed: expected error, warn, info, debug or trace, or a \
-             list as info,tidelog_raft=trace"
+             list such as info,tidelog_raft=trace"
         ));
     }
     EnvFilter::try_new(format!("{QUIET},{filter}"))
@@ -93,7 +95,7 @@ mod tests {
         }
     }
 
-    /// Hazard H16: the engine logs a line per message and chunk.
+    /// openraft logs a line per message and snapshot chunk, which would flood the log.
     #[test]
     fn engine_stays_quiet_at_every_level_unless_it_is_named() {
         for level in ["info", "debug", "trace"] {

@@ -1,7 +1,7 @@
-//! Since when the leader of the metadata has missed brokers.
+//! Tracks how long each broker has been unreachable from the controller.
 //!
-//! In memory only, and forgotten when leadership goes: the next leader counts from when it began to lead,
-//! so that no broker is given up by somebody who could not have heard of it.
+//! The times are kept in memory and reset when the controller changes. A new controller counts from
+//! its own election, so it never gives up on a broker based on time that it did not observe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,12 +10,12 @@ use tidelog_state::metadata::Machine;
 use tidelog_types::BrokerId;
 use tokio::time::Instant;
 
-/// Since when each broker of the cluster that is not alive has been missed.
+/// The time at which each unreachable broker was first seen to be down.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Missed(BTreeMap<BrokerId, Instant>);
 
 impl Missed {
-    /// Notes who is there and who is not.
+    /// Records which brokers are currently down.
     pub(crate) fn look(&mut self, machine: &Machine, live: &BTreeSet<BrokerId>) {
         self.0.retain(|id, _| machine.broker(*id).is_some() && !live.contains(id));
         for broker in machine.brokers().filter(|broker| !live.contains(&broker.id)) {
@@ -23,13 +23,13 @@ impl Missed {
         }
     }
 
-    /// Those that have been missed for so long.
+    /// The brokers that have been down for at least `after`.
     pub(crate) fn longer_than(&self, after: Duration) -> BTreeSet<BrokerId> {
         let long = self.0.iter().filter(|(_, since)| since.elapsed() >= after);
         long.map(|(id, _)| *id).collect()
     }
 
-    /// For how long a broker has been missed.
+    /// How long a broker has been down.
     pub(crate) fn for_how_long(&self, id: BrokerId) -> Option<Duration> {
         self.0.get(&id).map(Instant::elapsed)
     }

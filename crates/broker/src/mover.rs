@@ -1,10 +1,11 @@
-//! Brings the partitions that this broker leads to where they should be.
+//! Carries out the reassignments of the partitions that this broker leads.
 //!
-//! The way of a move: a new target in the metadata -> here, at whoever leads the partition: one step of
-//! its group after the other -> a report once it is there -> `reconcile` of the brokers that it has left.
+//! A move starts as a new target in the metadata. The partition's leader changes the Raft
+//! membership one step at a time, and reports to the controller when it matches the target. The
+//! brokers that were removed then delete their replicas in `reconcile`.
 //!
-//! A step is taken only towards a target that was asked for after this broker was elected: see
-//! `state::metadata::moves` for what depends on it.
+//! The leader acts only on a target that it read from metadata refreshed after its election.
+//! `state::metadata::moves` explains why.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,22 +21,24 @@ use tracing::{debug, info, warn};
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::hosted::Replica;
 
-/// Partitions that take a step at a time. Larger: moves are faster. Smaller: they disturb less.
+/// The most concurrent membership steps. A higher value moves faster, and a lower one disturbs
+/// clients less.
 const AT_A_TIME: usize = 8;
 
-/// How often it is looked whether this broker has come to lead something that is to move.
+/// How often the broker checks whether it has become leader of a partition that must move.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Pause between two steps of what moves. It doubles up to [`LOOK_EVERY`] while all of them wait: each step asks a quorum.
+/// The delay between steps. It doubles up to [`LOOK_EVERY`] while no move makes progress, because
+/// each step contacts a quorum.
 const STEP_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long one step may take: a change of members needs a majority.
+/// The timeout of one step. A membership change blocks without a quorum.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a report may take.
+/// The timeout for reporting finished moves.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Moves what this broker leads until the node stops.
+/// Runs the reassignment loop until the broker stops.
 pub(crate) async fn follow(cluster: Arc<Cluster>) {
     let mut changes = cluster.machine_changes();
     let mut pause = STEP_PAUSE;
@@ -45,11 +48,12 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
         if due.is_empty() {
             let changed = match timeout(LOOK_EVERY, changes.changed()).await {
                 Ok(changed) => changed,
-                // Whatever this broker comes to lead, nothing is to move.
+                // No partition is moving, so a new leadership cannot create work. Wait for the
+                // metadata.
                 Err(_) if is_all_settled(&cluster.machine()) => changes.changed().await,
                 Err(_) => Ok(()),
             };
-            // The replica of the metadata has stopped: there is nothing to go by any more.
+            // The metadata replica has stopped, so no more targets will arrive.
             if changed.is_err() {
                 return;
             }
@@ -61,7 +65,7 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
     }
 }
 
-/// A partition that this broker leads, and the term in which it does.
+/// A partition that must move, and the term in which this broker leads it.
 struct Due {
     replica: Arc<Replica>,
     term: Term,
@@ -84,18 +88,18 @@ fn is_all_settled(machine: &Machine) -> bool {
     machine.live_partitions().all(|(_, partition)| is_settled(machine, partition))
 }
 
-/// Whether the partition is where it should be, as far as was reported.
+/// Whether the reported voters match the partition's target, and all removed replicas are released.
 pub(crate) fn is_settled(machine: &Machine, partition: &Partition) -> bool {
     let voters: BTreeSet<NodeId> = partition.voters.iter().copied().collect();
     let target: BTreeSet<NodeId> = machine.target_nodes(partition).into_iter().collect();
     voters == target && partition.leaving.iter().all(|leaving| leaving.released)
 }
 
-/// Takes one step with each; tells whether any came further.
+/// Takes one step for each partition. Returns whether any made progress.
 async fn step_all(cluster: &Cluster, due: Vec<Due>) -> bool {
-    // After the elections that `due` saw: whatever was released before them is known from here on.
+    // Catch up after the elections that `due` saw, so that all replicas released earlier are known.
     if let Err(err) = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await {
-        debug!(%err, "nothing moves without news of the metadata");
+        debug!(%err, "partition moves are waiting for a metadata refresh");
         return false;
     }
     let machine = cluster.machine();
@@ -112,18 +116,18 @@ async fn step_all(cluster: &Cluster, due: Vec<Due>) -> bool {
     }
     let command = Command::ReportMembers { reports };
     if let Err(err) = cluster.propose(&command, Instant::now() + REPORT_TIMEOUT).await {
-        warn!(%err, "moved partitions are not reported yet");
+        warn!(%err, "failed to report finished partition moves, retrying");
     }
     has_moved
 }
 
-/// How a partition came on.
+/// The result of one step of a move.
 enum Step {
-    /// It has to wait.
+    /// The move made no progress.
     Waits,
-    /// Its group has changed.
+    /// The Raft membership changed.
     Changed,
-    /// It is where it should be.
+    /// The membership matches the target.
     There(MembersReport),
 }
 
@@ -138,28 +142,28 @@ async fn step(machine: &Machine, Due { replica, term }: Due) -> Step {
     let name = Name { topic: replica.topic.as_str(), group };
     match stepped {
         Ok(Ok(MemberStep::There { at, voters })) => {
-            info!(%name, voters = %shown(&voters), "a partition is where it should be");
+            info!(%name, voters = %shown(&voters), "partition move finished");
             return Step::There(MembersReport { group, at, voters, revision });
         }
         Ok(Ok(MemberStep::Changed)) => {
-            info!(%name, "a partition came one step closer to its brokers");
+            info!(%name, "partition move changed the Raft membership");
             return Step::Changed;
         }
-        Ok(Ok(waiting)) => debug!(%name, ?waiting, "a partition is on its way"),
-        // Whoever leads now goes on.
+        Ok(Ok(waiting)) => debug!(%name, ?waiting, "partition move is waiting"),
+        // The new leader continues the move.
         Ok(Err(MemberError::NotLeader)) => {}
-        Ok(Err(err)) => warn!(%name, %err, "a partition does not move yet"),
-        Err(_) => warn!(%name, "a partition does not move yet: no majority of it answers"),
+        Ok(Err(err)) => warn!(%name, %err, "partition move step failed, retrying"),
+        Err(_) => warn!(%name, "partition move step timed out waiting for a quorum, retrying"),
     }
     Step::Waits
 }
 
-/// Nodes or brokers as people write them.
+/// Formats node or broker ids as a comma-separated list.
 pub(crate) fn shown<T: ToString>(nodes: impl IntoIterator<Item = T>) -> String {
     nodes.into_iter().map(|node| node.to_string()).collect::<Vec<_>>().join(",")
 }
 
-/// A partition as people write it.
+/// Displays a partition as `topic/partition`.
 struct Name<'a> {
     topic: &'a str,
     group: GroupId,

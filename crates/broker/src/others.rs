@@ -1,4 +1,4 @@
-//! Connections to the other brokers' internal listeners, for what one broker forwards to another.
+//! Connections to the other brokers' internal listeners, for forwarded calls.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,30 +12,31 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::limits;
 
-/// How long a dial may take.
+/// The timeout for establishing a connection.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A dial that ends later than this was left lying, for it would have timed out.
+/// A connection attempt that completes later than this was not being polled, or it would have timed
+/// out.
 const DIAL_STALE: Duration = Duration::from_secs(3);
 
-/// How often a connection is tried, used or not. On one that silently broke every call would time out,
-/// for as long as the system takes to notice: a quarter of an hour.
+/// The keepalive interval, even for idle connections. Without pings, every call on a silently
+/// broken connection would time out until TCP notices, which takes about 15 minutes.
 const PING_EVERY: Duration = Duration::from_secs(2);
 
-/// How long the answer to a ping may take before the connection is dialed anew.
+/// The timeout for a ping, after which the connection is reestablished.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Connections per address for calls that wait. HTTP/2 holds a call up when its connection has as many
-/// as it may have, so calls that wait must not share one with calls that do not.
+/// The number of connections per address for long polls. HTTP/2 blocks new calls when a connection
+/// reaches its stream limit, so long polls must not share a connection with short calls.
 const WAITING_CONNECTIONS: usize = 4;
 
-// Every call of the group service may wait at the same broker, and as many reads besides.
+// All group calls, and as many reads again, may be long-polling the same broker.
 const _: () = assert!(
     WAITING_CONNECTIONS * limits::INTERNAL_STREAMS_PER_CONNECTION_MAX as usize
         >= 2 * limits::GROUP_CALLS_MAX
 );
 
-/// Connections per address, dialed when they are first used and again when they broke.
+/// A connection pool. Connections are established on first use, and again after they break.
 #[derive(Debug)]
 pub(crate) struct Others {
     connector: Arc<dyn Connector>,
@@ -47,7 +48,7 @@ pub(crate) struct Others {
 struct Links {
     short: Channel,
     waiting: Vec<Channel>,
-    /// Which of `waiting` is next.
+    /// The round-robin position in `waiting`.
     turn: usize,
 }
 
@@ -56,13 +57,12 @@ impl Others {
         Self { connector, links: Mutex::default() }
     }
 
-    /// The connection to `address` for calls that are answered at once.
+    /// The connection to `address` for calls that return promptly.
     pub(crate) fn channel(&self, address: &str) -> io::Result<Channel> {
         self.with(address, |links| links.short.clone())
     }
 
-    /// A connection to `address` for a call that may wait for news before it is answered. Such calls
-    /// take turns among a few connections.
+    /// A connection to `address` for a long poll, chosen round-robin.
     pub(crate) fn waiting_channel(&self, address: &str) -> io::Result<Channel> {
         self.with(address, |links| {
             links.turn = (links.turn + 1) % links.waiting.len();
@@ -70,7 +70,7 @@ impl Others {
         })
     }
 
-    /// Forgets addresses at which no broker is any more.
+    /// Drops the connections to addresses that no longer belong to a broker.
     pub(crate) fn keep(&self, known: impl Fn(&str) -> bool) {
         self.lock().retain(|address, _| known(address));
     }
@@ -102,7 +102,7 @@ impl Others {
             .map_err(|err| io::Error::new(io::ErrorKind::InvalidInput, err))?
             .http2_keep_alive_interval(PING_EVERY)
             .keep_alive_timeout(PING_TIMEOUT)
-            // A call gives up before a ping does: only pings between calls find a dead connection.
+            // Calls time out before a ping does, so only idle pings can detect a dead connection.
             .keep_alive_while_idle(true)
             .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
             .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES);
@@ -115,8 +115,9 @@ impl Others {
     }
 }
 
-/// Dials within [`DIAL_TIMEOUT`]. A channel leaves a dial lying when its call gives up, and the next call gets what came of
-/// it, however much later: that says nothing of the other broker any more, and it is dialed again.
+/// Connects within [`DIAL_TIMEOUT`]. When a call is cancelled, tonic suspends its connection
+/// attempt and gives the result to the next call, however much later. Such a stale result says
+/// nothing about the peer, so this connects again.
 async fn fresh<T, F: Future<Output = io::Result<T>>>(mut dial: impl FnMut() -> F) -> io::Result<T> {
     loop {
         let began = Instant::now();

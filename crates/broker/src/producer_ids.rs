@@ -1,4 +1,4 @@
-//! Producer ids, out of blocks that the metadata group hands to each broker.
+//! Allocates producer ids from blocks that the controller assigns to each broker.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,31 +11,32 @@ use tokio::time::Instant;
 
 use crate::cluster::{Cluster, unexpected};
 
-/// How long a new block may take.
+/// The timeout for allocating a new block.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bits of an id that blocks are counted by: clients take one each time they start, and a thousand a second would use them
-/// up in 35 years.
+/// The low bits of an id, which come from the block counter. Each producer takes an id when it
+/// starts, and 1,000 starts a second would take 35 years to exhaust them.
 const BLOCK_BITS: u32 = 40;
 
-/// Bits of an id in all. What reads JSON keeps no more of a number.
+/// The total bits of an id. JSON parsers that use doubles keep only 53.
 const ID_BITS: u32 = 53;
 
-/// What is left of this broker's block. The rest is lost when it stops; ids are many.
+/// The unused ids in this broker's block. They are discarded when the broker stops, which is
+/// harmless because ids are plentiful.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerIds(Mutex<Range<i64>>);
 
 impl ProducerIds {
-    /// An id that nobody else gets.
+    /// Returns a unique producer id.
     ///
-    /// Brokers that were set back, or recovered with a majority lost, hand out the same blocks once more. So random
-    /// bits, drawn for each block by `entropy`, stand above the block's own.
+    /// After a restore from backup or an unsafe recovery, the controller can assign the same blocks
+    /// again. So the high bits of each block's ids are random, drawn from `entropy`.
     pub(crate) async fn take(
         &self,
         cluster: &Cluster,
         entropy: impl Fn() -> u64,
     ) -> Result<ProducerId, Error> {
-        // Held while a block is fetched: one is enough for all who wait.
+        // Hold the lock while fetching a block, so that concurrent callers share one request.
         let mut left = self.0.lock().await;
         if let Some(id) = left.next() {
             return Ok(ProducerId(id));

@@ -1,15 +1,14 @@
-//! Makes what this broker hosts follow the metadata: opens and creates replicas, follows configs,
-//! deletes what a committed command deleted.
+//! Reconciles the local replicas with the metadata: creates, opens, reconfigures and deletes them.
 //!
 //! Invariants:
 //! - A replica is deleted only because its topic is *deleting* or its partition has *released* this
-//!   node, never because the metadata does not seem to know it.
-//! - A replica is created, and one of a released node deleted, only by news that are newer than this
-//!   broker's start: what it did in an earlier life must not be done again. Those that are there are
-//!   opened without.
-//! - A broker that came back as a new incarnation never pretends to be the one that voted: it is
-//!   another node, which learns first.
-//! - Whoever finds damage steps out and stays out until all that it has lost is back; see `repair`.
+//!   node, never because it is absent from the metadata.
+//! - The broker creates a replica, or deletes a released one, only after it has caught up with the
+//!   metadata since its start. Stale metadata could make it repeat what it did before a restart.
+//!   Existing replicas are opened without waiting.
+//! - A broker that rejoins as a new incarnation is a new Raft node. It starts as a learner, and
+//!   never acts as the voter that it replaced.
+//! - A corrupt replica stays quarantined until all its lost data is restored. See `repair`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -28,23 +27,25 @@ use crate::config::{Config, LimitsConfig};
 use crate::hosted::{Replica, ReplicaState, Takes};
 use crate::{log_names, repair};
 
-/// Replicas opened at a time: new ones share syncs. Fewer: more syncs. More: reads from disk wait longer behind them.
+/// How many replicas are opened concurrently. New replicas share syncs, so a lower value costs more
+/// syncs. A higher one delays disk reads.
 const OPENED_AT_A_TIME: usize = 64;
 
-/// Replicas deleted at a time.
+/// How many replicas are deleted concurrently.
 const DELETED_AT_A_TIME: usize = 16;
 
-/// How many places later than its own a new replica is opened that stands for the first election: the other voters are
-/// to have theirs by then. Fewer: they are asked in vain. More: they wait, and stand themselves.
+/// How many positions a new replica is moved back in the opening order if it starts the first
+/// election, so that the other voters have opened theirs by then. If this is too low, its vote
+/// requests find no replica. If it is too high, the other voters time out and campaign.
 const LEADS_LATER_BY: usize = 192;
 
-/// Pause before what failed is tried again.
+/// The delay before a failed reconciliation is retried.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// How long a report may take.
+/// The timeout for reporting deleted replicas.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Follows the metadata until the node stops.
+/// Reconciles after every metadata change until the broker stops.
 pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
     let mut changes = cluster.machine_changes();
     let mut is_fresh = false;
@@ -69,7 +70,7 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
     }
 }
 
-/// One replica that should be open here.
+/// A replica that should be open on this broker.
 struct Wanted {
     group: GroupId,
     topic: TopicName,
@@ -79,7 +80,7 @@ struct Wanted {
     founding: Founding,
 }
 
-/// Tells whether everything is as it should be; `false`: try again.
+/// Runs one reconciliation. Returns `false` if it is incomplete and must be retried.
 async fn reconcile(
     cluster: &Arc<Cluster>,
     config: &Config,
@@ -88,7 +89,8 @@ async fn reconcile(
 ) -> bool {
     let mut wanted = wanted(cluster, machine);
     let left = if is_fresh {
-        // A topic is known until the last of its replicas is deleted, and its id never comes again.
+        // A topic stays in the metadata until its last replica is deleted, and its id is never
+        // reused.
         let is_gone = |group: GroupId| machine.topic(group.topic).is_none();
         cluster.node.forget(|group| group != GroupId::METADATA && is_gone(group));
         leave(cluster, released(cluster, machine)).await
@@ -106,7 +108,7 @@ async fn reconcile(
     opened && deleted && left
 }
 
-/// Whether a replica is to be created, or deleted that its partition has released.
+/// Whether a replica must be created, or a released one deleted. Both require fresh metadata.
 fn needs_news(cluster: &Cluster, machine: &Machine) -> bool {
     let me = cluster.me;
     machine.live_partitions().any(|(group, partition)| {
@@ -115,7 +117,7 @@ fn needs_news(cluster: &Cluster, machine: &Machine) -> bool {
     })
 }
 
-/// What a partition is told: by its topic's configuration, and by where its replicas are.
+/// Builds a partition's config from its topic's config and its reassignment state.
 fn partition_config(machine: &Machine, group: GroupId) -> Option<PartitionConfig> {
     let (partition, config) = (machine.partition(group)?, machine.topic_config(group.topic)?);
     Some(PartitionConfig {
@@ -129,8 +131,8 @@ fn partition_config(machine: &Machine, group: GroupId) -> Option<PartitionConfig
     })
 }
 
-/// The metadata with all that was changed before somebody asks. A broker may lead partitions while it hears nothing of
-/// the metadata.
+/// Gives the Raft layer up-to-date partition configs on demand. A broker can lead partitions while
+/// it is cut off from the controller, so its local metadata may be stale.
 #[derive(Debug)]
 pub(crate) struct Newest(pub(crate) Weak<Cluster>);
 
@@ -169,7 +171,7 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
     all
 }
 
-/// The order in which to open replicas.
+/// Orders the replicas for opening, delaying those that start the first election.
 fn followers_first(wanted: Vec<Wanted>) -> impl Iterator<Item = Wanted> {
     let mut placed: Vec<_> = wanted.into_iter().enumerate().collect();
     placed.sort_by_key(|(place, wanted)| match wanted.founding {
@@ -179,8 +181,7 @@ fn followers_first(wanted: Vec<Wanted>) -> impl Iterator<Item = Wanted> {
     placed.into_iter().map(|(_, wanted)| wanted)
 }
 
-/// Whether all who hold a replica are members of the group: those that should be, and nobody that has
-/// left it and may come back.
+/// Whether the voters match the assigned replicas, and no removed replica could still return.
 fn is_settled(partition: &Partition) -> bool {
     let voters: BTreeSet<_> = partition.voters.iter().map(|node| node.broker).collect();
     let target: BTreeSet<_> = partition.replicas.iter().copied().collect();
@@ -195,7 +196,7 @@ fn founding(partition: &Partition, me: NodeId) -> Founding {
     }
 }
 
-/// Tells a replica what is wanted of it, and whether it is hosted.
+/// Applies the current config to a hosted replica. Returns `false` if the replica is not hosted.
 fn reconfigure(cluster: &Cluster, wanted: &Wanted) -> bool {
     let Some(replica) = cluster.hosted.find(wanted.group) else { return false };
     replica.set_takes(wanted.takes);
@@ -222,25 +223,26 @@ async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> 
         }
         Err(err @ (RaftError::Quarantined { .. } | RaftError::Log { .. })) => {
             let reason = with_sources(&err);
-            error!(%topic, partition = %group.partition, err = reason, "a replica steps out");
+            error!(%topic, partition = %group.partition, err = reason, "quarantined a replica that failed to open");
             comes_back = matches!(err, RaftError::Quarantined { is_repairable: true, .. });
             ReplicaState::Out(reason)
         }
         Err(err) => {
             let err = with_sources(&err);
-            warn!(%topic, partition = %group.partition, err, "a replica does not open");
+            warn!(%topic, partition = %group.partition, err, "failed to open a replica, retrying");
             return false;
         }
     };
     cluster.hosted.put(Arc::new(Replica::new(group, topic, state, limits, takes)));
     if comes_back {
-        // Not before: it looks for the replica among those that are hosted.
+        // Start the repair only now, because it looks the replica up in `hosted`.
         tokio::spawn(repair::bring_back(Arc::clone(cluster), group));
     }
     true
 }
 
-/// Partitions that have done without this node's replica, and the membership by which they have.
+/// The partitions that have released this node's replica, each with the log index of that
+/// membership.
 fn released(cluster: &Cluster, machine: &Machine) -> Vec<(GroupId, LogIndex)> {
     let has_released = |(_, partition): &(GroupId, &Partition)| {
         partition.has_released(cluster.me)
@@ -273,25 +275,26 @@ async fn leave(cluster: &Arc<Cluster>, groups: Vec<(GroupId, LogIndex)>) -> bool
     let report = Command::ReportLeft { node: cluster.me, groups: gone };
     let reported = cluster.propose(&report, Instant::now() + REPORT_TIMEOUT).await;
     if let Err(err) = &reported {
-        warn!(%err, "deleted replicas are not reported yet");
+        warn!(%err, "failed to report deleted replicas, retrying");
     }
     reported.is_ok() && all
 }
 
-/// Deletes a replica that nobody needs, by the membership at `released` if its group goes on.
+/// Deletes a replica. If its Raft group lives on, `released` is the index of the membership that
+/// removed this node.
 async fn delete_replica(cluster: &Cluster, group: GroupId, released: LogIndex) -> bool {
     cluster.hosted.remove(group);
     match cluster.node.give_up(group, released).await {
         Ok(()) => true,
         Err(err) => {
             let err = with_sources(&err);
-            warn!(%group, err, "a replica is not deleted yet");
+            warn!(%group, err, "failed to delete a replica, retrying");
             false
         }
     }
 }
 
-/// Deletes what deleted topics have left here, and reports it.
+/// Deletes the local replicas of deleted topics, and reports that to the controller.
 async fn delete(cluster: &Arc<Cluster>, machine: &Machine) -> bool {
     let deleting: Vec<_> = machine
         .topics()
@@ -326,7 +329,7 @@ async fn delete(cluster: &Arc<Cluster>, machine: &Machine) -> bool {
     let report = Command::ReportDeleted { node: cluster.me, topics };
     let reported = cluster.propose(&report, Instant::now() + REPORT_TIMEOUT).await;
     if let Err(err) = &reported {
-        warn!(%err, "deletion is not reported yet");
+        warn!(%err, "failed to report a topic deletion, retrying");
     }
     reported.is_ok() && failed.is_empty()
 }

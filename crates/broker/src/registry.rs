@@ -1,4 +1,5 @@
-//! Forms the cluster in the metadata, registers this broker in it, and follows where the others are.
+//! Proposes the command that forms the cluster, registers this broker, and tracks the other
+//! brokers' addresses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,17 +18,17 @@ use crate::formation;
 use crate::identity::Identity;
 use crate::introducer::Introducer;
 
-/// Pause between two tries.
+/// The delay between attempts.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// How long the initial brokers may take to say what they support, before the cluster forms at the lowest
-/// feature level: it can be raised later, and not lowered.
+/// How long to wait for all initial brokers' feature levels. After that the cluster forms at the
+/// lowest level, because a level can be raised later but never lowered.
 const SAY_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long one try may take.
+/// The timeout of one attempt.
 const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a broker tells the others: what to dial, and what it runs.
+/// The addresses and software version that a broker registers.
 #[derive(Clone, Debug)]
 pub(crate) struct Advertised {
     pub(crate) listeners: Vec<(ListenerName, HostPort)>,
@@ -35,7 +36,7 @@ pub(crate) struct Advertised {
 }
 
 impl Advertised {
-    /// How this broker registers.
+    /// Builds this broker's registration.
     pub(crate) fn spec(&self, config: &Config, incarnation: Incarnation) -> BrokerSpec {
         let (id, rack) = (config.broker(), config.rack.clone());
         let software = Some(self.software.clone());
@@ -49,17 +50,17 @@ impl Advertised {
             port: at.port,
         };
         let mut addresses: Vec<_> = self.listeners.iter().map(address).collect();
-        // As the machine keeps them.
+        // The metadata stores addresses sorted, and the two lists are compared.
         addresses.sort();
         addresses
     }
 }
 
-/// Follows the registry until the node stops.
+/// Keeps this broker's registration and its peers' addresses up to date until the broker stops.
 ///
 /// # Errors
-/// One line, when the cluster does not take this broker: its data directory is of an earlier
-/// incarnation, or it does not support the cluster's feature level.
+/// When the cluster rejects this broker: its data directory belongs to an earlier incarnation, or
+/// it does not support the cluster's feature level.
 pub(crate) async fn follow(
     cluster: Arc<Cluster>,
     config: Config,
@@ -90,18 +91,18 @@ pub(crate) async fn follow(
             step(&cluster, &config, &advertised, &machine).await?
         };
         let again_after = if is_done { Duration::MAX } else { AGAIN_AFTER };
-        // What was just done may be news by now.
+        // If the step above has already changed the metadata, this returns immediately.
         if let Ok(Err(_)) = timeout(again_after, changes.changed()).await {
             return Ok(());
         }
     }
 }
 
-/// Whether the metadata are at a level that this broker does not know. One below what it supports may only
-/// mean that it has not caught up.
+/// Fails if the metadata's feature level is newer than this broker supports. An older level is
+/// accepted, because the broker may not have caught up yet.
 ///
 /// # Errors
-/// One line that says so.
+/// A one-line message with both levels.
 pub(crate) fn refuse_newer(
     machine: &Machine,
     levels: FeatureLevels,
@@ -111,7 +112,8 @@ pub(crate) fn refuse_newer(
     if level > levels.max { check_levels(level, levels, me) } else { Ok(()) }
 }
 
-/// Does what is to be done next; `false` when it must be looked at again.
+/// Registers this broker if its registration is missing or outdated. Returns `true` if it was
+/// already up to date.
 async fn step(
     cluster: &Cluster,
     config: &Config,
@@ -136,16 +138,16 @@ async fn step(
             Ok(false)
         }
         Err(err) if err.error_code() == Ok(ErrorCode::InvalidRequest) => {
-            Err(format!("the cluster refuses this broker: {}", err.message))
+            Err(format!("the cluster rejected this broker: {}", err.message))
         }
         Err(err) => {
-            warn!(%err, "not registered yet");
+            warn!(%err, "failed to register this broker, retrying");
             Ok(false)
         }
     }
 }
 
-/// The first command of the cluster, proposed by whoever leads first.
+/// Proposes `FormCluster`, the first metadata command, if this broker is the controller.
 async fn form(
     cluster: &Cluster,
     config: &Config,
@@ -157,7 +159,7 @@ async fn form(
         return Ok(());
     }
     if formation::founding_level(config, introducer)?.is_none() {
-        // Of those that do not answer: they may be down by now.
+        // Repeat the handshakes to learn the missing levels. Those brokers may be down by now.
         formation::others(config, env, introducer).await;
     }
     let level = match formation::founding_level(config, introducer)? {
@@ -165,11 +167,11 @@ async fn form(
         None if begun.elapsed() < SAY_WITHIN => return Ok(()),
         None => {
             let level = introducer.levels().min;
-            warn!(%level, "an initial broker does not say which feature levels it supports");
+            warn!(%level, "an initial broker did not report its feature levels, using the lowest");
             level
         }
     };
-    // The id was written by the broker that formed; it is a UUID, as a topic's.
+    // The forming broker generated the cluster id. It is a UUID, so it parses like a topic id.
     let Ok(TopicId(id)) = cluster.id.parse() else { return Ok(()) };
     let spec = |one: &crate::config::InitialBroker| BrokerSpec {
         id: one.id,
@@ -181,7 +183,7 @@ async fn form(
     let brokers = config.initial_brokers.iter().map(spec).collect();
     let command = Command::FormCluster { cluster: ClusterId(id), level, brokers };
     if let Err(err) = cluster.propose(&command, Instant::now() + TRY_TIMEOUT).await {
-        warn!(%err, "the cluster has not formed yet");
+        warn!(%err, "failed to form the cluster, retrying");
     }
     Ok(())
 }

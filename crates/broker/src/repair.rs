@@ -1,8 +1,7 @@
-//! The way back of a replica that stepped out because its disk is damaged.
+//! Quarantines and repairs corrupt replicas.
 //!
-//! What is found while the replica is open comes from the node's scrubber; what is found when it is
-//! opened comes from `reconcile`. Either way it stays out, is filled up again from its leader, and is
-//! opened anew.
+//! The scrubber finds corruption in open replicas, and `reconcile` finds it when it opens one. In
+//! both cases the replica is quarantined, refetches the lost data from its leader, and is reopened.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,66 +15,68 @@ use tracing::{info, warn};
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::hosted::ReplicaState;
 
-/// Pause before the first further try to fill a replica up, and the longest one.
+/// The initial and maximum delay between repair attempts.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 const AGAIN_AFTER_MAX: Duration = Duration::from_secs(10);
 
-/// Takes replicas out in which damage was found that cannot be mended while they are open; ends with
-/// the node.
+/// Quarantines replicas whose corruption cannot be repaired while they are open. Runs until the
+/// Raft node stops.
 pub(crate) async fn take_out(cluster: Arc<Cluster>) {
-    // Asked for once, when the broker starts.
+    // The receiver can be taken only once, and this task takes it at startup.
     let Some(mut outs) = cluster.node.stepping_out() else { return };
     while let Some(SteppedOut { group, reason, .. }) = outs.recv().await {
         if group == GroupId::METADATA {
-            // Any entry will do, and this one changes nothing.
+            // The metadata log is repaired when its next entry is written, so propose a no-op.
             let nothing = Command::ReportDeleted { node: cluster.me, topics: Vec::new() };
             if let Err(err) = cluster.propose(&nothing, Instant::now() + CATCH_UP_TIMEOUT).await {
-                warn!(%err, reason, "the metadata on this disk stay damaged until they change");
+                warn!(%err, reason, "local metadata log stays corrupt until the next metadata change");
             }
             continue;
         }
         match cluster.node.step_out(group).await {
             Ok(true) => {}
-            // Told twice.
+            // The replica is already quarantined.
             Ok(false) => continue,
             Err(err) => {
-                // Closed all the same; it says why when it is opened.
-                warn!(%group, err = with_sources(&err), "a damaged replica is not marked as such");
+                // The replica is closed anyway, and reopening it reports the corruption.
+                warn!(%group, err = with_sources(&err), "failed to mark a replica as corrupt");
             }
         }
-        warn!(%group, reason, "took a damaged replica out of its group");
-        // Opened again it is refused, and that has it filled up.
+        warn!(%group, reason, "closed a corrupt replica for repair");
+        // `reconcile` now fails to reopen the replica, which starts the repair.
         cluster.hosted.remove(group);
         cluster.reopen.notify_one();
     }
 }
 
-/// Fills a replica up that is out, for as long as it is, and has it opened.
+/// Repairs a quarantined replica, retrying until it succeeds or is deleted, then has it reopened.
 pub(crate) async fn bring_back(cluster: Arc<Cluster>, group: GroupId) {
     let mut pause = AGAIN_AFTER;
     loop {
         sleep(pause).await;
         pause = (pause * 2).min(AGAIN_AFTER_MAX);
         let hosted = cluster.hosted.find(group);
-        // Deleted, with its topic.
+        // The replica was deleted, for example with its topic.
         if hosted.is_none_or(|replica| !matches!(replica.state, ReplicaState::Out(_))) {
             return;
         }
-        // Replicas may have moved while this one was out, and its broker down.
+        // The partition may have moved while this replica was quarantined or its broker was down.
         let news = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await;
         let voters = cluster.machine().partition(group).map(|partition| partition.voters.clone());
         let (Ok(()), Some(voters)) = (news, voters) else {
-            warn!(%group, "a replica stays out: where the others are is not known");
+            warn!(%group, "cannot repair a replica until its current voters are known, retrying");
             continue;
         };
         match cluster.node.refill(group, &voters).await {
             Ok(refilled) => {
-                info!(%group, ?refilled, "a replica comes back");
+                info!(%group, ?refilled, "repaired a quarantined replica");
                 cluster.hosted.remove(group);
                 cluster.reopen.notify_one();
                 return;
             }
-            Err(err) => warn!(%group, err = with_sources(&err), "a replica stays out"),
+            Err(err) => {
+                warn!(%group, err = with_sources(&err), "failed to repair a replica, retrying")
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The two gRPC listeners: which services they show, and within which limits.
+//! The two gRPC listeners, with their services and limits.
 
 use std::convert::Infallible;
 use std::io;
@@ -35,7 +35,8 @@ use crate::lifecycle::LifecycleLayer;
 use crate::limits;
 use crate::services::{Api, ProduceStream, SwitchingRaft, open_fetch};
 
-/// Pause after a connection could not be accepted: most likely there are no file descriptors left.
+/// The delay after a failed accept, which usually means that the process is out of file
+/// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) async fn pause_after_failed_accept() {
@@ -48,8 +49,8 @@ fn builder() -> Server {
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
         .max_frame_size(limits::FRAME_BYTES_MAX)
         .max_concurrent_streams(limits::STREAMS_PER_CONNECTION_MAX)
-        // Clients of a busy broker give up on calls that it has not come to. By default the 20th ends the whole
-        // connection, with every batch that is on its way there.
+        // Clients of a busy broker cancel calls that it has not started yet. By default, 20 such
+        // resets close the connection and fail every batch in flight on it.
         .http2_max_pending_accept_reset_streams(Some(limits::STREAMS_PER_CONNECTION_MAX as usize))
         .http2_max_header_list_size(limits::HEADERS_BYTES_MAX)
         .http2_keepalive_interval(Some(limits::KEEPALIVE_INTERVAL))
@@ -64,7 +65,7 @@ macro_rules! limited {
     };
 }
 
-/// What clients see.
+/// The services of the client listener.
 pub(crate) fn client_router(
     core: &Arc<Core>,
 ) -> Router<Stack<LifecycleLayer, Stack<IntakeLayer, Identity>>> {
@@ -92,7 +93,8 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
 }
 
-/// The streams of `LogService` that carry batches, which go before its generated service: that would copy them.
+/// Routes the `LogService` streams that carry batches around the generated service, which would
+/// copy the batches.
 fn batch_streams(api: &Api) -> Routes {
     let (producing, fetching) = (api.clone(), api.clone());
     let produce = PRODUCE.served_by(limits::MESSAGE_BYTES_MAX, move |requests| {
@@ -105,7 +107,7 @@ fn batch_streams(api: &Api) -> Routes {
     routes.route_service(PRODUCE.path(), produce).route_service(FETCH.path(), fetch).into()
 }
 
-/// Adds the same of `RaftService`.
+/// Adds a zero-copy route for the `RaftService` stream that carries entries.
 fn with_entry_streams(routes: Routes, raft: SwitchingRaft) -> Routes {
     let exchange = EXCHANGE.served_by(limits::RAFT_MESSAGE_BYTES_MAX, move |requests| {
         let server = raft.server();
@@ -114,7 +116,7 @@ fn with_entry_streams(routes: Routes, raft: SwitchingRaft) -> Routes {
     routes.into_axum_router().route_service(EXCHANGE.path(), exchange).into()
 }
 
-/// What the other brokers see.
+/// The services of the internal listener.
 pub(crate) fn internal_router(core: &Arc<Core>, raft: SwitchingRaft) -> Router {
     let api = Arc::new(Api::new(Arc::clone(core), ListenerName::Internal));
     let streams = with_entry_streams(batch_streams(&api), raft.clone());
@@ -133,7 +135,7 @@ pub(crate) fn internal_router(core: &Arc<Core>, raft: SwitchingRaft) -> Router {
         .add_service(ControllerServer(Arc::clone(core)))
 }
 
-/// Serves `router` on `listener` until the broker stops; then lets what is open end.
+/// Serves `router` on `listener` until the broker stops, then waits for open calls to finish.
 pub(crate) async fn serve<L>(
     core: Arc<Core>,
     name: ListenerName,
@@ -158,7 +160,7 @@ pub(crate) async fn serve<L>(
     }
 }
 
-/// How many files this process may have open; `None`: as many as it likes.
+/// The process's open file limit, or `None` if it is unlimited.
 fn allowed_files() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current
 }
@@ -171,7 +173,7 @@ fn connections(
 ) -> impl Stream<Item = io::Result<Guarded>> {
     unfold((core, listener, room), move |(core, mut listener, room)| async move {
         loop {
-            // Beyond the limit nobody is accepted: new connections wait in the system's queue.
+            // At the limit, stop accepting. New connections wait in the listen backlog.
             let permit = Arc::clone(&room).acquire_owned().await.ok()?;
             match listener.accept().await {
                 Ok(io) => {
@@ -180,7 +182,7 @@ fn connections(
                     return Some((Ok(guarded), (core, listener, room)));
                 }
                 Err(err) => {
-                    warn!(%err, listener = %name, "connection was not accepted");
+                    warn!(%err, listener = %name, "failed to accept a connection");
                     pause_after_failed_accept().await;
                 }
             }

@@ -1,5 +1,5 @@
-//! Who takes part in the metadata group: every broker follows it, and one, three or five of them vote,
-//! as many as the cluster's size allows. Only the leader of the group does anything.
+//! Manages the membership of the metadata Raft group. One, three or five brokers are voters,
+//! depending on the cluster's size, and all others are learners. Only the controller acts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,16 +14,18 @@ use tracing::{debug, info, warn};
 use crate::cluster::Cluster;
 use crate::mover::shown;
 
-/// How often it is looked at, whatever was missed: who is alive changes without a word.
+/// How often the membership is checked. Polling is needed because liveness changes do not change
+/// the metadata.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Pause between two steps.
+/// The delay between membership steps.
 const STEP_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long one step may take: a change of members needs a majority.
+/// The timeout of one step. A membership change blocks without a quorum.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Numbers of voters: each is odd, for an even one bears no more losses than the odd one below it.
+/// The allowed numbers of voters. An even number tolerates no more failures than the odd number
+/// below it.
 const SIZES: [usize; 3] = [5, 3, 1];
 
 /// A broker that could vote.
@@ -31,14 +33,14 @@ const SIZES: [usize; 3] = [5, 3, 1];
 struct Candidate {
     node: NodeId,
     rack: Option<String>,
-    /// It has said where it is reached.
+    /// Whether the broker has registered its addresses.
     is_registered: bool,
     is_live: bool,
-    /// Its replicas are to go elsewhere.
+    /// Whether the broker is being drained.
     is_draining: bool,
 }
 
-/// Keeps the members of the metadata group until the node stops.
+/// Maintains the metadata Raft group's membership until the broker stops.
 pub(crate) async fn follow(cluster: Arc<Cluster>) {
     let mut changes = cluster.machine_changes();
     let mut on_the_way = false;
@@ -51,21 +53,21 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
         }
         tokio::select! {
             biased;
-            // An error says that the replica of the metadata has stopped.
+            // An error means that the metadata replica has stopped.
             changed = changes.changed() => if changed.is_err() { return },
             () = cluster.node.cadence().tick(LOOK_EVERY) => {}
         }
     }
 }
 
-/// Takes a step, if there is one to take, and tells whether there may be more.
+/// Takes one membership step if needed. Returns whether more steps may follow.
 async fn step(cluster: &Cluster, on_the_way: bool) -> bool {
     let now = *cluster.metadata.leadership().borrow();
     let machine = cluster.machine();
     if now.role != Role::Leader || !now.ready || machine.cluster().is_none() {
         return false;
     }
-    // What this leader knows is the newest there is: it has applied an entry of its own term.
+    // This leader's metadata is current, because it has applied an entry from its own term.
     let status = cluster.metadata.raft_status();
     let voters: BTreeSet<NodeId> = status.voters.iter().copied().collect();
     let learners: BTreeSet<NodeId> = status.learners.iter().copied().collect();
@@ -73,19 +75,19 @@ async fn step(cluster: &Cluster, on_the_way: bool) -> bool {
     if target == (Target { voters, learners }) {
         if on_the_way {
             let (voters, learners) = (shown(&target.voters), shown(&target.learners));
-            info!(%voters, %learners, "the metadata group has its members");
+            info!(%voters, %learners, "metadata membership change finished");
         }
         return false;
     }
     match timeout(STEP_TIMEOUT, cluster.metadata.step_towards(now.term, &target)).await {
         Ok(Ok(MemberStep::Changed)) => {
             let (voters, learners) = (shown(&target.voters), shown(&target.learners));
-            debug!(%voters, %learners, "the metadata group came one step closer to its members");
+            debug!(%voters, %learners, "metadata membership change made progress");
         }
-        Ok(Ok(step)) => debug!(?step, "the metadata group is on its way"),
+        Ok(Ok(step)) => debug!(?step, "metadata membership change is waiting"),
         Ok(Err(MemberError::NotLeader)) => return false,
-        Ok(Err(err)) => warn!(%err, "the metadata group does not get its members yet"),
-        Err(_) => warn!("the metadata group does not get its members yet: no majority answers"),
+        Ok(Err(err)) => warn!(%err, "metadata membership change failed, retrying"),
+        Err(_) => warn!("metadata membership change timed out waiting for a quorum, retrying"),
     }
     true
 }
@@ -102,17 +104,17 @@ fn candidates(cluster: &Cluster, machine: &Machine) -> Vec<Candidate> {
     machine.brokers().map(candidate).collect()
 }
 
-/// The members that the group should have, which has these `voters` now.
+/// Computes the target membership from the current `voters`.
 ///
-/// Who votes goes on to vote, alive or not, for as long as it is in the cluster and there are not too
-/// many. Others are added only while they are alive, and only as many as make the number odd. A broker
-/// that is being drained votes only where fewer than three others could, or one of them is gone.
+/// A voter stays a voter, even if it is down, unless it has left the cluster or there are too many.
+/// Only live brokers are promoted, and only up to an odd number of voters. A draining broker votes
+/// only if fewer than three others can, or in place of a voter that is down.
 fn target(brokers: &[Candidate], voters: &BTreeSet<NodeId>) -> Target {
     let votes = |one: &&Candidate| voters.contains(&one.node);
     let (mut kept, others): (Vec<&Candidate>, Vec<&Candidate>) = brokers.iter().partition(votes);
     let could = |one: &&Candidate| one.is_registered && one.is_live && !one.is_draining;
     let mut fresh: Vec<&Candidate> = others.into_iter().filter(could).collect();
-    // Too many: those that are gone are let go first, then the newest.
+    // If there are too many voters, demote dead brokers first, then those with the highest ids.
     kept.sort_by_key(|one| (!one.is_live, one.node));
     let all = kept.len() + fresh.len();
     let (draining, mut chosen): (Vec<&Candidate>, Vec<&Candidate>) =
@@ -140,7 +142,8 @@ fn target(brokers: &[Candidate], voters: &BTreeSet<NodeId>) -> Target {
     Target { voters, learners }
 }
 
-/// Which of `fresh` stands in the rack with the fewest voters; without a rack it is its own.
+/// The index of the broker in `fresh` whose rack has the fewest voters. A broker without a rack
+/// counts as its own rack.
 fn next_by_rack(chosen: &[&Candidate], fresh: &[&Candidate]) -> usize {
     let mut used: BTreeMap<&str, usize> = BTreeMap::new();
     for rack in chosen.iter().filter_map(|one| one.rack.as_deref()) {
@@ -149,7 +152,7 @@ fn next_by_rack(chosen: &[&Candidate], fresh: &[&Candidate]) -> usize {
     let voters_there =
         |one: &Candidate| one.rack.as_deref().and_then(|rack| used.get(rack)).copied().unwrap_or(0);
     let at = (0..fresh.len()).min_by_key(|at| (voters_there(fresh[*at]), fresh[*at].node));
-    at.expect("there is one to take")
+    at.expect("there is at least one candidate")
 }
 
 #[cfg(test)]
@@ -173,7 +176,7 @@ mod tests {
         Candidate { rack: Some(rack.to_owned()), ..broker(id) }
     }
 
-    /// Ids of the voters and learners that should be, when these vote now.
+    /// Returns the ids of the target voters and learners, given the current voters.
     fn of(brokers: &[Candidate], voters: &[u32]) -> (Vec<u32>, Vec<u32>) {
         let voters = voters.iter().map(|id| NodeId::new(*id, 1)).collect();
         let target = target(brokers, &voters);
@@ -206,7 +209,7 @@ mod tests {
         assert_eq!(of(&five, &[1, 2, 3, 4, 5]), (vec![1, 2, 3, 4, 5], vec![]));
         let four = [broker(1), dead(2), broker(3), broker(4)];
         assert_eq!(of(&four, &[1, 2, 3, 4]), (vec![1, 3, 4], vec![2]));
-        // It has an id and has not been heard of.
+        // Broker 3 has an id but has not registered.
         let silent = Candidate { is_registered: false, ..broker(3) };
         assert_eq!(of(&[broker(1), broker(2), silent], &[1]), (vec![1], vec![2]));
     }
@@ -220,7 +223,7 @@ mod tests {
         assert_eq!(of(&four, &[1, 2, 3]), (vec![1, 3, 4], vec![2]));
         assert_eq!(of(&[drained(1), broker(2)], &[1]), (vec![2], vec![1]));
         assert_eq!(of(&[drained(1)], &[1]), (vec![1], vec![]));
-        // It is alive, and others are not.
+        // Live draining brokers replace dead voters.
         let gone = [drained(1), drained(2), broker(3), dead(4), dead(5)];
         assert_eq!(of(&gone, &[1, 2, 3, 4, 5]), (vec![1, 2, 3], vec![4, 5]));
         let one_gone = [drained(1), drained(2), broker(3), broker(4), dead(5)];

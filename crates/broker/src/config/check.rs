@@ -1,4 +1,4 @@
-//! The relations between values, checked once.
+//! Checks that config values are consistent with each other.
 
 use super::{Config, ConfigError};
 use crate::limits;
@@ -17,16 +17,17 @@ fn problem(config: &Config) -> Option<String> {
         .or_else(|| timings(config))
 }
 
-/// Either the brokers that form the cluster are named, or some of one that is there.
+/// Exactly one of `initial_brokers` and `seeds` must be set.
 fn members(config: &Config) -> Option<String> {
     match (config.initial_brokers.is_empty(), config.seeds.is_empty()) {
         (true, true) => Some(
-            "initial_brokers and seeds are both missing: give the brokers that form a cluster, or \
-             the internal addresses of some whose cluster this one joins"
+            "initial_brokers and seeds are both missing: set initial_brokers to form a new \
+             cluster, or seeds to join an existing one"
                 .to_owned(),
         ),
         (false, false) => Some(
-            "initial_brokers and seeds are both given: a broker forms a cluster or joins one"
+            "initial_brokers and seeds are both set: keep initial_brokers to form a new cluster, \
+             or seeds to join an existing one"
                 .to_owned(),
         ),
         (false, true) => initial_brokers(config),
@@ -36,19 +37,19 @@ fn members(config: &Config) -> Option<String> {
 
 fn seeds(config: &Config) -> Option<String> {
     let undialable = config.seeds.iter().any(|seed| seed.port == 0 || seed.is_unspecified());
-    undialable.then(|| "seeds must be addresses that can be dialed".to_owned())
+    undialable.then(|| "seeds must not contain a wildcard address or port 0".to_owned())
 }
 
 fn initial_brokers(config: &Config) -> Option<String> {
     let brokers = &config.initial_brokers;
     let Some(id) = config.broker_id else {
         return Some(
-            "broker_id is missing: give the number of this broker in initial_brokers".to_owned(),
+            "broker_id is missing: set it to this broker's id in initial_brokers".to_owned(),
         );
     };
     if ![1, 3, 5].contains(&brokers.len()) {
         return Some(format!(
-            "initial_brokers lists {} brokers, 1, 3 or 5 are allowed: they vote on the metadata",
+            "initial_brokers lists {} brokers, but must list 1, 3 or 5 to form the metadata quorum",
             brokers.len()
         ));
     }
@@ -61,7 +62,7 @@ fn initial_brokers(config: &Config) -> Option<String> {
         return Some(format!("initial_brokers lists address {} twice", pair[0]));
     }
     if brokers.iter().any(|broker| broker.id.0 == 0 || broker.address.port == 0) {
-        return Some("initial_brokers needs ids and ports above 0".to_owned());
+        return Some("ids and ports in initial_brokers must be greater than 0".to_owned());
     }
     if !brokers.iter().any(|broker| broker.id.0 == id) {
         return Some(format!(
@@ -86,13 +87,13 @@ fn listeners(config: &Config) -> Option<String> {
         let advertised = one.advertised.as_ref();
         if advertised.is_some_and(|to| to.port == 0 || to.is_unspecified()) {
             return Some(format!(
-                "listener.{name}.advertised must be an address that others can dial"
+                "listener.{name}.advertised must not be a wildcard address or have port 0"
             ));
         }
         let told_by_initial_brokers = *name == "internal" && config.seeds.is_empty();
         if !told_by_initial_brokers && advertised.is_none() && one.bind.is_unspecified() {
             return Some(format!(
-                "listener.{name}.advertised is missing: nobody can dial {}",
+                "listener.{name}.advertised is missing: it is required with the wildcard address {}",
                 one.bind
             ));
         }
@@ -177,15 +178,15 @@ mod tests {
         check(|c| c.initial_brokers[1].id = BrokerId(1), "broker 1 twice");
         check(|c| c.initial_brokers[2].address.port = 1, "address h:1 twice");
         check(|c| c.broker_id = Some(7), "add 7@host:port");
-        check(|c| c.broker_id = None, "give the number of this broker in initial_brokers");
+        check(|c| c.broker_id = None, "set it to this broker's id in initial_brokers");
         check(|c| c.initial_brokers.clear(), "are both missing");
         let seed = HostPort { host: "h".to_owned(), port: 7171 };
-        check(|c| c.seeds.push(seed.clone()), "are both given");
+        check(|c| c.seeds.push(seed.clone()), "are both set");
         let joins = |seeds: &[&str]| {
             let seeds = seeds.iter().map(|seed| seed.parse().unwrap()).collect();
             move |c: &mut Config| (c.initial_brokers, c.seeds) = (Vec::new(), seeds)
         };
-        check(joins(&["h:7171", "0.0.0.0:7171"]), "can be dialed");
+        check(joins(&["h:7171", "0.0.0.0:7171"]), "seeds must not contain a wildcard address");
         check(
             |c| {
                 joins(&["h:7171"])(c);
@@ -196,7 +197,7 @@ mod tests {
         check(|c| c.listener.http.bind.port = 7071, "are both 127.0.0.1:7071");
         check(
             |c| c.listener.client.bind.host = "0.0.0.0".to_owned(),
-            "nobody can dial 0.0.0.0:7071",
+            "wildcard address 0.0.0.0:7071",
         );
         check(
             |c| c.limits.in_flight_bytes = ByteSize::mib(1),

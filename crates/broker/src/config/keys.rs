@@ -1,35 +1,35 @@
-//! The table of all keys: type, bounds, and what breaks when a value is wrong.
+//! The table of config keys, with the type, bounds and description of each.
 
 use super::Config;
 use super::values::Value;
 
-/// One key of the configuration.
+/// A config key.
 pub(super) struct Key {
-    /// Its name, sections joined by dots.
+    /// The full name, with sections joined by dots.
     pub(super) name: &'static str,
-    /// How its value is written.
+    /// The name of the value's type.
     pub(super) kind: &'static str,
-    /// More about the syntax, for the error when a value is refused.
+    /// A syntax hint for the error when a value is rejected.
     pub(super) hint: Option<&'static str>,
-    /// The least and the most, where there are bounds.
+    /// The inclusive minimum and maximum, if any.
     pub(super) bounds: Option<(&'static str, &'static str)>,
-    /// Whether it must be given.
+    /// Whether the key must be set.
     pub(super) required: bool,
-    /// What it is, and what goes wrong when it is wrong.
+    /// The description, including the effects of a bad value.
     pub(super) text: &'static str,
-    /// Takes a value; `false` when it is not of the type or not within the bounds.
+    /// Parses and stores a value. Returns `false` if it is malformed or out of bounds.
     pub(super) put: fn(&mut Config, &str) -> bool,
-    /// The value it has.
+    /// Formats the current value.
     pub(super) show: fn(&Config) -> String,
 }
 
 impl Key {
-    /// The environment variable.
+    /// The environment variable that overrides this key.
     pub(super) fn variable(&self) -> String {
         format!("TIDELOG_{}", self.name.replace('.', "_").to_uppercase())
     }
 
-    /// What is allowed, for a person.
+    /// Describes the allowed values, for error messages.
     pub(super) fn allowed(&self) -> String {
         match self.bounds {
             Some((least, most)) => format!("a {} from {least} to {most}", self.kind),
@@ -38,7 +38,7 @@ impl Key {
     }
 }
 
-/// The key of this name.
+/// Looks up a key by name.
 pub(super) fn find(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.name == name)
 }
@@ -87,91 +87,91 @@ use std::path::PathBuf;
 
 keys! {
     "broker_id": Option<u32> = broker_id in "1" to "2147483647";
-    "The broker's number, unique in the cluster. Two brokers with one number: the second is refused. Left out beside `seeds`: the cluster gives one that nobody ever had, which stays in `data_dir`; a disk that is not mounted then looks like a new broker."
+    "The broker's id, unique in the cluster. A second broker with the same id is rejected. With `seeds` you can omit it: the cluster then assigns an id that was never used, and the broker stores it in `data_dir`. In that case a broker whose disk is not mounted joins as a new broker."
     "data_dir": PathBuf = data_dir, required;
-    "Where everything of this broker lies, relative to the working directory. Another broker's directory is refused."
+    "The directory for all of this broker's data, relative to the working directory. The broker refuses to start on another broker's directory."
     "rack": Option<String> = rack;
-    "Where the broker stands: replicas of a partition are spread over racks. Left out or wrong: one rack may hold them all."
+    "The broker's rack or availability zone. A partition's replicas are spread across racks. If this is unset or wrong, one rack may hold all replicas."
     "initial_brokers": Vec<InitialBroker> = initial_brokers;
-    "The 1, 3 or 5 brokers that form the cluster, equal on all of them, with their internal addresses. A broker whose list differs is refused. This or `seeds` must be given."
+    "The ids and internal addresses of the 1, 3 or 5 brokers that form a new cluster. The list must be the same on all of them, and a broker with a different list is rejected. Set either this or `seeds`."
     "seeds": Vec<HostPort> = seeds;
-    "Internal addresses of brokers of a cluster that is there, which this broker joins: it needs one that answers. Wrong: it waits."
+    "Internal addresses of brokers in an existing cluster that this broker joins. The broker waits until at least one of them responds."
     "listener.client.bind": HostPort = listener.client.bind;
-    "Where clients are served. Not reachable from where they run: they cannot connect."
+    "The address on which the broker serves clients. It must be reachable from where they run."
     "listener.client.advertised": Option<HostPort> = listener.client.advertised;
-    "What clients are told to dial; `bind` when left out. Wrong: clients reach the first broker and no other."
+    "The address that clients are told to connect to. Defaults to `bind`. If it is wrong, clients can bootstrap but cannot reach the other brokers."
     "listener.internal.bind": HostPort = listener.internal.bind;
-    "Where the other brokers are served. Not reachable for them: this broker counts as dead."
+    "The address on which the broker serves other brokers. If they cannot reach it, they consider this broker dead."
     "listener.internal.advertised": Option<HostPort> = listener.internal.advertised;
-    "What the other brokers dial; this broker's address in `initial_brokers`, or else `bind`, when left out. Wrong: it drops out of all its groups."
+    "The address that other brokers connect to. Defaults to this broker's address in `initial_brokers`, or else to `bind`. If it is wrong, the broker drops out of all its Raft groups."
     "listener.http.bind": HostPort = listener.http.bind;
-    "Where `/metrics`, `/healthz` and `/readyz` are served. Open to the world: so are the metrics."
+    "The address that serves `/metrics`, `/healthz` and `/readyz`. Anyone who can reach it can read the metrics."
     "listener.http.advertised": Option<HostPort> = listener.http.advertised;
-    "What monitoring is told to dial; `bind` when left out."
+    "The HTTP address that is advertised to monitoring tools. Defaults to `bind`."
     "limits.in_flight_bytes": ByteSize = limits.in_flight_bytes in "1MiB" to "64GiB";
-    "Batches that wait for their ack, over all partitions. Too small: producers are told to slow down. Too large: memory."
+    "The memory for produced batches that are waiting for an ack, across all partitions. When it is full, producers are told to back off. A higher value uses more memory."
     "limits.in_flight_bytes_per_partition": ByteSize = limits.in_flight_bytes_per_partition in "1MiB" to "64GiB";
-    "The same for one partition, so that one without a quorum does not use up the whole. Too small: a busy partition is slowed down."
+    "The share of `limits.in_flight_bytes` that one partition may use, so that a partition without a quorum cannot use all of it. A low value limits the throughput of busy partitions."
     "limits.partition_rate_max": ByteSize = limits.partition_rate_max in "0B" to "10GiB";
-    "Bytes per second that one partition takes at most; beyond, acks come up to a second later, then producers are told to slow down. 0: as fast as it goes. Too small: producers wait. Too large: a hot partition keeps the acks of others waiting."
+    "The maximum produce rate of one partition, in bytes per second, or 0 for no limit. Above it, acks are delayed by up to a second, and then producers are told to back off. Without a limit, a hot partition can delay acks for the others."
     "limits.bulk_write_bytes": ByteSize = limits.bulk_write_bytes in "0B" to "64GiB";
-    "With so many bytes on their way to its replicas a partition sends no more while other partitions of the broker take small writes; 0: it does not give way. Too small: a busy partition is slow, the more so the further its replicas are apart. Too large: it keeps the acks of others waiting."
+    "The most bytes that a partition may have in flight to its replicas while other partitions on the broker receive small writes. 0 disables this throttle. A low value slows busy partitions, especially when replicas are far apart. A high value delays acks for the other partitions."
     "limits.fetch_bytes": ByteSize = limits.fetch_bytes in "1MiB" to "64GiB";
-    "Batches read for consumers that have not taken them yet. Too small: smaller answers. Too large: memory."
+    "The memory for batches that were read for consumers but not sent yet. When it runs low, fetch responses get smaller. A higher value uses more memory."
     "limits.receive_bytes": ByteSize = limits.receive_bytes in "1MiB" to "64GiB";
-    "Messages of clients that have not arrived whole, and long answers that clients have not taken; beyond, they are refused with `RESOURCE_EXHAUSTED`. Too small: large batches are refused while others arrive. Too large: memory."
+    "The memory for partially received requests and for large responses that clients have not read yet. When it is full, calls fail with `RESOURCE_EXHAUSTED`. A low value rejects large batches that arrive concurrently. A higher value uses more memory."
     "limits.connections": u32 = limits.connections in "16" to "100000";
-    "Connections of the client listener; beyond, new ones wait. Too small: clients time out. Too large: memory and file descriptors."
+    "The maximum number of client connections. Further connections wait to be accepted and may time out. A higher value uses more memory and file descriptors."
     "limits.calls": u32 = limits.calls in "16" to "1000000";
-    "Calls of all clients at a time, streams among them; beyond, new ones are refused with `RESOURCE_EXHAUSTED`. Too small: clients are refused. Too large: memory."
+    "The maximum number of concurrent client calls, including streams. Further calls fail with `RESOURCE_EXHAUSTED`. A higher value uses more memory."
     "limits.fetch_streams": u32 = limits.fetch_streams in "1" to "100000";
-    "Fetch streams of the broker; beyond, new ones are refused with `RESOURCE_EXHAUSTED`. Too large: memory."
+    "The maximum number of open fetch streams. Further streams fail with `RESOURCE_EXHAUSTED`. A higher value uses more memory."
     "raft.heartbeat": Span = raft.heartbeat in "10ms" to "1s";
-    "Pause between a leader's heartbeats in a partition that is in use. Too small: many partitions cost CPU. Too large: a leader that is cut off serves longer than 2 s, or stops serving for one lost answer."
+    "The interval between a leader's heartbeats in an active partition. A short interval costs CPU with many partitions. With a long one, an isolated leader keeps serving for more than 2 s, or a leader stops serving after one lost response."
     "raft.election_min": Span = raft.election_min in "50ms" to "60s";
-    "Shortest election timeout, for what the brokers do not find out by their probes. Too small: a busy machine loses leaders. Too large: a replica that failed alone is replaced late."
+    "The minimum election timeout. It applies to failures that the probes between brokers do not detect. If it is too short, a busy machine loses leaderships. If it is too long, failover is slow when a single replica fails."
     "raft.election_max": Span = raft.election_max in "100ms" to "120s";
-    "Longest election timeout. Too close to the shortest: candidates collide."
+    "The maximum election timeout. If it is too close to the minimum, candidates split the vote."
     "raft.probe": Span = raft.probe in "10ms" to "10s";
-    "Pause between two probes of another broker. Too small: CPU. Too large: a dead broker is noticed late."
+    "The interval between liveness probes of each other broker. A short interval costs CPU. A long one delays the detection of a dead broker."
     "raft.probe_missed": Span = raft.probe_missed in "50ms" to "60s";
-    "Silence after which a broker counts as dead. Too small: a busy machine loses leaders. Too large: a frozen broker is missed late."
+    "How long a broker may fail to answer probes before it is considered dead. If this is too short, a busy machine loses leaderships. If it is too long, failover from a frozen broker is slow."
     "raft.sleep_after": Span = raft.sleep_after in "0ms" to "1h";
-    "How long nothing must have been written to a partition until it costs no heartbeats; `0ms`: never. Too short: partitions that are written to now and then wait a round trip each time. Too long: idle partitions cost CPU."
+    "How long a partition must go without writes before it quiesces and stops sending heartbeats. `0ms` disables quiescing. If this is too short, occasional writes each wait an extra round trip. If it is too long, idle partitions cost CPU."
     "storage.flush_threads": u32 = storage.flush_threads in "1" to "64";
-    "Threads that write and fsync. Too few: acks wait for each other. Too many: nothing gained."
+    "The number of threads that write and fsync logs. With too few, acks queue behind each other. Extra threads bring no gain."
     "storage.read_threads": u32 = storage.read_threads in "1" to "64";
-    "Threads that read what is not in memory. Too few: consumers that lag wait for each other."
+    "The number of threads that read from disk. With too few, lagging consumers queue behind each other."
     "storage.read_rate_max": ByteSize = storage.read_rate_max in "0B" to "10GiB";
-    "Bytes per second that consumers get at most of what is not in `storage.tail_cache`, all together; 0: as fast as it goes. Too small: who lags stays behind, below what is produced for ever. Too large: a replay keeps acks waiting."
+    "The maximum rate at which all consumers together read data that is not in `storage.tail_cache`, in bytes per second, or 0 for no limit. If this is below the produce rate, lagging consumers never catch up. If it is too high, a replay delays acks."
     "storage.read_percent": u32 = storage.read_percent in "1" to "100";
-    "Of the time, in percent, that such reads of fetch streams take all together while the broker takes small writes; 100: they do not give way. Each may still read twice as fast as its partition grows. Too small: a replay takes long. Too large: it keeps acks waiting."
+    "The percentage of time that fetch streams together may spend reading from disk while the broker receives small writes. 100 disables this throttle. Each stream may still read twice as fast as its partition grows. A low value slows replays, and a high one delays acks."
     "storage.tail_cache": ByteSize = storage.tail_cache in "1MiB" to "64GiB";
-    "Recent entries kept in memory, over all partitions. Too small: consumers and followers read the disk. Too large: memory."
+    "The size of the in-memory cache of recent entries, across all partitions. If it is too small, consumers and followers read from disk. A higher value uses more memory."
     "storage.commands_segment": ByteSize = storage.commands_segment in "4KiB" to "1GiB";
-    "Size at which the logs of the metadata and of the coordinators of groups begin a new segment, with a snapshot. Too small: snapshots over and over. Too large: a start takes long."
+    "The segment size of the metadata log and the group coordinators' logs. Each new segment starts with a snapshot. A small value causes frequent snapshots, and a large one slows startup."
     "storage.free_min": ByteSize = storage.free_min in "0B" to "1024GiB";
-    "Free bytes on the disk of `data_dir` below which the broker takes no records, until there are more; reads, deletions and the metadata go on. Too small: the disk fills up all the same, and replicas stop. 0 turns it off."
+    "The broker rejects records while the disk of `data_dir` has less free space than this. Reads, deletions and metadata changes continue. 0 disables the check. If the value is too low, the disk can still fill up, which stops replicas."
     "storage.clean_every": Span = storage.clean_every in "100ms" to "10m";
-    "Pause between two looks for segments that retention or trimming has given up. Too short: CPU. Too long: disks hold what nobody needs."
+    "The interval between checks for segments that retention or trimming allows to be deleted. A short interval costs CPU, and a long one frees disk space late."
     "storage.spares_max": u32 = storage.spares_max in "0" to "1024";
-    "Files of deleted segments that a busy partition keeps to write over, for six rounds of `storage.clean_every`; 0: none, which suits file systems that copy on write. Too few: writes and syncs take longer. Too many: disk."
+    "The most deleted segment files that a busy partition keeps for reuse. Each is kept for six intervals of `storage.clean_every`. 0 disables recycling, which suits copy-on-write file systems. A low value slows writes and syncs, and a high one uses more disk space."
     "storage.scrub_every": Span = storage.scrub_every in "1s" to "365d";
-    "Within this time every byte is read again to find what has rotted. Too short: disk reads. Too long: rot in one copy may meet rot in another."
+    "The period in which the scrubber rereads all data to detect corruption. A short period costs disk reads. With a long one, a second replica may become corrupt before the first is repaired."
     "storage.scrub_rate_max": ByteSize = storage.scrub_rate_max in "0B" to "10GiB";
-    "Bytes per second that are read for it at most; 0 turns it off, and rot is found by whoever reads it."
+    "The maximum read rate of the scrubber, in bytes per second. 0 disables scrubbing, so corruption is detected only when the data is read."
     "storage.compact_rate_max": ByteSize = storage.compact_rate_max in "0B" to "10GiB";
-    "Bytes per second that are read to compact logs at most; 0 turns it off. Too small: compacted topics hold much that is superseded. Too large: producers and consumers wait."
+    "The maximum read rate of log compaction, in bytes per second. 0 disables compaction. If the rate is too low, compacted topics keep many superseded records. If it is too high, producers and consumers see more latency."
     "storage.compact_keys": ByteSize = storage.compact_keys in "1MiB" to "16GiB";
-    "Keys held in memory while a log is compacted, in bytes with what goes around them. Too small: a log with more keys than fit is read more than once. Too large: memory."
+    "The memory for keys during log compaction, including overhead. A log whose keys do not fit is compacted in several passes. A higher value uses more memory."
     "replicas.move_rate_max": ByteSize = replicas.move_rate_max in "0B" to "10GiB";
-    "Bytes per second that this broker sends to replicas that join, at most; 0: as fast as it goes. Too small: moves take long, below what is produced for ever. Too large: producers and consumers wait."
+    "The maximum rate at which this broker sends data to new replicas, in bytes per second, or 0 for no limit. If this is below the produce rate, moves never finish. If it is too high, producers and consumers see more latency."
     "replicas.rebuild_after": Span = replicas.rebuild_after in "0ms" to "365d";
-    "How long a broker may be gone until its replicas are made anew on others; `0ms`: for ever. Too short: a restart that takes long moves everything."
+    "How long a broker may be down before its replicas are rebuilt on other brokers. `0ms` disables rebuilding. If this is too short, a slow restart moves all of the broker's replicas."
     "groups.coordinators": u32 = groups.coordinators in "1" to "1000";
-    "Raft groups that consumer groups are spread over; fixed when the first group is made. Too few: busy groups share a leader. Too many: idle CPU."
+    "The number of group coordinators: the Raft groups that consumer groups are spread across. It is fixed when the first consumer group is created. With too few, busy groups share a leader. With too many, idle coordinators cost CPU."
     "log.level": LogLevel = log.level;
-    "How much is logged; can be changed while the broker runs. `debug` writes a line per request."
+    "The log level. It can be changed while the broker runs. `debug` logs a line per request."
     "log.format": LogFormat = log.format;
-    "How log lines are written."
+    "The format of log lines."
 }

@@ -8,12 +8,12 @@ use super::keys::{self, KEYS, Key};
 use super::text::read_text;
 use super::variables::is_service_link;
 
-/// What is wrong with a configuration, in one line.
+/// An invalid configuration. It displays as one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    /// The file or variable.
+    /// The file or environment variable that contains the error.
     pub place: String,
-    /// What is wrong there, and what is allowed.
+    /// What is wrong, and which values are allowed.
     pub problem: String,
 }
 
@@ -107,14 +107,15 @@ impl Loading {
                 .put(key, value)
                 .map_err(|()| wrong(not_allowed(key, &format!("{value:?}"))));
         }
-        // Other variables of ours belong to the command line; those of our sections are mistakes.
+        // An unknown variable in a config section is a mistake. Other variables may belong to the
+        // CLI.
         let of_a_section = KEYS
             .iter()
             .filter_map(|key| key.name.split_once('.'))
             .any(|(section, _)| name.starts_with(&format!("TIDELOG_{}_", section.to_uppercase())));
         if of_a_section && !is_service_link(name) {
             return Err(wrong(
-                "is no key of the configuration; docs/config.md lists them".to_owned(),
+                "unknown config key; see docs/config.md for the valid keys".to_owned(),
             ));
         }
         Ok(())
@@ -142,7 +143,7 @@ fn is_section(name: &str) -> bool {
     KEYS.iter().any(|key| key.name.strip_prefix(name).is_some_and(|rest| rest.starts_with('.')))
 }
 
-/// The value as the environment would write it.
+/// Converts a TOML value to the text form that its environment variable would have.
 fn as_text(value: &toml::Value) -> Option<String> {
     match value {
         toml::Value::String(text) => Some(text.clone()),
@@ -168,9 +169,9 @@ fn unknown(name: &str) -> String {
         .filter(|known| known.rsplit_once('.').map_or("", |(of, _)| of) == section)
         .collect();
     if near.is_empty() {
-        return format!("unknown section or key {name:?}; docs/config.md lists all");
+        return format!("unknown section or key {name:?}; see docs/config.md for the valid keys");
     }
-    format!("unknown key {name:?}, known here are {}", near.join(", "))
+    format!("unknown key {name:?}, expected one of {}", near.join(", "))
 }
 
 #[cfg(test)]
@@ -271,17 +272,17 @@ mod tests {
         check(
             &format!("{MINIMAL}[log]\nlevle = \"info\"\n"),
             &[],
-            "node.toml: unknown key \"log.levle\", known here are log.level, log.format",
+            "node.toml: unknown key \"log.levle\", expected one of log.level, log.format",
         );
         check(
             &format!("{MINIMAL}[lgo]\nlevel = \"info\"\n"),
             &[],
-            "node.toml: unknown key \"lgo\", known here are broker_id, data_dir, rack, initial_brokers, seeds",
+            "node.toml: unknown key \"lgo\", expected one of broker_id, data_dir, rack, initial_brokers, seeds",
         );
         check(
             MINIMAL,
             &[("TIDELOG_LIMITS_CONECTIONS", "1")],
-            "environment variable TIDELOG_LIMITS_CONECTIONS: is no key of the configuration; docs/config.md lists them",
+            "environment variable TIDELOG_LIMITS_CONECTIONS: unknown config key; see docs/config.md for the valid keys",
         );
         check(
             MINIMAL,

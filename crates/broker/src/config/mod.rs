@@ -1,9 +1,9 @@
-//! The configuration of a broker: one TOML file, each key also an environment variable.
+//! A broker's configuration: one TOML file, in which every key also has an environment variable.
 //!
-//! [`keys`] is the one table of all keys: reading, showing and the reference in `docs/config.md`
-//! follow it. Environment beats file beats default. Unknown keys are refused, values are checked
-//! against their bounds one by one and then against each other, and an error is one line: where it
-//! was written, the key, what is allowed.
+//! The table in `keys` drives parsing, printing and the reference in `docs/config.md`. The
+//! environment overrides the file, which overrides the defaults. Unknown keys are rejected. Each
+//! value is checked against its bounds, and then against the other values. An error is one line
+//! that names the source, the key and the allowed values.
 
 mod check;
 mod keys;
@@ -29,36 +29,38 @@ pub use units::{DURATION_UNITS, SIZE_UNITS, UnitError, parse_duration, parse_siz
 pub use values::{ByteSize, HostPort, InitialBroker, LogFormat, LogLevel, Span};
 pub use variables::{UnknownVariable, unknown_variables};
 
-/// The whole configuration.
+/// A broker's configuration. `docs/config.md` describes each key in detail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Config {
-    /// The broker's number, unique in the cluster; the cluster gives one to a broker that joins without.
+    /// The broker's id, unique in the cluster. If a joining broker has none, the cluster assigns
+    /// one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub broker_id: Option<u32>,
-    /// Where everything of this broker lies; relative to the working directory.
+    /// The directory for all of this broker's data, relative to the working directory.
     pub data_dir: PathBuf,
-    /// Where the broker stands; replicas of a partition are spread over racks.
+    /// The broker's rack. A partition's replicas are spread across racks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
-    /// The brokers that form the cluster, this one among them, sorted by id; empty when it joins one.
+    /// The brokers that form a new cluster, including this one, sorted by id. Empty if `seeds` is
+    /// set.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub initial_brokers: Vec<InitialBroker>,
-    /// Internal listeners of brokers whose cluster this one joins; empty when it forms one.
+    /// Internal addresses of brokers in the cluster to join. Empty if `initial_brokers` is set.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub seeds: Vec<HostPort>,
     /// The three listeners.
     pub listener: Listeners,
-    /// What a broker's clients may use up.
+    /// Limits on the resources that clients can use.
     pub limits: LimitsConfig,
-    /// Timings of replication.
+    /// Raft and failure detection timeouts.
     pub raft: RaftConfig,
-    /// Threads and memory of the storage.
+    /// Storage threads, caches and background work.
     pub storage: StorageConfig,
-    /// Where replicas are.
+    /// Replica moves and rebuilds.
     pub replicas: ReplicasConfig,
     /// Consumer groups.
     pub groups: GroupsConfig,
-    /// What is logged.
+    /// Logging.
     pub log: LogConfig,
 }
 
@@ -76,112 +78,114 @@ pub struct Listeners {
 /// One listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ListenerConfig {
-    /// Where it listens.
+    /// The address to listen on.
     pub bind: HostPort,
-    /// What others are told to dial; what is bound when absent.
+    /// The address that others are told to connect to. Defaults to the bound address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advertised: Option<HostPort>,
 }
 
-/// What clients may use up.
+/// Limits on the resources that clients can use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LimitsConfig {
-    /// Bytes of batches that wait for their ack, over all partitions.
+    /// The memory for batches that are waiting for an ack, across all partitions.
     pub in_flight_bytes: ByteSize,
-    /// The same for one partition.
+    /// The share of `in_flight_bytes` that one partition may use.
     pub in_flight_bytes_per_partition: ByteSize,
-    /// Bytes per second that one partition takes from producers; zero: as fast as it goes.
+    /// The maximum produce rate of one partition in bytes per second, or zero for no limit.
     pub partition_rate_max: ByteSize,
-    /// Bytes that one partition replicates at a time beside light writes to others; zero: it does not give way.
+    /// The most bytes that a partition replicates at a time while other partitions receive small
+    /// writes. Zero disables this throttle.
     pub bulk_write_bytes: ByteSize,
-    /// Bytes of batches read for consumers and not yet taken by them.
+    /// The memory for batches that were read for consumers but not sent yet.
     pub fetch_bytes: ByteSize,
-    /// Bytes of messages that have not arrived whole.
+    /// The memory for partially received requests and large unsent responses.
     pub receive_bytes: ByteSize,
-    /// Connections of the client listener.
+    /// The maximum number of client connections.
     pub connections: u32,
-    /// Calls of the client listener at a time, streams among them.
+    /// The maximum number of concurrent client calls, including streams.
     pub calls: u32,
-    /// Fetch streams of the broker.
+    /// The maximum number of open fetch streams.
     pub fetch_streams: u32,
 }
 
-/// Timings of replication.
+/// Raft and failure detection timeouts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RaftConfig {
-    /// Pause between a leader's heartbeats.
+    /// The interval between a leader's heartbeats.
     pub heartbeat: Span,
-    /// Shortest election timeout.
+    /// The minimum election timeout.
     pub election_min: Span,
-    /// Longest election timeout.
+    /// The maximum election timeout.
     pub election_max: Span,
-    /// Pause between two probes of another broker.
+    /// The interval between liveness probes of each other broker.
     pub probe: Span,
-    /// Silence after which another broker counts as dead.
+    /// How long a broker may fail to answer probes before it is considered dead.
     pub probe_missed: Span,
-    /// How long nothing must have happened in a group until it sleeps; zero: never.
+    /// How long a Raft group must be idle before it quiesces. Zero disables quiescing.
     pub sleep_after: Span,
 }
 
-/// Threads and memory of the storage.
+/// Storage threads, caches and background work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct StorageConfig {
-    /// Threads that write and fsync.
+    /// The number of threads that write and fsync.
     pub flush_threads: u32,
-    /// Threads that read what is not in memory.
+    /// The number of threads that read from disk.
     pub read_threads: u32,
-    /// Bytes per second that they read for consumers; zero: as fast as it goes.
+    /// The maximum rate of disk reads for consumers in bytes per second, or zero for no limit.
     pub read_rate_max: ByteSize,
-    /// Of the time, in percent, that those reads take beside light writes; 100: they do not give way.
+    /// The percentage of time that those reads may take while the broker receives small writes. 100
+    /// disables this throttle.
     pub read_percent: u32,
-    /// Recent entries kept in memory, over all partitions.
+    /// The size of the in-memory cache of recent entries, across all partitions.
     pub tail_cache: ByteSize,
-    /// Size at which the logs of the metadata and of the coordinators begin a new segment, with a snapshot.
+    /// The segment size of the metadata and coordinator logs. Each segment starts with a snapshot.
     pub commands_segment: ByteSize,
-    /// Free bytes on the disk below which no records are taken; zero: take them until it is full.
+    /// The free disk space below which records are rejected. Zero disables the check.
     pub free_min: ByteSize,
-    /// How often old segments are looked for.
+    /// The interval between checks for segments to delete.
     pub clean_every: Span,
-    /// Files of deleted segments that one log keeps for new ones, at most; zero: they are deleted at once.
+    /// The most deleted segment files that one log keeps for reuse. Zero disables recycling.
     pub spares_max: u32,
-    /// Within this time every byte is read again.
+    /// The period in which the scrubber rereads all data.
     pub scrub_every: Span,
-    /// Bytes per second that are read for it at most.
+    /// The maximum read rate of the scrubber in bytes per second. Zero disables scrubbing.
     pub scrub_rate_max: ByteSize,
-    /// Bytes per second that are read to compact logs at most; zero: they are not.
+    /// The maximum read rate of compaction in bytes per second. Zero disables compaction.
     pub compact_rate_max: ByteSize,
-    /// Bytes of keys held in memory for it.
+    /// The memory for keys during compaction.
     pub compact_keys: ByteSize,
 }
 
-/// Where replicas are.
+/// Replica moves and rebuilds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ReplicasConfig {
-    /// Bytes per second that a broker sends to replicas that join; zero: as fast as it goes.
+    /// The maximum rate of data sent to new replicas in bytes per second, or zero for no limit.
     pub move_rate_max: ByteSize,
-    /// How long a broker may be gone until its replicas are made anew elsewhere; zero: for ever.
+    /// How long a broker may be down before its replicas are rebuilt elsewhere. Zero disables
+    /// rebuilding.
     pub rebuild_after: Span,
 }
 
 /// Consumer groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct GroupsConfig {
-    /// How many coordinators the cluster gets when the first group is made.
+    /// The number of group coordinators. It is fixed when the first consumer group is created.
     pub coordinators: u32,
 }
 
-/// What is logged.
+/// Logging.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LogConfig {
-    /// How much.
+    /// The log level.
     pub level: LogLevel,
-    /// How lines are written.
+    /// The format of log lines.
     pub format: LogFormat,
 }
 
 impl Default for Config {
-    /// The defaults; `data_dir`, and one of `initial_brokers` and `seeds` have none
-    /// and must be given.
+    /// The defaults. The caller must still set `data_dir` and either `initial_brokers` or `seeds`.
     fn default() -> Self {
         let listener = |port| ListenerConfig {
             bind: HostPort { host: "127.0.0.1".to_owned(), port },
@@ -244,10 +248,10 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Reads `path` and the `TIDELOG_…` variables of `environment`, and checks the whole.
+    /// Reads `path` and the `TIDELOG_*` variables in `environment`, and validates the result.
     ///
     /// # Errors
-    /// One line: the file or variable, the key, what is allowed.
+    /// When the file cannot be read, or a key or value is invalid.
     pub fn load(
         path: Option<&Path>,
         environment: impl Iterator<Item = (String, String)>,
@@ -255,21 +259,21 @@ impl Config {
         load::load(path, environment)
     }
 
-    /// Checks the values against each other; [`Config::load`] has done so.
+    /// Checks that the values are consistent with each other. [`Config::load`] already does this.
     ///
     /// # Errors
-    /// The first relation that does not hold.
+    /// The first inconsistency found.
     pub fn check(&self) -> Result<(), ConfigError> {
         check::check(self)
     }
 
-    /// The broker; 0, which no broker is, as long as the cluster has not given it an id.
+    /// The broker's id, or the invalid id 0 until the cluster has assigned one.
     #[must_use]
     pub fn broker(&self) -> BrokerId {
         BrokerId(self.broker_id.unwrap_or_default())
     }
 
-    /// One of the listeners.
+    /// The configuration of a listener.
     #[must_use]
     pub const fn listener(&self, name: ListenerName) -> &ListenerConfig {
         match name {
@@ -279,8 +283,8 @@ impl Config {
         }
     }
 
-    /// What others are told to dial, where anything but `bind` was said: what is advertised, or the
-    /// address of this broker in the list of those that form the cluster.
+    /// The configured advertised address of a listener. The internal listener falls back to this
+    /// broker's entry in `initial_brokers`. `None` means that the bound address is advertised.
     #[must_use]
     pub fn advertised(&self, name: ListenerName) -> Option<&HostPort> {
         self.listener(name).advertised.as_ref().or_else(|| {
@@ -289,14 +293,14 @@ impl Config {
         })
     }
 
-    /// The effective configuration as a file that [`Config::load`] reads. No key is a secret yet; one
-    /// that is will be shown as `"***"`.
+    /// Formats the effective configuration as a file that [`Config::load`] accepts. No key holds a
+    /// secret yet. A key that does must be printed as `"***"`.
     #[must_use]
     pub fn print(&self) -> String {
-        toml::to_string(self).expect("every value has a form in TOML")
+        toml::to_string(self).expect("every value can be serialized as TOML")
     }
 
-    /// The initial brokers as they are exchanged at formation.
+    /// The initial brokers as `id@host:port`, the form in which the handshake compares them.
     #[must_use]
     pub fn initial_list(&self) -> Vec<String> {
         self.initial_brokers.iter().map(ToString::to_string).collect()

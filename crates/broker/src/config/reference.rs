@@ -5,23 +5,23 @@ use std::fmt::Write;
 use super::Config;
 use super::keys::KEYS;
 
-const HEAD: &str = "# Configuration of a broker
+const HEAD: &str = "# Broker configuration
 
-One TOML file, given with `tidelog server -c FILE`; a key `section.name` stands as `name` under
-`[section]`. Every key can also be set by the environment variable in its row, which beats the file.
-Unknown keys are refused. `tidelog server -c FILE --check` checks a file without starting a broker,
-`--print-config` prints what holds. This page is generated from the code.
+A broker reads one TOML file, passed with `tidelog server -c FILE`. Write a key `section.name` as `name` under
+`[section]`. Every key also has an environment variable, which overrides the file. Unknown keys are rejected.
+`tidelog server -c FILE --check` validates a file without starting a broker, and `--print-config` prints the
+effective configuration. This page is generated from the code.
 
 - Durations use `ms`, `s`, `m`, `h`, `d` or `w`: `250ms`, `1m30s`, `1.5h`. Sizes use `kB`, `MB`, `GB`, `TB` (powers of
   1000) or `KiB`, `MiB`, `GiB`, `TiB` (powers of 1024): `1GB`, `1.5GiB`. Flags and topic configs use the same units.
 - A path may start with `~/`. The file is UTF-8 or UTF-16, and at most 16 MiB.
 - An unknown `TIDELOG_*` variable gets a warning. One in a known section, such as `TIDELOG_RAFT_*`, is an error.
 
-| key | type | default | allowed | what it is, and what breaks when it is wrong | variable |
+| key | type | default | allowed | description | variable |
 |---|---|---|---|---|---|
 ";
 
-/// The reference of all keys in Markdown: `docs/config.md`.
+/// Generates `docs/config.md`, the reference of all keys.
 #[must_use]
 pub fn reference() -> String {
     let defaults = Config::default();
@@ -43,7 +43,7 @@ pub fn reference() -> String {
             key.text,
             key.variable()
         )
-        .expect("a string takes all that is written");
+        .expect("writing to a string cannot fail");
     }
     page
 }
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn every_field_is_a_key_and_every_key_a_field() {
-        // With every optional value present, so that none is left out.
+        // Set every optional value, so that serialization skips no field.
         let mut config =
             Config { broker_id: Some(1), rack: Some("r".to_owned()), ..Config::default() };
         config.initial_brokers = vec!["1@h:1".parse().unwrap()];

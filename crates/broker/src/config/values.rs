@@ -1,4 +1,4 @@
-//! The types of configuration values, and how they are written.
+//! The types of config values and their text forms.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -11,21 +11,21 @@ use tidelog_types::BrokerId;
 use super::text::expand_home;
 use super::units::{DURATION_UNITS, SIZE_UNITS, parse_duration, parse_size};
 
-/// A value of a configuration key: read from text, shown as text, compared with its bounds.
+/// A config value that can be parsed, formatted and checked against bounds.
 pub(super) trait Value: Sized {
-    /// How the value is written, for the reference.
+    /// The type's name in the reference and in errors.
     const TYPE: &'static str;
 
-    /// More about the syntax, for the error when a value is refused.
+    /// A syntax hint for the error when a value is rejected.
     const HINT: Option<&'static str> = None;
 
-    /// Reads it; `None` when the text is not of this type.
+    /// Parses a value. Returns `None` if the text is malformed.
     fn read(text: &str) -> Option<Self>;
 
-    /// Writes it so that [`Value::read`] gets it back.
+    /// Formats the value so that [`Value::read`] can parse it.
     fn show(&self) -> String;
 
-    /// Whether it lies within the bounds, both included and written as values of the type.
+    /// Whether the value is within the inclusive bounds, which are given in text form.
     fn within(&self, _least: &str, _most: &str) -> bool {
         true
     }
@@ -45,7 +45,7 @@ impl ByteSize {
         Self(count << 20)
     }
 
-    /// The number, as sizes in memory are counted.
+    /// The size as a `usize`, saturating on overflow.
     #[must_use]
     pub fn bytes(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
@@ -83,7 +83,7 @@ impl Value for ByteSize {
     }
 }
 
-/// A length of time, written with a unit: `500ms`, `2s`, `5m`, `1h`, `7d`.
+/// A duration, written with a unit: `500ms`, `2s`, `5m`, `1h`, `7d`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub Duration);
 
@@ -199,12 +199,12 @@ impl<T: Value> Value for Option<T> {
 pub struct HostPort {
     /// A host name or an IP address, without brackets.
     pub host: String,
-    /// The port; 0 lets the system choose, where that makes sense.
+    /// The port. In a bind address, 0 lets the operating system choose.
     pub port: u16,
 }
 
 impl HostPort {
-    /// Whether the host stands for every address of the machine, so that nobody can dial it.
+    /// Whether the host is a wildcard address, which can be bound but not connected to.
     #[must_use]
     pub fn is_unspecified(&self) -> bool {
         matches!(self.host.as_str(), "0.0.0.0" | "::")
@@ -256,12 +256,12 @@ impl Value for HostPort {
     }
 }
 
-/// A broker of the first cluster: `1@127.0.0.1:7171`, its id and where its internal listener is.
+/// An entry of `initial_brokers`, such as `1@127.0.0.1:7171`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InitialBroker {
-    /// Its id.
+    /// The broker's id.
     pub id: BrokerId,
-    /// Its internal listener, as the others dial it.
+    /// The address at which other brokers reach its internal listener.
     pub address: HostPort,
 }
 
@@ -291,7 +291,7 @@ impl Value for Vec<InitialBroker> {
 
     fn read(text: &str) -> Option<Self> {
         let list: Self = text.split(',').map(|one| one.parse().ok()).collect::<Option<_>>()?;
-        // Sorted, so that equal lists are equal however they are written.
+        // Sort, so that lists compare equal regardless of the order in which they were written.
         let mut sorted = list;
         sorted.sort();
         Some(sorted)
@@ -324,13 +324,13 @@ macro_rules! words {
         }
 
         impl $name {
-            /// The word in the configuration.
+            /// The value's name in the configuration.
             #[must_use]
             pub const fn word(self) -> &'static str {
                 match self { $(Self::$variant => $word,)* }
             }
 
-            /// The value of this word.
+            /// Parses a name from the configuration.
             #[must_use]
             pub fn from_word(word: &str) -> Option<Self> {
                 match word { $($word => Some(Self::$variant),)* _ => None }
@@ -352,27 +352,27 @@ macro_rules! words {
 }
 
 words! {
-    /// How log lines are written.
+    /// The format of log lines.
     LogFormat: "`text` or `json`" {
-        /// For people.
+        /// Human-readable text.
         Text = "text",
-        /// One object a line.
+        /// One JSON object per line.
         Json = "json",
     }
 }
 
 words! {
-    /// How much is logged.
+    /// The log level.
     LogLevel: "`error`, `warn`, `info`, `debug` or `trace`" {
-        /// A person must look.
+        /// An operator must act.
         Error = "error",
-        /// Unexpected; the broker carried on.
+        /// Something failed, and the broker carried on.
         Warn = "warn",
-        /// Changes of state.
+        /// State changes and administrative actions.
         Info = "info",
         /// One line per request.
         Debug = "debug",
-        /// The inside.
+        /// Internal details.
         Trace = "trace",
     }
 }

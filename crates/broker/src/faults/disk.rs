@@ -1,4 +1,4 @@
-//! A disk whose every step can fail, take long, or be the last of its process.
+//! A disk wrapper that can fail an operation, delay it or kill the process during it.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -11,7 +11,7 @@ use tidelog_types::failpoint::{self, Phase};
 use super::Faults;
 use super::target::Target;
 
-/// A disk with faults.
+/// A disk that injects faults.
 #[derive(Clone, Debug)]
 pub struct FaultyDisk {
     disk: Arc<dyn Disk>,
@@ -19,7 +19,7 @@ pub struct FaultyDisk {
 }
 
 impl FaultyDisk {
-    /// `disk`, with `faults`.
+    /// Wraps `disk` to inject `faults`.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, faults: Arc<Faults>) -> Self {
         Self { disk, faults }
@@ -27,7 +27,7 @@ impl FaultyDisk {
 }
 
 impl Faults {
-    /// One step, between its two failpoints.
+    /// Runs one disk operation between its "before" and "after" failpoints.
     fn step<T>(
         &self,
         target: Target,
@@ -70,7 +70,7 @@ impl Disk for FaultyDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        // Nothing is made where nothing is: a failpoint there would be one that proves nothing.
+        // Skip the failpoints for a missing file: a crash around a no-op would test nothing.
         if self.disk.open(path, Open::Read).is_err_and(|err| err.kind() == io::ErrorKind::NotFound)
         {
             return Err(io::ErrorKind::NotFound.into());
@@ -94,7 +94,7 @@ impl Disk for FaultyDisk {
 #[derive(Debug)]
 struct FaultyFile {
     file: Arc<dyn File>,
-    /// What it was opened as; a rename does not change it.
+    /// The kind of file when it was opened. A rename does not change it.
     target: Target,
     faults: Arc<Faults>,
 }
@@ -118,7 +118,8 @@ impl File for FaultyFile {
             if let Some(site) = failpoint::due(self.target.name(), "write", Phase::Half) {
                 let bytes: Vec<u8> =
                     slices.iter().flat_map(|slice| slice.iter().copied()).collect();
-                // An odd number of them, so that it never ends where a record does.
+                // Write an odd number of bytes, so that the torn write never ends on a record
+                // boundary.
                 let half = (bytes.len() / 2) | 1;
                 self.file.write_at(&[IoSlice::new(&bytes[..half.min(bytes.len())])], position)?;
                 failpoint::die(site);

@@ -1,5 +1,5 @@
-//! Faults of a real disk, planted while a broker runs. Only in builds with `--cfg tidelog_faults`;
-//! `docs/faults.md` says how. Nothing of this folder is in what ships.
+//! Injects disk faults into a running broker. This module is compiled only with `--cfg
+//! tidelog_faults`, never into a release. See `docs/faults.md`.
 
 mod disk;
 mod target;
@@ -12,20 +12,20 @@ pub use disk::FaultyDisk;
 use target::Target;
 use tidelog_types::failpoint;
 
-/// The variable that plants faults when the broker starts, as `fdatasync-delay=500ms`.
+/// The environment variable that lists the faults to inject, such as `fdatasync-delay=500ms`.
 pub const VARIABLE: &str = "TIDELOG_FAULTS";
 
-/// What the broker says when a step fails on purpose.
+/// The message that the broker logs when it injects an error.
 pub const FAILING: &str = "failed on purpose";
 
-/// What is wrong with a disk. It can change while the disk is in use.
+/// The faults to inject. The sync delay can change while the disk is in use.
 #[derive(Debug, Default)]
 pub struct Faults {
     fdatasync_delay_ms: AtomicU64,
     errors: Vec<Failing>,
 }
 
-/// A step that fails with `EIO` when it is made the nth time.
+/// A disk operation that fails with `EIO` the nth time it runs.
 #[derive(Debug)]
 struct Failing {
     what: String,
@@ -34,10 +34,10 @@ struct Failing {
 }
 
 impl Faults {
-    /// The faults that the environment asks for, or none.
+    /// Reads the faults from the environment. There are none if the variable is unset.
     ///
     /// # Errors
-    /// One line that says what is wrong with the variable.
+    /// When the variable is malformed.
     pub fn from_environment() -> io::Result<Self> {
         match std::env::var(VARIABLE) {
             Ok(text) => Self::parse(&text).map_err(io::Error::other),
@@ -46,16 +46,16 @@ impl Faults {
         }
     }
 
-    /// Reads a list as `fdatasync-delay=500ms,eio=segment/sync:3`, separated by commas.
+    /// Parses a comma-separated list such as `fdatasync-delay=500ms,eio=segment/sync:3`.
     ///
     /// # Errors
-    /// One line that says what is wrong with it.
+    /// A one-line message if the list is malformed.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut faults = Self::default();
         for fault in text.split(',').filter(|fault| !fault.is_empty()) {
             let unknown = || {
                 format!(
-                    "{VARIABLE}: {fault:?} is no fault: expected fdatasync-delay=500ms or \
+                    "{VARIABLE}: invalid fault {fault:?}: expected fdatasync-delay=500ms or \
                      eio=segment/sync:3"
                 )
             };
@@ -84,7 +84,7 @@ impl Faults {
         }
     }
 
-    /// Fails when the step is one that is to fail now.
+    /// Counts one run of the operation, and fails if this is the run that should fail.
     fn check(&self, target: Target, step: &str) -> io::Result<()> {
         let named = |failing: &&Failing| (&*failing.what, &*failing.step) == (target.name(), step);
         for failing in self.errors.iter().filter(named) {
@@ -97,7 +97,7 @@ impl Faults {
     }
 }
 
-/// Linux: the device did not do it.
+/// Linux's error number for an I/O error.
 const EIO: i32 = 5;
 
 impl Failing {

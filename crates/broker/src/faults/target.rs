@@ -1,25 +1,25 @@
-//! What a step of a disk is done to, by the name of the file.
+//! Classifies the file that a disk operation targets, by its name.
 
 use std::path::Path;
 
 /// Kinds of files, and directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
-    /// Entries of a group, or a file that is kept to take some.
+    /// A log segment or a recycled segment.
     Segment,
-    /// Where entries stand in a segment.
+    /// A segment's index.
     Index,
-    /// The state before a segment.
+    /// The checkpoint of the state at a segment's start.
     Start,
-    /// Votes, commits and durable marks of all groups.
+    /// The vote log: the votes, commit indexes and durable positions of all Raft groups.
     Votes,
-    /// The file that takes the place of the votes.
+    /// The temporary file that replaces the vote log.
     VotesCopy,
-    /// Who the broker is.
+    /// The identity file, `node.toml`.
     Identity,
-    /// A segment that is written anew, to mend or to compact it.
+    /// A segment that is being rewritten by repair or compaction.
     Rewrite,
-    /// Bytes that are kept for the operator, and the mark of a log that is being filled up.
+    /// Data set aside for the operator, or the marker of a log under repair.
     Aside,
     Directory,
 }

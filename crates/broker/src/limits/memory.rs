@@ -1,4 +1,4 @@
-//! What the memory of a broker adds up to at most, out of its limits.
+//! Derives a broker's maximum memory use and open files from its limits.
 
 use super::{
     CONNECTION_WINDOW_BYTES, HTTP_CONNECTIONS_MAX, INFLATE_BYTES_MAX, INFLATING_MAX,
@@ -9,17 +9,17 @@ use crate::config::Config;
 use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
 use tidelog_raft::COMPACT_INFLATE_BYTES_MAX;
 
-/// What a broker takes before it does anything, in bytes.
+/// The memory of an idle broker, in bytes.
 pub(super) const MEMORY_BASE: u64 = 64 << 20;
 
-/// How often the bytes of a batch stand in memory until its ack: as received, and once on their way
-/// to each of two followers.
+/// The copies of a batch in memory until it is acked: as received, and one for each of two
+/// followers.
 pub(super) const IN_FLIGHT_COPIES: u64 = 3;
 
-/// How often the bytes of an answer stand in memory: as read, and as sent.
+/// The copies of a fetch response in memory: as read, and as sent.
 pub(super) const FETCH_COPIES: u64 = 2;
 
-/// How often what a batch inflates to stands in memory: while it grows it is copied.
+/// The copies of a decompressed batch in memory: its buffer is copied when it grows.
 const INFLATE_COPIES: usize = 2;
 
 /// How many small compressed batches are validated at once: on half of `storage.read_threads`, so that
@@ -35,25 +35,25 @@ pub(super) fn decompressed_bytes(config: &Config) -> u64 {
     (INFLATE_COPIES * (INFLATING_MAX * INFLATE_BYTES_MAX + small)) as u64
 }
 
-/// What a call takes beside its messages, in bytes: headers, tasks, queues.
+/// The overhead of a call in bytes: headers, tasks and queues.
 pub(super) const CALL_BYTES: u64 = 32 << 10;
 
-/// What a fetch stream may hold even when `limits.fetch_bytes` are used up, in bytes: a response of
-/// one small batch.
+/// The bytes that a fetch stream may hold even when `limits.fetch_bytes` is exhausted: a response
+/// with one small batch.
 pub(super) const FETCH_STREAM_BYTES: u64 = 128 << 10;
 
-/// What compacting a log takes beside its keys, in bytes: a batch as it was inflated, what is left of
-/// it, and an entry of the log.
+/// The memory that compaction needs in addition to its keys, in bytes: a decompressed batch, its
+/// retained records and a log entry.
 pub(super) const COMPACT_BYTES: u64 = 3 * COMPACT_INFLATE_BYTES_MAX as u64;
 
-/// What all subscriptions hold at most, in bytes, most of it by the last of their pieces each.
+/// The most bytes that all subscriptions hold: their shared budget, plus the minimum that each
+/// chunk may hold beyond it.
 pub(super) const SUBSCRIPTIONS_BYTES: u64 = (SUBSCRIBE_BYTES_MAX
     + SUBSCRIPTIONS_MAX * SUBSCRIPTION_PIECES_MAX * SUBSCRIBE_PIECE_BYTES_LEAST)
     as u64;
 
-/// What the memory of a broker with this configuration adds up to at most, in bytes, as long as
-/// topics keep the default of `max.message.bytes`. Partitions that it hosts come on top, see
-/// [`MEMORY_PER_REPLICA`].
+/// The maximum memory use of a broker with this configuration, in bytes, if topics keep the default
+/// `max.message.bytes`. Each hosted replica adds [`MEMORY_PER_REPLICA`].
 #[must_use]
 pub fn memory_bytes_max(config: &Config) -> u64 {
     let limits = &config.limits;
@@ -72,19 +72,19 @@ pub fn memory_bytes_max(config: &Config) -> u64 {
         + COMPACT_BYTES
 }
 
-/// What a replica takes, in bytes.
+/// The memory of one replica, in bytes.
 pub const MEMORY_PER_REPLICA: u64 = 512 << 10;
 
-/// Files that a replica has open at most, as a rule: the segment that takes entries, and a closed one that
-/// is read. One that sleeps has the first alone.
+/// The files that a replica normally has open at most: its active segment, and a closed segment
+/// that is being read. A quiesced replica has only the first.
 pub const OPEN_FILES_PER_REPLICA: u64 = 2;
 
-/// Open files beside replicas and connections: the votes, the view, the runtime, the log, and what is
-/// open for a moment.
+/// The open files other than replicas and connections: the vote log, the view, the runtime, log
+/// output and short-lived files.
 pub(super) const OPEN_FILES_BASE: u64 = 256;
 
-/// The open files of a broker with this configuration at most, connections among them, while it hosts so
-/// many replicas.
+/// The most file descriptors, including connections, that a broker with this configuration needs to
+/// host `replicas` replicas.
 #[must_use]
 pub fn open_files_max(config: &Config, replicas: u64) -> u64 {
     OPEN_FILES_BASE
@@ -93,8 +93,8 @@ pub fn open_files_max(config: &Config, replicas: u64) -> u64 {
         + replicas * OPEN_FILES_PER_REPLICA
 }
 
-/// The connections of clients that are taken: as configured, but never more than half of the files that the process
-/// may open: without the other half there would be none for logs.
+/// The maximum number of client connections: `limits.connections`, capped at half of the process's
+/// open file limit so that descriptors remain for logs.
 #[must_use]
 pub fn connections_max(config: &Config, files: Option<u64>) -> usize {
     let half = files.map_or(u64::MAX, |files| files / 2);

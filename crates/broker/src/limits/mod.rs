@@ -1,8 +1,8 @@
-//! Every limit of a broker, in one place. `docs/limits.md` is generated from it, see [`reference()`],
-//! and `memory` adds up what the limits let memory come to.
+//! All of a broker's limits. [`reference()`] generates `docs/limits.md` from them, and `memory`
+//! derives the maximum memory use.
 //!
-//! Some limits can be configured. What crosses a limit gets a typed error and costs the broker no more
-//! than the limit allows.
+//! Some limits are configurable. A request that exceeds a limit gets a typed error, and costs the
+//! broker no more than the limit allows.
 
 mod memory;
 mod reference;
@@ -17,37 +17,40 @@ pub use reference::reference;
 
 pub use tidelog_types::batch::BATCH_BYTES_MAX;
 
-/// The largest gRPC message in bytes, either way: one batch, and room for what surrounds it.
+/// The largest gRPC request or response in bytes: one batch plus its envelope.
 pub const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (1 << 20);
 
-/// The largest message between brokers in bytes: what one entry may hold, and its envelope.
+/// The largest message between brokers in bytes: the largest Raft entry plus its envelope.
 pub const RAFT_MESSAGE_BYTES_MAX: usize = 32 << 20;
 
-/// Calls and streams that one connection may have open.
+/// The most concurrent calls and streams on one client connection.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 256;
 
-/// The same between brokers, where calls wait for each other's news.
+/// The most concurrent calls and streams on one connection between brokers, which carries forwarded
+/// long polls.
 pub const INTERNAL_STREAMS_PER_CONNECTION_MAX: u32 = 4096;
 
-/// Connections of the internal listener: two brokers need a handful.
+/// The most connections on the internal listener. Each pair of brokers needs only a few.
 pub const INTERNAL_CONNECTIONS_MAX: usize = 4096;
 
 /// HTTP/2 flow-control window of one stream in bytes.
 pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
-/// HTTP/2 flow-control window of one connection in bytes: what a client can send that nobody reads.
+/// HTTP/2 flow-control window of one connection in bytes. It bounds the unread data that a client
+/// can send.
 pub const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
 
-/// The same of one stream between brokers: it carries the entries of all partitions, and a round trip may be long.
+/// The window of one stream between brokers. It is larger because one stream carries the entries of
+/// all partitions, possibly over a high-latency link.
 pub const INTERNAL_STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
-/// The same of one connection between brokers.
+/// The window of one connection between brokers.
 pub const INTERNAL_CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 
 /// The largest HTTP/2 frame in bytes.
 pub const FRAME_BYTES_MAX: u32 = 1 << 20;
 
-/// How long a message may be in pieces.
+/// The timeout for receiving the rest of a partially received message.
 pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The largest header list of a request in bytes.
@@ -56,61 +59,62 @@ pub const HEADERS_BYTES_MAX: u32 = 16 << 10;
 /// How long a new connection may take to begin its HTTP/2 handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pause of a connection after which it is asked for a sign of life.
+/// How long a connection may be idle before the broker sends a keepalive ping.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How long the sign of life may take.
+/// The timeout for the response to a keepalive ping.
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Batches that one produce stream may have unanswered; beyond, it is not read.
+/// The most unacknowledged batches on one produce stream. At the limit, the broker stops reading
+/// it.
 pub const PRODUCE_STREAM_BATCHES_MAX: usize = 4096;
 
-/// The deadline of a batch that names none.
+/// The default timeout for producing a batch.
 pub const PRODUCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
-/// The longest deadline of a batch or a change of a topic.
+/// The longest timeout for producing a batch or changing a topic.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
-/// The deadline of a change of a topic that names none.
+/// The default timeout for changing a topic.
 pub const ADMIN_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
-/// The longest deadline of a transfer of leadership.
+/// The longest timeout for a leadership transfer.
 pub const TRANSFER_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-/// Batches in one response of a fetch stream, in bytes, where the request names nothing.
+/// The default size limit of one response on a fetch stream, in bytes.
 pub const FETCH_RESPONSE_BYTES_DEFAULT: usize = 1 << 20;
 
-/// The same at most.
+/// The highest size limit that a fetch stream may request for its responses.
 pub const FETCH_RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// The most bytes that a fetch response may wait for.
 pub const FETCH_MIN_BYTES_MAX: usize = 1 << 20;
 
-/// The most credit of a fetch stream in bytes; more is not counted.
+/// The most flow-control credit of a fetch stream in bytes. Further credit is ignored.
 pub const FETCH_CREDIT_BYTES_MAX: u64 = 256 << 20;
 
-/// The longest silence of a fetch stream where the request names nothing.
+/// How long an idle fetch stream waits by default before it sends an empty response.
 pub const FETCH_WAIT_DEFAULT: Duration = Duration::from_millis(500);
 
-/// The shortest silence of a fetch stream.
+/// The shortest wait that a fetch stream may request.
 pub const FETCH_WAIT_MIN: Duration = Duration::from_millis(10);
 
-/// The longest silence of a fetch stream.
+/// The longest wait that a fetch stream may request.
 pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// How long a quorum may take to confirm a leader that is about to read.
+/// The timeout for a leader to confirm its leadership with a quorum before a read.
 pub const LINEARIZE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Items of one `ListOffsets`.
+/// The most items in one `ListOffsets` request.
 pub const LIST_OFFSETS_ITEMS_MAX: usize = 10_000;
 
-/// Records of one `ProduceRecords`.
+/// The most records in one `ProduceRecords` request.
 pub const PRODUCE_RECORDS_MAX: usize = 10_000;
 
-/// Records of one `FetchRecords` where the request names nothing.
+/// The default record limit of a `FetchRecords` response.
 pub const FETCH_RECORDS_DEFAULT: usize = 500;
 
-/// The same at most.
+/// The highest record limit that `FetchRecords` may request.
 pub const FETCH_RECORDS_MAX: usize = 10_000;
 
 /// The most bytes of records in a `FetchRecords` response. With the other fields, the response stays
@@ -120,7 +124,8 @@ pub const FETCH_RECORDS_BYTES_MAX: usize = (4 << 20) - (1 << 10);
 /// The most bytes that a batch may decompress to, when it is produced and for `FetchRecords`.
 pub const INFLATE_BYTES_MAX: usize = 64 << 20;
 
-/// The same when the batch is produced to a compacted topic: compaction must be able to read it.
+/// The most bytes that a batch for a compacted topic may decompress to. Compaction must be able to
+/// read it.
 pub const KEYS_INFLATE_BYTES_MAX: usize = tidelog_raft::COMPACT_INFLATE_BYTES_MAX;
 
 /// A batch that decompresses to at most this many bytes is small: several are validated at once.
@@ -136,25 +141,25 @@ pub const INFLATING_MAX: usize = 1;
 /// keeps one client from filling the queue in front of the others.
 pub const STREAM_VALIDATIONS_MAX: usize = 4;
 
-/// Calls of `ProduceRecords` and `FetchRecords` at a time.
+/// The most concurrent `ProduceRecords` and `FetchRecords` calls.
 pub const RECORDS_CALLS_MAX: usize = 128;
 
-/// Topics of one `DescribeTopics`.
+/// The most topics in one `DescribeTopics` request.
 pub const DESCRIBE_TOPICS_MAX: usize = 1_000;
 
-/// Topics on a page of `ListTopics` where the request names nothing.
+/// The default page size of `ListTopics`.
 pub const LIST_TOPICS_DEFAULT: usize = 1_000;
 
-/// The same at most.
+/// The largest page size of `ListTopics`.
 pub const LIST_TOPICS_MAX: usize = 10_000;
 
-/// Topics of one call that changes topics.
+/// The most topics in one request that changes topics.
 pub const ADMIN_TOPICS_MAX: usize = 100;
 
-/// Partitions of one `TransferLeader` or `DescribePartitionRaft`.
+/// The most partitions in one `TransferLeader` or `DescribePartitionRaft` request.
 pub const ADMIN_PARTITIONS_MAX: usize = 1_000;
 
-/// Partitions that `ClusterHealth` names of each kind, and `CanStop` of all.
+/// The most partitions that `ClusterHealth` lists per category, and that `CanStop` lists in total.
 pub const HEALTH_NAMED_MAX: usize = 1_000;
 
 /// The longest log filter in bytes.
@@ -163,71 +168,72 @@ pub const LOG_FILTER_BYTES_MAX: usize = 1_024;
 /// The longest topic pattern of a subscription in bytes.
 pub const TOPIC_PATTERN_BYTES_MAX: usize = 1_024;
 
-/// Topics that a member may name.
+/// The most topics that a group member may subscribe to by name.
 pub const SUBSCRIBED_TOPICS_MAX: usize = 1_000;
 
-/// Offsets of one call about a group.
+/// The most offsets in one consumer group request.
 pub const GROUP_OFFSETS_MAX: usize = 10_000;
 
-/// The longest wait of a heartbeat.
+/// The longest time that a consumer's heartbeat may long-poll.
 pub const HEARTBEAT_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// How long the coordinator of a group may be without a leader before a call gives up.
+/// How long a call waits for a group coordinator to elect a leader.
 pub const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Heartbeats, other calls about groups, and subscriptions at a time.
+/// The most concurrent consumer group calls, including heartbeats and subscriptions.
 pub const GROUP_CALLS_MAX: usize = 8_192;
 
-/// Records that a subscription may have sent beyond what is acknowledged.
+/// The most unacknowledged records on one subscription.
 pub const SUBSCRIBE_CREDIT_MAX: u32 = 100_000;
 
-/// Subscriptions at a time.
+/// The most concurrent subscriptions.
 pub const SUBSCRIPTIONS_MAX: usize = 512;
 
-/// How long a subscription may take to say what it wants.
+/// The timeout for the first message of a subscription.
 pub const SUBSCRIBE_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Records that all subscriptions have read and not passed on, in bytes; beyond, pieces get small.
+/// The budget in bytes for records that subscriptions have read but not sent. When it runs low,
+/// they read smaller chunks.
 pub const SUBSCRIBE_BYTES_MAX: usize = 64 << 20;
 
-/// Pieces of partitions that one subscription has read and not sent.
+/// The most chunks of records that one subscription may have read but not sent.
 pub const SUBSCRIPTION_PIECES_MAX: usize = 4;
 
-/// The bytes of one such piece and of one response, and those pending up to which a subscription reads
-/// ahead. gRPC's clients take messages of 4 MiB by default.
+/// The most bytes in one chunk or response of a subscription, which is also its read-ahead limit.
+/// gRPC clients accept messages of up to 4 MiB by default.
 pub const SUBSCRIBE_PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// What a piece may hold even when the bytes of all subscriptions are used up.
+/// The bytes that a chunk may hold even when the subscriptions' budget is exhausted.
 pub const SUBSCRIBE_PIECE_BYTES_LEAST: usize = 32 << 10;
 
-/// Calls that change topics or look into partitions, at a time.
+/// The most concurrent calls that change topics or inspect partitions.
 pub const ADMIN_CALLS_MAX: usize = 64;
 
-/// Calls that have a replica read again, at a time.
+/// The most concurrent `ScrubPartition` calls.
 pub const SCRUB_CALLS_MAX: usize = 8;
 
-/// Connections of the HTTP listener; beyond, new ones wait.
+/// The most connections on the HTTP listener. Further connections wait.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 
-/// Replicas that have metrics of their own.
+/// The most replicas that get per-partition metrics.
 pub const METRICS_REPLICAS_MAX: usize = 4_000;
 
-/// Consumer groups that have metrics of their own, of those whose coordinators a broker leads.
+/// The most consumer groups that get per-group metrics on one broker.
 pub const METRICS_GROUPS_MAX: usize = 1_000;
 
-/// Pages of metrics in memory at a time; what they take is part of what a broker takes anyway.
+/// The most metrics pages in memory at once. They count towards the broker's base memory.
 pub const METRICS_PAGES_MAX: usize = 2;
 
 /// How long a connection of the HTTP listener may last.
 pub const HTTP_CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Partitions of consumer groups whose lag is measured.
+/// The most consumer group partitions for which one broker measures lag.
 pub const LAG_PARTITIONS_MAX: usize = 10_000;
 
-/// How long an HTTP request's head may take.
+/// The timeout for receiving the headers of an HTTP request.
 pub const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pause that a refusal for lack of room asks for.
+/// The retry delay that the broker suggests when it is overloaded or unavailable.
 pub const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `docs/limits.md`, generated from the limits. Of those that can be configured it shows the defaults.
+//! Generates `docs/limits.md`. Configurable limits are shown with their defaults.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -30,127 +30,131 @@ fn rows() -> Vec<Row> {
     let keyed = |name, value: String, key, beyond| Row { name, value, key, beyond };
     vec![
         keyed(
-            "batches that wait for their ack, in bytes, all partitions",
+            "bytes of batches waiting for an ack, across all partitions",
             limits.in_flight_bytes.to_string(),
             "limits.in_flight_bytes",
-            "`RESOURCE_EXHAUSTED` with a pause",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
         ),
         keyed(
-            "the same for one partition",
+            "bytes of batches waiting for an ack, per partition",
             limits.in_flight_bytes_per_partition.to_string(),
             "limits.in_flight_bytes_per_partition",
-            "`RESOURCE_EXHAUSTED` with a pause",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
         ),
         keyed(
-            "batches read for consumers and not yet taken",
+            "bytes read for consumers but not sent yet",
             limits.fetch_bytes.to_string(),
             "limits.fetch_bytes",
             "smaller responses",
         ),
         keyed(
-            "messages that have not arrived whole, and answers that have not left, in bytes",
+            "bytes of partially received requests and large unsent responses",
             limits.receive_bytes.to_string(),
             "limits.receive_bytes",
-            "`RESOURCE_EXHAUSTED` with a pause",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
         ),
         keyed(
-            "connections of the client listener",
+            "client connections",
             limits.connections.to_string(),
             "limits.connections",
-            "new ones wait in the system's queue",
+            "new connections wait in the listen backlog",
         ),
         keyed(
-            "calls of all clients at a time, streams among them",
+            "concurrent client calls, including streams",
             limits.calls.to_string(),
             "limits.calls",
-            "`RESOURCE_EXHAUSTED` with a pause",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
         ),
         keyed(
-            "fetch streams of the broker",
+            "open fetch streams",
             limits.fetch_streams.to_string(),
             "limits.fetch_streams",
-            "`RESOURCE_EXHAUSTED` with a pause",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
         ),
         row(
-            "a record batch, whatever its topic allows",
+            "size of a record batch, regardless of topic config",
             size(BATCH_BYTES_MAX),
             "`MESSAGE_TOO_LARGE`",
         ),
-        row("records of a batch", RECORDS_MAX.to_string(), "`INVALID_RECORD`"),
+        row("records per batch", RECORDS_MAX.to_string(), "`INVALID_RECORD`"),
         row(
-            "headers of a batch, of all its records",
+            "record headers per batch",
             HEADERS_MAX.to_string(),
-            "`INVALID_RECORD`; of a compressed batch only whoever reads it finds out",
+            "`INVALID_RECORD`; in a compressed batch this is detected only when the records are read",
         ),
-        row("a gRPC message, either way", size(MESSAGE_BYTES_MAX), "status `OUT_OF_RANGE`"),
-        row("a message between brokers", size(RAFT_MESSAGE_BYTES_MAX), "status `OUT_OF_RANGE`"),
+        row("size of a gRPC request or response", size(MESSAGE_BYTES_MAX), "status `OUT_OF_RANGE`"),
         row(
-            "calls and streams of one connection",
+            "size of a message between brokers",
+            size(RAFT_MESSAGE_BYTES_MAX),
+            "status `OUT_OF_RANGE`",
+        ),
+        row(
+            "concurrent calls per client connection",
             STREAMS_PER_CONNECTION_MAX.to_string(),
             "HTTP/2 makes the client wait",
         ),
         row(
-            "the same between brokers",
+            "concurrent calls per connection between brokers",
             INTERNAL_STREAMS_PER_CONNECTION_MAX.to_string(),
             "HTTP/2 makes the broker wait",
         ),
         row(
-            "connections of the listener for brokers",
+            "connections on the internal listener",
             INTERNAL_CONNECTIONS_MAX.to_string(),
-            "new ones wait in the system's queue",
+            "new connections wait in the listen backlog",
         ),
         row(
             "HTTP/2 window of a stream",
             size(STREAM_WINDOW_BYTES as usize),
-            "HTTP/2 makes the client wait, and cuts off one that does not",
+            "the client must wait, or it is disconnected",
         ),
         row(
             "HTTP/2 window of a connection",
             size(CONNECTION_WINDOW_BYTES as usize),
-            "HTTP/2 makes the client wait, and cuts off one that does not",
+            "the client must wait, or it is disconnected",
         ),
         row("HTTP/2 frame", size(FRAME_BYTES_MAX as usize), "the connection is closed"),
-        row("headers of a request", size(HEADERS_BYTES_MAX as usize), "the call is refused"),
-        row("time to begin the handshake", time(HANDSHAKE_TIMEOUT), "the connection is closed"),
-        row("time for a message to arrive whole", time(MESSAGE_TIMEOUT), "`REQUEST_TIMED_OUT`"),
-        row("silence before a keepalive", time(KEEPALIVE_INTERVAL), "a ping is sent"),
-        row("answer to a keepalive", time(KEEPALIVE_TIMEOUT), "the connection is closed"),
+        row("size of request headers", size(HEADERS_BYTES_MAX as usize), "the call is rejected"),
         row(
-            "unanswered batches of one produce stream",
+            "time to start the HTTP/2 handshake",
+            time(HANDSHAKE_TIMEOUT),
+            "the connection is closed",
+        ),
+        row("time to receive a complete message", time(MESSAGE_TIMEOUT), "`REQUEST_TIMED_OUT`"),
+        row("idle time of a connection", time(KEEPALIVE_INTERVAL), "a keepalive ping is sent"),
+        row("time to answer a keepalive ping", time(KEEPALIVE_TIMEOUT), "the connection is closed"),
+        row(
+            "unacknowledged batches per produce stream",
             PRODUCE_STREAM_BATCHES_MAX.to_string(),
-            "the stream is not read",
+            "the broker stops reading the stream",
         ),
-        row("deadline of a batch by default", time(PRODUCE_TIMEOUT_DEFAULT), "`REQUEST_TIMED_OUT`"),
+        row("default produce timeout", time(PRODUCE_TIMEOUT_DEFAULT), "`REQUEST_TIMED_OUT`"),
+        row("timeout of a produce or a topic change", time(TIMEOUT_MAX), "`INVALID_REQUEST`"),
         row(
-            "deadline of a batch, or of a change of a topic",
-            time(TIMEOUT_MAX),
-            "`INVALID_REQUEST`",
-        ),
-        row(
-            "deadline of a change of a topic by default",
+            "default timeout of a topic change",
             time(ADMIN_TIMEOUT_DEFAULT),
             "`REQUEST_TIMED_OUT`",
         ),
-        row("deadline of a leader transfer", time(TRANSFER_TIMEOUT_MAX), "`INVALID_REQUEST`"),
+        row("timeout of a leadership transfer", time(TRANSFER_TIMEOUT_MAX), "`INVALID_REQUEST`"),
         row(
-            "batches in one fetch response by default",
+            "default size of a fetch response",
             size(FETCH_RESPONSE_BYTES_DEFAULT),
-            "more responses",
+            "split into several responses",
         ),
-        row("batches in one fetch response", size(FETCH_RESPONSE_BYTES_MAX), "`INVALID_REQUEST`"),
+        row("size of a fetch response", size(FETCH_RESPONSE_BYTES_MAX), "`INVALID_REQUEST`"),
         row(
             "bytes that a fetch response may wait for",
             size(FETCH_MIN_BYTES_MAX),
             "`INVALID_REQUEST`",
         ),
         row(
-            "credit of a fetch stream",
+            "flow-control credit of a fetch stream",
             size(FETCH_CREDIT_BYTES_MAX as usize),
-            "the rest is not counted",
+            "further credit is ignored",
         ),
-        row("silence of a fetch stream by default", time(FETCH_WAIT_DEFAULT), "an empty response"),
+        row("default wait of an idle fetch stream", time(FETCH_WAIT_DEFAULT), "an empty response"),
         row(
-            "silence of a fetch stream",
+            "wait of an idle fetch stream",
             format!("{} to {}", time(FETCH_WAIT_MIN), time(FETCH_WAIT_MAX)),
             "`INVALID_REQUEST`",
         ),
@@ -159,23 +163,31 @@ fn rows() -> Vec<Row> {
             time(LINEARIZE_TIMEOUT),
             "`NOT_LEADER_OR_FOLLOWER`",
         ),
-        row("items of `ListOffsets`", LIST_OFFSETS_ITEMS_MAX.to_string(), "`INVALID_REQUEST`"),
-        row("records of `ProduceRecords`", PRODUCE_RECORDS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("items per `ListOffsets`", LIST_OFFSETS_ITEMS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("records per `ProduceRecords`", PRODUCE_RECORDS_MAX.to_string(), "`INVALID_REQUEST`"),
         row(
-            "records of `FetchRecords` by default",
+            "default records per `FetchRecords`",
             FETCH_RECORDS_DEFAULT.to_string(),
-            "more calls",
+            "the client fetches the rest in later calls",
         ),
-        row("records of `FetchRecords`", FETCH_RECORDS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("records per `FetchRecords`", FETCH_RECORDS_MAX.to_string(), "`INVALID_REQUEST`"),
         row(
-            "a response of `FetchRecords`, unless its only record is larger",
+            "size of a `FetchRecords` response, unless its only record is larger",
             size(FETCH_RECORDS_BYTES_MAX),
-            "more calls",
+            "the client fetches the rest in later calls",
         ),
-        row("a produced batch, decompressed", size(INFLATE_BYTES_MAX), "`MESSAGE_TOO_LARGE`"),
-        row("the same in a compacted topic", size(KEYS_INFLATE_BYTES_MAX), "`MESSAGE_TOO_LARGE`"),
         row(
-            "a produced batch that counts as small, decompressed",
+            "decompressed size of a produced batch",
+            size(INFLATE_BYTES_MAX),
+            "`MESSAGE_TOO_LARGE`",
+        ),
+        row(
+            "decompressed size of a batch for a compacted topic",
+            size(KEYS_INFLATE_BYTES_MAX),
+            "`MESSAGE_TOO_LARGE`",
+        ),
+        row(
+            "decompressed size of a batch that counts as small",
             size(SMALL_BATCH_BYTES_MAX),
             "it is validated as a large batch",
         ),
@@ -188,15 +200,15 @@ fn rows() -> Vec<Row> {
         row(
             "batches of one produce stream that wait for validation",
             STREAM_VALIDATIONS_MAX.to_string(),
-            "the stream is not read",
+            "the broker stops reading the stream",
         ),
         row(
-            "a batch inflated to be compacted",
+            "decompressed size of a batch during compaction",
             size(COMPACT_INFLATE_BYTES_MAX),
-            "it stays as it is",
+            "the batch is not compacted",
         ),
         row(
-            "a batch inflated for `FetchRecords`",
+            "decompressed size of a batch for `FetchRecords`",
             size(INFLATE_BYTES_MAX),
             "`MESSAGE_TOO_LARGE`; `Fetch` still sends it",
         ),
@@ -206,135 +218,147 @@ fn rows() -> Vec<Row> {
             "they wait",
         ),
         row(
-            "calls of `ProduceRecords` and `FetchRecords` at a time",
+            "concurrent `ProduceRecords` and `FetchRecords` calls",
             RECORDS_CALLS_MAX.to_string(),
-            "`RESOURCE_EXHAUSTED` with a pause",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
         ),
-        row("names of `DescribeTopics`", DESCRIBE_TOPICS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("topics per `DescribeTopics`", DESCRIBE_TOPICS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("default page size of `ListTopics`", LIST_TOPICS_DEFAULT.to_string(), "more pages"),
+        row("page size of `ListTopics`", LIST_TOPICS_MAX.to_string(), "`INVALID_REQUEST`"),
         row(
-            "topics on a page of `ListTopics` by default",
-            LIST_TOPICS_DEFAULT.to_string(),
-            "more pages",
-        ),
-        row("topics on a page of `ListTopics`", LIST_TOPICS_MAX.to_string(), "`INVALID_REQUEST`"),
-        row(
-            "topics of one call that changes topics",
+            "topics per request that changes topics",
             ADMIN_TOPICS_MAX.to_string(),
             "`INVALID_REQUEST`",
         ),
         row(
-            "partitions of `TransferLeader`, `DescribePartitionRaft`",
+            "partitions per `TransferLeader` or `DescribePartitionRaft`",
             ADMIN_PARTITIONS_MAX.to_string(),
             "`INVALID_REQUEST`",
         ),
         row(
-            "partitions that `ClusterHealth` names of a kind, and `CanStop`",
+            "partitions listed by `CanStop`, and per category by `ClusterHealth`",
             HEALTH_NAMED_MAX.to_string(),
-            "they are counted only",
+            "the rest are only counted",
         ),
-        row("a log filter", size(LOG_FILTER_BYTES_MAX), "`INVALID_REQUEST`"),
-        row("a topic pattern", size(TOPIC_PATTERN_BYTES_MAX), "`INVALID_REGULAR_EXPRESSION`"),
-        row("topics that a member names", SUBSCRIBED_TOPICS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("length of a log filter", size(LOG_FILTER_BYTES_MAX), "`INVALID_REQUEST`"),
         row(
-            "offsets of one call about a group",
+            "length of a topic pattern",
+            size(TOPIC_PATTERN_BYTES_MAX),
+            "`INVALID_REGULAR_EXPRESSION`",
+        ),
+        row(
+            "subscribed topics per group member",
+            SUBSCRIBED_TOPICS_MAX.to_string(),
+            "`INVALID_REQUEST`",
+        ),
+        row(
+            "offsets per consumer group request",
             GROUP_OFFSETS_MAX.to_string(),
             "`INVALID_REQUEST`",
         ),
-        row("wait of a heartbeat", time(HEARTBEAT_WAIT_MAX), "`INVALID_REQUEST`"),
+        row("long-poll time of a heartbeat", time(HEARTBEAT_WAIT_MAX), "`INVALID_REQUEST`"),
         row(
-            "time that a call waits for a coordinator with a leader",
+            "time that a call waits for a group coordinator to elect a leader",
             time(COORDINATOR_TIMEOUT),
             "`COORDINATOR_NOT_AVAILABLE`",
         ),
         row(
-            "calls of `GroupService` at a time",
+            "concurrent `GroupService` calls",
             GROUP_CALLS_MAX.to_string(),
-            "`RESOURCE_EXHAUSTED` with a pause",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
         ),
         row(
-            "credit of a subscription in records",
+            "flow-control credit of a subscription, in records",
             SUBSCRIBE_CREDIT_MAX.to_string(),
-            "the rest is not counted",
+            "further credit is ignored",
         ),
         row(
-            "subscriptions at a time",
+            "concurrent subscriptions",
             SUBSCRIPTIONS_MAX.to_string(),
-            "`RESOURCE_EXHAUSTED` with a pause",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
         ),
         row(
-            "time for a subscription to say what it wants",
+            "time to send the first message of a subscription",
             time(SUBSCRIBE_OPEN_TIMEOUT),
             "`REQUEST_TIMED_OUT`",
         ),
         row(
-            "records read for subscriptions and not yet taken",
+            "bytes read for subscriptions but not sent yet",
             size(SUBSCRIBE_BYTES_MAX),
             "smaller responses",
         ),
         row(
-            "the same for one subscription, in pieces",
+            "unsent chunks of records per subscription",
             SUBSCRIPTION_PIECES_MAX.to_string(),
-            "no more is read",
+            "reading pauses",
         ),
         row(
-            "records in one response of a subscription",
+            "size of a subscription response",
             size(SUBSCRIBE_PIECE_BYTES_MAX),
-            "more responses; one record is sent even if it is larger",
+            "split into several responses; one record is sent even if it is larger",
         ),
         row(
-            "calls of `AdminService` at a time",
+            "concurrent `AdminService` calls",
             ADMIN_CALLS_MAX.to_string(),
-            "`RESOURCE_EXHAUSTED` with a pause",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
         ),
         row(
-            "calls of `ScrubPartition` at a time",
+            "concurrent `ScrubPartition` calls",
             SCRUB_CALLS_MAX.to_string(),
-            "`RESOURCE_EXHAUSTED` with a pause",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
         ),
         row(
-            "connections of the HTTP listener",
+            "connections on the HTTP listener",
             HTTP_CONNECTIONS_MAX.to_string(),
-            "new ones wait in the system's queue",
+            "new connections wait in the listen backlog",
         ),
         row(
-            "replicas with metrics of their own",
+            "replicas with per-partition metrics",
             METRICS_REPLICAS_MAX.to_string(),
-            "`tidelog_replicas_unshown` counts them",
+            "`tidelog_replicas_unshown` counts the rest",
         ),
         row(
-            "consumer groups with metrics of their own, of a broker's coordinators",
+            "consumer groups with per-group metrics, per broker",
             METRICS_GROUPS_MAX.to_string(),
-            "`tidelog_consumer_groups` counts all",
+            "`tidelog_consumer_groups` still counts all groups",
         ),
-        row("pages of metrics at a time", METRICS_PAGES_MAX.to_string(), "others wait"),
+        row("concurrent metrics scrapes", METRICS_PAGES_MAX.to_string(), "others wait"),
         row(
-            "partitions of consumer groups whose lag is measured, of a broker's coordinators",
+            "consumer group partitions whose lag is measured, per broker",
             LAG_PARTITIONS_MAX.to_string(),
-            "`tidelog_group_partitions_unknown` counts them",
+            "`tidelog_group_partitions_unknown` counts the rest",
         ),
-        row("time of an HTTP connection", time(HTTP_CONNECTION_TIMEOUT), "it is closed"),
-        row("time for the head of an HTTP request", time(HTTP_HEAD_TIMEOUT), "it is closed"),
-        row("the pause that a refusal asks for", time(RETRY_AFTER), ""),
+        row(
+            "lifetime of an HTTP connection",
+            time(HTTP_CONNECTION_TIMEOUT),
+            "the connection is closed",
+        ),
+        row(
+            "time to send HTTP request headers",
+            time(HTTP_HEAD_TIMEOUT),
+            "the connection is closed",
+        ),
+        row("retry delay suggested to rejected clients", time(RETRY_AFTER), ""),
     ]
 }
 
-/// The reference of all limits in Markdown: `docs/limits.md`.
+/// Generates `docs/limits.md`, the reference of all limits.
 #[must_use]
 pub fn reference() -> String {
-    let mut page = "# Limits of a broker
+    let mut page = "# Broker limits
 
-Every limit has a typed answer, and crossing one does not harm the broker. Those with a key can be set,
-see `config.md`; the others are part of the protocol or of the code. This page is generated from the
-code. What topics, names and clusters may be at most stands with them in `tidelog-state`.
+Exceeding a limit has a defined result and does not harm the broker. Limits with a key are configurable;
+see `config.md`. The others are fixed by the protocol or the code. The limits on topics, names and clusters
+are defined in `tidelog-state`. This page is generated from the code.
 
-| what | at most | key | beyond |
+| limit | value | key | when exceeded |
 |---|---|---|---|
 "
     .to_owned();
     for Row { name, value, key, beyond } in rows() {
         let key = if key.is_empty() { String::new() } else { format!("`{key}`") };
         writeln!(page, "| {name} | {value} | {key} | {beyond} |")
-            .expect("a string takes all that is written");
+            .expect("writing to a string cannot fail");
     }
     let size = |bytes: u64| ByteSize(bytes).to_string();
     write!(
@@ -342,23 +366,27 @@ code. What topics, names and clusters may be at most stands with them in `tidelo
         "
 ## Memory
 
-With its limits a broker's memory is bounded: {} for itself, `storage.tail_cache`, {} for what waits for
-a disk that is slower than others,
-{IN_FLIGHT_COPIES} x `limits.in_flight_bytes`, {FETCH_COPIES} x `limits.fetch_bytes`,
-`limits.receive_bytes`, the window of {} for each of `limits.connections`, {} for each of
-`limits.calls`, {} for each of `limits.fetch_streams`, {} for what is inflated,
-{} for what subscriptions hold, `storage.compact_keys` and {} for compaction, and {} for each
-replica. With the defaults and without replicas that is {}, most of it for connections that all
-fill their windows at once; `tidelog_memory_bytes_max` among the metrics is the sum for the
-configuration that holds. Topics that allow larger batches than the default add them for each fetch
-stream. What brokers have on their way to one another is not part of the sum: the internal listener is
-for them alone.
+These limits bound a broker's memory. The maximum is the sum of:
+
+- {} for the broker itself
+- `storage.tail_cache`, and {} for entries that wait for a slow disk
+- {IN_FLIGHT_COPIES} x `limits.in_flight_bytes`, {FETCH_COPIES} x `limits.fetch_bytes` and `limits.receive_bytes`
+- an HTTP/2 window of {} for each of `limits.connections`
+- {} for each of `limits.calls`, and {} for each of `limits.fetch_streams`
+- {} for decompression, and {} for subscriptions
+- `storage.compact_keys` and {} for compaction
+- {} for each replica
+
+With the defaults and no replicas the sum is {}. Most of that is reached only if all connections fill their
+windows at once. The metric `tidelog_memory_bytes_max` reports the sum for the effective configuration.
+If a topic allows larger batches than the default, add one such batch per fetch stream. Traffic between
+brokers is not included, because clients have no access to the internal listener.
 
 ## Open files
 
 A broker raises its limit of open files to the hard limit, and divides it. Client connections get
 `limits.connections`, but at most half. Other brokers, monitoring and the runtime get {}, but at most a
-quarter. Log files get the rest. A replica needs {OPEN_FILES_PER_REPLICA} at most, as a rule. If there are more log
+quarter. Log files get the rest. A replica normally needs at most {OPEN_FILES_PER_REPLICA}. If there are more log
 files than that share, the broker logs one warning, closes idle files and reopens them on demand. It syncs a
 file that has unsynced writes before it closes it, so a low limit costs throughput and not durability.
 ",
@@ -374,7 +402,7 @@ file that has unsynced writes before it closes it, so a low limit costs throughp
         size(memory_bytes_max(&Config::default())),
         OPEN_FILES_BASE + HTTP_CONNECTIONS_MAX as u64,
     )
-    .expect("a string takes all that is written");
+    .expect("writing to a string cannot fail");
     page
 }
 

@@ -1,4 +1,4 @@
-//! The broker as a whole: what it counts, and what its Raft node and its disk say.
+//! Broker-wide metrics, from its counters, Raft node and disk.
 
 use tidelog_raft::{DiskSpace, Role, Stats};
 
@@ -9,7 +9,7 @@ use crate::core::Core;
 use crate::counters::ByCode;
 use crate::limits;
 
-/// What there is before the broker is part of a cluster, and after.
+/// Writes the metrics that exist even before the broker has found its cluster.
 pub(super) fn show(page: &mut Page, core: &Core) {
     let c = &core.counters;
     page.one(&m::PRODUCE_BATCHES, c.produce_batches.value());
@@ -40,7 +40,7 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     page.histogram(&m::FDATASYNC_SECONDS, &core.env.syncs);
 }
 
-/// What there is once it is.
+/// Writes the metrics that exist only once the broker is part of a cluster.
 pub(super) fn show_node(page: &mut Page, core: &Core, cluster: &Cluster) {
     page.one(&m::BROKERS_KNOWN, cluster.machine().brokers().len());
     page.one(&m::BROKERS_ALIVE, cluster.live_brokers().len());
@@ -77,7 +77,7 @@ pub(super) fn show_node(page: &mut Page, core: &Core, cluster: &Cluster) {
     }
 }
 
-/// Codes that were counted, which are few.
+/// One sample for each error code that has occurred.
 fn errors(by_code: &ByCode) -> impl Iterator<Item = ([&'static str; 1], u64)> {
     by_code.counted().map(|(code, count)| ([code.name()], count))
 }

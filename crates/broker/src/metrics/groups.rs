@@ -6,7 +6,8 @@ use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::limits;
 
-/// Shows what was measured last, and has it measured anew: see [`crate::groups::Lags`].
+/// Writes the group metrics from the last lag measurement, and requests a new one. See
+/// [`crate::groups::Lags`].
 pub(super) fn show(page: &mut Page, core: &Core, cluster: &std::sync::Arc<Cluster>) {
     let led = cluster.led_coordinators();
     let groups: Vec<_> = led.iter().flat_map(|led| led.coordinator.groups()).collect();

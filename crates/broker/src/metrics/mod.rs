@@ -1,10 +1,10 @@
-//! What monitoring sees of a broker: `/metrics`, in Prometheus' text format.
+//! The `/metrics` page, in Prometheus' text format.
 //!
 //! - `catalogue`: every metric, with its kind, labels and help; `docs/metrics.md` is generated from it.
 //! - `page`: the text format.
-//! - `broker`, `partitions`, `groups`, `process`: what is shown of what.
+//! - `broker`, `partitions`, `groups`, `process`: collect the values.
 //!
-//! Nothing is gathered before it is asked for, but for what `counters` counts.
+//! Apart from those in `counters`, values are collected only when the page is scraped.
 
 mod broker;
 mod catalogue;
@@ -21,7 +21,7 @@ use page::Page;
 /// The content type of a page: version 0.0.4 of the text format.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Everything, as it stands now.
+/// Renders the current values of all metrics.
 pub(crate) async fn page(core: &Core) -> String {
     let mut page = Page::default();
     broker::show(&mut page, core);

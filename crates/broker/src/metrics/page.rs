@@ -7,18 +7,18 @@ use tidelog_log::Histogram;
 
 use super::catalogue::{Family, Kind};
 
-/// A page on which each metric stands once, with all its samples.
+/// A metrics page being written. Each metric appears once, with all its samples.
 #[derive(Debug, Default)]
 pub(super) struct Page(String);
 
 impl Page {
-    /// A metric without labels.
+    /// Writes a metric without labels.
     pub(super) fn one(&mut self, family: &Family, value: impl Display) {
         self.many(family, [([], value)]);
     }
 
-    /// A metric with a sample for each set of label values, in the order of the family's labels. Nothing
-    /// is written where there is none.
+    /// Writes a metric with one sample per set of label values, given in the order of the family's
+    /// labels. Writes nothing if there are no samples.
     pub(super) fn many<'a, const N: usize, V: Display>(
         &mut self,
         family: &Family,
@@ -46,7 +46,7 @@ impl Page {
         }
     }
 
-    /// A histogram.
+    /// Writes a histogram.
     pub(super) fn histogram(&mut self, family: &Family, histogram: &Histogram) {
         assert_eq!(family.kind, Kind::Histogram, "kind of {}", family.name);
         let now = histogram.now();
@@ -60,7 +60,7 @@ impl Page {
         self.line(format_args!("{name}_count {}", now.count));
     }
 
-    /// What was written.
+    /// Returns the finished page.
     pub(super) fn text(self) -> String {
         self.0
     }
@@ -71,7 +71,7 @@ impl Page {
     }
 
     fn line(&mut self, text: std::fmt::Arguments<'_>) {
-        writeln!(self.0, "{text}").expect("a string takes all that is written");
+        writeln!(self.0, "{text}").expect("writing to a string cannot fail");
     }
 
     fn escaped(&mut self, value: &str) {

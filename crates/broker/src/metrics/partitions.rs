@@ -1,4 +1,4 @@
-//! The replicas that this broker hosts: summed up, and one by one up to a limit.
+//! Metrics of the hosted replicas: totals, and per-partition values up to a limit.
 
 use tidelog_raft::{Leadership, Partition, Role, View};
 use tidelog_types::{Offset, Term};
@@ -10,17 +10,17 @@ use crate::hosted::Replica;
 use crate::limits;
 use crate::services::is_under_replicated;
 
-/// Replicas that are looked at before others on this thread have their turn.
+/// How many replicas are read before the task yields to the runtime.
 const AT_A_TIME: usize = 256;
 
-/// What is shown of a replica.
+/// The per-partition values of one replica.
 struct Row {
     topic: String,
     partition: String,
     bytes: u64,
     produced: u64,
     fetched: u64,
-    /// What its leader knows, on the leader.
+    /// The values that only the leader reports.
     led: Option<Led>,
 }
 
@@ -41,7 +41,8 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
         }
         let now = replica.leadership();
         let leads = now.filter(|now| now.role == Role::Leader);
-        // One that leads and hears from no majority steps down by no means, and serves nobody.
+        // A leader that loses its quorum does not step down, but it stops serving. Count it as
+        // leaderless.
         let serves = leads.filter(|now| now.ready);
         leaderless += u64::from(match now {
             Some(now) => now.leader.is_none() || leads.is_some() && serves.is_none(),

@@ -1,4 +1,4 @@
-//! The process, as Linux tells of it, under the names that Prometheus' client libraries use.
+//! Process metrics from `/proc`, under the names that Prometheus' client libraries use.
 
 use std::fs;
 use std::io;
@@ -6,7 +6,7 @@ use std::io;
 use super::catalogue as m;
 use super::page::Page;
 
-/// What `/proc/self` says.
+/// The values read from `/proc/self`.
 struct Process {
     cpu_seconds: f64,
     resident_bytes: u64,
@@ -15,11 +15,11 @@ struct Process {
     /// `None`: no limit.
     fds_max: Option<u64>,
     threads: u64,
-    /// `None` where the time of the boot is not to be read, as in some containers.
+    /// `None` if the boot time is unreadable, as in some containers.
     start_seconds: Option<f64>,
 }
 
-/// Shows the process; nothing where the system has no `/proc`, and nothing is missed but these.
+/// Writes the process metrics, or nothing if the system has no `/proc`.
 pub(super) fn show(page: &mut Page) {
     let Ok(process) = Process::read() else { return };
     page.one(&m::PROCESS_CPU, process.cpu_seconds);
@@ -46,7 +46,7 @@ impl Process {
             cpu_seconds: stat.cpu_ticks as f64 / ticks,
             resident_bytes: stat.resident_pages * page,
             virtual_bytes: stat.virtual_bytes,
-            // The listing itself is one of them.
+            // Don't count the descriptor that lists the directory.
             open_fds: fs::read_dir("/proc/self/fd")?.count().saturating_sub(1),
             fds_max: rustix::process::getrlimit(rustix::process::Resource::Nofile).current,
             threads: stat.threads,
@@ -67,7 +67,8 @@ struct Stat {
 
 impl Stat {
     fn parse(text: &str) -> Option<Self> {
-        // The name may hold blanks and brackets; the third field follows its last bracket.
+        // The command name may contain spaces and parentheses. Field 3 follows the last
+        // parenthesis.
         let (_, rest) = text.rsplit_once(')')?;
         let fields: Vec<_> = rest.split_ascii_whitespace().collect();
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
@@ -81,7 +82,7 @@ impl Stat {
     }
 }
 
-/// When the machine was started, in seconds since the Unix epoch.
+/// The machine's boot time, in seconds since the Unix epoch.
 fn boot_seconds(stat: &str) -> Option<u64> {
     stat.lines().find_map(|line| line.strip_prefix("btime ")?.trim().parse().ok())
 }

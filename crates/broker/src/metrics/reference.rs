@@ -4,20 +4,20 @@ use std::fmt::Write;
 
 use super::catalogue::{ALL, Family};
 
-/// The page.
+/// Generates the page.
 fn reference() -> String {
     let mut page = include_str!("head.md").to_owned();
     for (chapter, families) in ALL {
         let written = write!(
             page,
-            "\n## {chapter}\n\n| metric | kind | labels | what it is |\n|---|---|---|---|\n"
+            "\n## {chapter}\n\n| metric | kind | labels | description |\n|---|---|---|---|\n"
         );
-        written.expect("a string takes all that is written");
+        written.expect("writing to a string cannot fail");
         for Family { name, kind, labels, help } in *families {
             let labels: Vec<_> = labels.iter().map(|label| format!("`{label}`")).collect();
             let (kind, labels) = (kind.as_str(), labels.join(", "));
             writeln!(page, "| `{name}` | {kind} | {labels} | {help} |")
-                .expect("a string takes all that is written");
+                .expect("writing to a string cannot fail");
         }
     }
     page
@@ -34,7 +34,7 @@ fn names_follow_the_conventions_of_prometheus() {
     let all: Vec<_> = ALL.iter().flat_map(|(_, families)| *families).collect();
     for (n, family) in all.iter().enumerate() {
         let Family { name, kind, help, labels } = family;
-        assert!(all[..n].iter().all(|other| other.name != *name), "{name} stands twice");
+        assert!(all[..n].iter().all(|other| other.name != *name), "{name} is defined twice");
         assert!(name.starts_with("tidelog_") || name.starts_with("process_"), "{name}");
         assert_eq!(name.ends_with("_total"), *kind == Kind::Counter, "{name}");
         assert_eq!(
