@@ -25,10 +25,10 @@ use crate::cluster::Cluster;
 use crate::config::{Config, ConfigError, HostPort};
 use crate::core::{Core, Phase};
 use crate::environment::{Environment, Listener, ListenerName, create_dir_all};
-use crate::formation::{FormationError, Settled, settle};
+use crate::formation::{Bootstrapped, FormationError, bootstrap};
 use crate::http::Subject;
 use crate::identity::{self, Identity, IdentityError};
-use crate::introducer::Introducer;
+use crate::introducer::Handshake;
 use crate::others::Others;
 use crate::registry::Advertised;
 use crate::services::SwitchingRaft;
@@ -48,7 +48,7 @@ const CALLS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const LINGER: Duration = Duration::from_millis(250);
 
 /// How long the Raft node may take to shut down in the background after its broker is dropped.
-const DROPPED_WITHIN: Duration = Duration::from_secs(1);
+const DROP_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One part in this many of the shutdown timeout is reserved for streams to end after the
 /// leadership transfers.
@@ -126,7 +126,7 @@ pub struct ListenerAddress {
 pub struct Broker {
     core: Arc<Core>,
     addresses: BTreeMap<&'static str, ListenerAddress>,
-    life: Mutex<Option<JoinHandle<Result<(), RunError>>>>,
+    main_task: Mutex<Option<JoinHandle<Result<(), RunError>>>>,
     listeners: JoinSet<()>,
     ended: watch::Receiver<Option<Arc<str>>>,
     _lock: Option<DataLock>,
@@ -167,10 +167,10 @@ impl Broker {
                     let (http, _) = bound.get_mut("http").expect("all three were bound");
                     tokio::select! {
                         biased;
-                        given = be_given_an_id(&config, &env) => given?,
+                        given = request_id(&config, &env) => given?,
                         // Answer liveness probes meanwhile, or a supervisor would restart the
                         // broker.
-                        () = http::serve(Subject::Nameless, &mut **http) => unreachable!("it serves forever"),
+                        () = http::serve(Subject::AwaitingId, &mut **http) => unreachable!("it serves forever"),
                     }
                 }
             };
@@ -180,8 +180,8 @@ impl Broker {
         info!(broker = config.broker().0, data = %config.data_dir.display(), "starting");
         info!(?config, "effective configuration");
 
-        let introducer = Arc::new(Introducer::new(&config, env.software.levels, identity.as_ref()));
-        let raft = SwitchingRaft::new(RaftServer::unformed(Arc::clone(&introducer) as _));
+        let handshake = Arc::new(Handshake::new(&config, env.software.levels, identity.as_ref()));
+        let raft = SwitchingRaft::new(RaftServer::unformed(Arc::clone(&handshake) as _));
         let core = Core::new(config, env, identity.is_some());
         let mut listeners = JoinSet::new();
         let mut listener = |name: ListenerName| -> Box<dyn Listener> {
@@ -197,16 +197,23 @@ impl Broker {
             (Subject::Broker(Arc::clone(&core)), listener(ListenerName::Http));
         listeners.spawn(async move { http::serve(subject, &mut *http).await });
 
-        let (tell, ended) = watch::channel(None);
+        let (ended_sender, ended) = watch::channel(None);
         let advertised = addresses.clone();
-        let life = live(Arc::clone(&core), identity, introducer, raft, advertised);
-        let life = tokio::spawn(async move {
-            let end = life.await;
+        let main_task = run(Arc::clone(&core), identity, handshake, raft, advertised);
+        let main_task = tokio::spawn(async move {
+            let end = main_task.await;
             let reason = end.as_ref().err().map(|err| with_sources(err));
-            tell.send_replace(Some(reason.unwrap_or_default().into()));
+            ended_sender.send_replace(Some(reason.unwrap_or_default().into()));
             end
         });
-        Ok(Self { core, addresses, life: Mutex::new(Some(life)), listeners, ended, _lock: lock })
+        Ok(Self {
+            core,
+            addresses,
+            main_task: Mutex::new(Some(main_task)),
+            listeners,
+            ended,
+            _lock: lock,
+        })
     }
 
     /// The broker's addresses, by listener name.
@@ -234,11 +241,11 @@ impl Broker {
     pub async fn wait(&self) -> Result<(), RunError> {
         // An error means that the task is gone. Its join handle tells why.
         let _ = self.ended.clone().wait_for(Option::is_some).await;
-        let life = self.life.lock().unwrap_or_else(PoisonError::into_inner).take();
-        match life {
+        let main_task = self.main_task.lock().unwrap_or_else(PoisonError::into_inner).take();
+        match main_task {
             // An earlier call already returned the reason.
             None => Ok(()),
-            Some(life) => match life.await {
+            Some(main_task) => match main_task.await {
                 Ok(end) => end,
                 Err(err) if err.is_cancelled() => Ok(()),
                 Err(err) => Err(RunError::Panicked(err.to_string())),
@@ -258,8 +265,10 @@ impl Broker {
             cluster.node.shutdown(within - within / STREAMS_SHARE).await;
         }
         self.core.stopping.send_replace(true);
-        if let Some(life) = self.life.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            life.abort();
+        if let Some(main_task) =
+            self.main_task.lock().unwrap_or_else(PoisonError::into_inner).take()
+        {
+            main_task.abort();
         }
         let calls_deadline = deadline.min(Instant::now() + within / STREAMS_SHARE);
         let closed = async {
@@ -286,8 +295,10 @@ impl Broker {
     #[doc(hidden)]
     pub async fn abandon(mut self) {
         self.core.stopping.send_replace(true);
-        if let Some(life) = self.life.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            life.abort();
+        if let Some(main_task) =
+            self.main_task.lock().unwrap_or_else(PoisonError::into_inner).take()
+        {
+            main_task.abort();
         }
         self.listeners.abort_all();
         while self.listeners.join_next().await.is_some() {}
@@ -300,13 +311,15 @@ impl Broker {
 impl Drop for Broker {
     fn drop(&mut self) {
         self.core.stopping.send_replace(true);
-        if let Some(life) = self.life.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            life.abort();
+        if let Some(main_task) =
+            self.main_task.lock().unwrap_or_else(PoisonError::into_inner).take()
+        {
+            main_task.abort();
         }
         // This does nothing if `stop` has already shut the node down.
         let runtime = tokio::runtime::Handle::try_current();
         if let (Some(cluster), Ok(runtime)) = (self.core.running(), runtime) {
-            runtime.spawn(async move { cluster.node.shutdown(DROPPED_WITHIN).await });
+            runtime.spawn(async move { cluster.node.shutdown(DROP_SHUTDOWN_TIMEOUT).await });
         }
     }
 }
@@ -333,9 +346,9 @@ async fn open_data_dir(
 }
 
 /// Joins the seeds' cluster under an id that the cluster assigns.
-async fn be_given_an_id(config: &Config, env: &Environment) -> Result<Identity, FormationError> {
-    let introducer = Introducer::new(config, env.software.levels, None);
-    let Settled { identity, .. } = settle(config, env, None, &introducer, |_| {}).await?;
+async fn request_id(config: &Config, env: &Environment) -> Result<Identity, FormationError> {
+    let handshake = Handshake::new(config, env.software.levels, None);
+    let Bootstrapped { identity, .. } = bootstrap(config, env, None, &handshake, |_| {}).await?;
     let (disk, data) = (Arc::clone(&env.node.disk), config.data_dir.clone());
     let path = data.clone();
     let joined = env.blocking(move || identity::joined(&*disk, &data)).await;
@@ -388,21 +401,21 @@ async fn close_connections(core: &Core, deadline: Instant) {
 }
 
 /// Finds the cluster, opens the Raft node and runs the background tasks until one of them fails.
-async fn live(
+async fn run(
     core: Arc<Core>,
     identity: Option<Identity>,
-    introducer: Arc<Introducer>,
+    handshake: Arc<Handshake>,
     raft: SwitchingRaft,
     addresses: BTreeMap<&'static str, ListenerAddress>,
 ) -> Result<(), RunError> {
     let waiting = |reason: &str| {
         core.phase.send_replace(Phase::Waiting(reason.into()));
     };
-    let Settled { identity, initialize } =
-        settle(&core.config, &core.env, identity, &introducer, waiting).await?;
+    let Bootstrapped { identity, initialize } =
+        bootstrap(&core.config, &core.env, identity, &handshake, waiting).await?;
     let internal = addresses.get("internal").map(|at| at.advertised.to_string());
     let node = NodeConfig { address: internal, ..node_config(&core.config, &identity) };
-    let cluster = open_cluster(&core, &identity, &introducer, &raft, node, initialize).await?;
+    let cluster = open_cluster(&core, &identity, &handshake, &raft, node, initialize).await?;
     core.phase.send_replace(Phase::Running(Arc::clone(&cluster)));
 
     let name = |name: &str| match name {
@@ -421,25 +434,25 @@ async fn live(
         tasks.spawn(announced);
     }
     let (config, env) = (core.config.clone(), core.env.clone());
-    tasks.spawn(introducer::catch_up(Arc::clone(&cluster), config, env, Arc::clone(&introducer)));
+    tasks.spawn(introducer::catch_up(Arc::clone(&cluster), config, env, Arc::clone(&handshake)));
     tasks.spawn(cast_out(cluster.node.cast_out()));
     let node = cluster.node.clone();
     tasks.spawn(async move { Err(node.panicked().await) });
-    let away = Arc::clone(&cluster);
-    tasks.spawn(endless(async move { away.catch_up_with_the_past().await }));
-    tasks.spawn(endless(reconcile::follow(Arc::clone(&cluster), core.config.clone())));
-    tasks.spawn(endless(repair::take_out(Arc::clone(&cluster))));
-    tasks.spawn(endless(leaders::report(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(endless(leaders::balance(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(endless(leaders::relieve(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(endless(mover::follow(Arc::clone(&cluster))));
-    tasks.spawn(endless(connectivity::log_changes(Arc::clone(&cluster))));
-    tasks.spawn(endless(voters::follow(Arc::clone(&cluster))));
-    tasks.spawn(endless(drainer::follow(Arc::clone(&cluster), core.config.clone())));
-    tasks.spawn(endless(groups::keep(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(endless(groups::measure(Arc::clone(&core), Arc::clone(&cluster))));
+    let restarted = Arc::clone(&cluster);
+    tasks.spawn(never_fails(async move { restarted.catch_up_after_start().await }));
+    tasks.spawn(never_fails(reconcile::follow(Arc::clone(&cluster), core.config.clone())));
+    tasks.spawn(never_fails(repair::quarantine_corrupt(Arc::clone(&cluster))));
+    tasks.spawn(never_fails(leaders::report(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(leaders::balance(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(leaders::shed_leadership(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(mover::follow(Arc::clone(&cluster))));
+    tasks.spawn(never_fails(connectivity::log_changes(Arc::clone(&cluster))));
+    tasks.spawn(never_fails(voters::follow(Arc::clone(&cluster))));
+    tasks.spawn(never_fails(drainer::follow(Arc::clone(&cluster), core.config.clone())));
+    tasks.spawn(never_fails(groups::keep(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(groups::measure(Arc::clone(&core), Arc::clone(&cluster))));
     let (config, env) = (core.config.clone(), core.env.clone());
-    tasks.spawn(registry::follow(cluster, config, env, identity, advertised, introducer));
+    tasks.spawn(registry::follow(cluster, config, env, identity, advertised, handshake));
     while let Some(ended) = tasks.join_next().await {
         match ended {
             Ok(Ok(())) => {}
@@ -465,7 +478,7 @@ async fn cast_out(mut told: watch::Receiver<Option<String>>) -> Result<(), Strin
     }
 }
 
-async fn endless(task: impl Future<Output = ()>) -> Result<(), String> {
+async fn never_fails(task: impl Future<Output = ()>) -> Result<(), String> {
     task.await;
     Ok(())
 }
@@ -473,7 +486,7 @@ async fn endless(task: impl Future<Output = ()>) -> Result<(), String> {
 async fn open_cluster(
     core: &Arc<Core>,
     identity: &Identity,
-    introducer: &Arc<Introducer>,
+    handshake: &Arc<Handshake>,
     raft: &SwitchingRaft,
     node: NodeConfig,
     initialize: Option<BTreeSet<NodeId>>,
@@ -491,32 +504,32 @@ async fn open_cluster(
         let initial = config.initial_brokers.iter().map(|one| one.address.to_string());
         formation::initial_nodes(config).into_iter().zip(initial).collect()
     } else {
-        join::known(config, env, introducer).await
+        join::known(config, env, handshake).await
     };
     let initial_nodes: Vec<NodeId> = first.keys().copied().collect();
     node.set_addresses(first);
-    raft.switch(node.service(Arc::clone(introducer) as _));
+    raft.switch(node.service(Arc::clone(handshake) as _));
     let metadata = open_metadata(&node, &initial_nodes, initialize).await;
     let metadata = metadata.map_err(|err| failed(&err))?;
-    registry::refuse_newer(&metadata.view().borrow(), introducer.levels(), config.broker())
+    registry::check_level_not_newer(&metadata.view().borrow(), handshake.levels(), config.broker())
         .map_err(RunError::Refused)?;
-    introducer.follow(metadata.view());
+    handshake.follow(metadata.view());
     if config.seeds.is_empty() && metadata.raft_status().last.is_none() {
         // The metadata log is empty, so the broker knows no more than when it joined. Report the
         // cluster id now: the other brokers may be waiting for it to form a quorum.
-        introducer.join(identity);
+        handshake.join(identity);
     }
     let dir = config.data_dir.join(VIEW_DIR);
     let view = View::open(env.clone(), dir, metadata.view()).await.map_err(|err| failed(&err))?;
     let others = Others::new(Arc::clone(&env.node.connector));
     let software = env.software.clone();
     let cluster = Cluster::new(config, software, identity, node, metadata, view, others);
-    cluster.node.set_configs(Arc::new(reconcile::Newest(Arc::downgrade(&cluster))));
+    cluster.node.set_configs(Arc::new(reconcile::LatestConfigs(Arc::downgrade(&cluster))));
     Ok(cluster)
 }
 
 /// The delay between attempts to open or repair the metadata log.
-const REFILL_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const REPAIR_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Opens the metadata Raft group. A corrupt log is repaired first, because the broker can do
 /// nothing without metadata.
@@ -535,7 +548,7 @@ async fn open_metadata(
             }
             Err(tidelog_raft::Error::Io(err)) if err.kind() == io::ErrorKind::StorageFull => {
                 warn!(%err, "cannot open the metadata log until disk space is freed");
-                sleep(REFILL_AGAIN_AFTER).await;
+                sleep(REPAIR_RETRY_DELAY).await;
                 continue;
             }
             opened => return opened,
@@ -546,7 +559,7 @@ async fn open_metadata(
             let others: Vec<NodeId> = others.into_iter().collect();
             let Err(err) = node.refill(GroupId::METADATA, &others).await else { break };
             warn!(err = with_sources(&err), "failed to repair the metadata replica, retrying");
-            sleep(REFILL_AGAIN_AFTER).await;
+            sleep(REPAIR_RETRY_DELAY).await;
         }
     }
 }

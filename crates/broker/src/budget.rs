@@ -28,7 +28,7 @@ impl Budget {
         self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
     }
 
-    fn give_back(&self, bytes: usize) {
+    fn release(&self, bytes: usize) {
         let before = self.used.fetch_sub(bytes, Ordering::Relaxed);
         assert!(before >= bytes, "released more bytes than were reserved");
     }
@@ -70,14 +70,14 @@ impl Lease {
     /// Releases everything above `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         let back = self.bytes.saturating_sub(bytes);
-        self.budget.give_back(back);
+        self.budget.release(back);
         self.bytes -= back;
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.budget.give_back(self.bytes);
+        self.budget.release(self.bytes);
     }
 }
 
@@ -96,14 +96,14 @@ impl Loan {
     /// Adjusts the reservation to the bytes that were actually used.
     pub(crate) fn settle(&mut self, bytes: usize) {
         self.budget.used.fetch_add(bytes, Ordering::Relaxed);
-        self.budget.give_back(self.bytes);
+        self.budget.release(self.bytes);
         self.bytes = bytes;
     }
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        self.budget.give_back(self.bytes);
+        self.budget.release(self.bytes);
     }
 }
 
@@ -123,7 +123,7 @@ impl Permit {
             return None;
         }
         if !node.take(bytes) {
-            share.give_back(bytes);
+            share.release(bytes);
             return None;
         }
         Some(Self { node: Arc::clone(node), share: Arc::clone(share), bytes })
@@ -132,8 +132,8 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.node.give_back(self.bytes);
-        self.share.give_back(self.bytes);
+        self.node.release(self.bytes);
+        self.share.release(self.bytes);
     }
 }
 
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_permit_is_taken_from_both_or_neither_and_given_back() {
+    fn permit_reserves_both_budgets_or_neither() {
         let (node, blocked, other) = (Budget::new(100), Budget::new(60), Budget::new(60));
         let held = Permit::take(&node, &blocked, 60).unwrap();
         assert!(Permit::take(&node, &blocked, 1).is_none(), "its share is used up");
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_get_less_when_little_is_left_but_never_nothing() {
+    fn low_budget_still_grants_the_minimum() {
         let budget = Budget::new(1000);
         let mut first = budget.take_some(500, 10);
         assert_eq!(first.bytes(), 250);

@@ -26,10 +26,10 @@ use crate::producer_ids::ProducerIds;
 use crate::view::View;
 
 /// The delay before a request to the controller is retried.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The timeout of one attempt, so that a frozen controller cannot use up the whole deadline.
-const TRY_TIMEOUT: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The timeout for refreshing the metadata, such as before reporting that a topic does not exist.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,7 +53,7 @@ pub(crate) struct Cluster {
     /// When the last successful catch-up began.
     caught_up: Mutex<Option<Instant>>,
     /// Whether this broker has applied all metadata changes committed before it started.
-    knows_the_past: AtomicBool,
+    has_caught_up: AtomicBool,
     /// The software version that this broker registers with.
     software: Software,
     /// The configured addresses of the initial brokers, used until they register.
@@ -84,7 +84,7 @@ impl Cluster {
             others,
             producer_ids: ProducerIds::default(),
             caught_up: Mutex::default(),
-            knows_the_past: AtomicBool::new(false),
+            has_caught_up: AtomicBool::new(false),
             software,
             initial: initial.map(|one| (one.id, one.address.to_string())).collect(),
         })
@@ -121,7 +121,7 @@ impl Cluster {
             return Some("the metadata group has no leader".to_owned());
         }
         // Until the broker has caught up, the leader that it remembers may be long gone.
-        if !self.knows_the_past.load(Ordering::Acquire) {
+        if !self.has_caught_up.load(Ordering::Acquire) {
             return Some("the broker has not caught up with the metadata yet".to_owned());
         }
         None
@@ -312,45 +312,47 @@ impl Cluster {
     /// lookups of nonexistent topics cannot flood the controller.
     pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
         let called = Instant::now();
-        let late = |_| Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");
-        let mut caught_up = timeout_at(deadline, self.caught_up.lock()).await.map_err(late)?;
+        let timed_out =
+            |_| Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");
+        let mut caught_up = timeout_at(deadline, self.caught_up.lock()).await.map_err(timed_out)?;
         if caught_up.is_some_and(|began| began >= called) {
             return Ok(());
         }
         let began = Instant::now();
-        self.reach(self.newest(deadline).await?, deadline).await?;
+        self.reach(self.read_index(deadline).await?, deadline).await?;
         *caught_up = Some(began);
         Ok(())
     }
 
     /// Catches up with the metadata changes made while this broker was down, retrying forever. The
     /// broker is not ready until this completes.
-    pub(crate) async fn catch_up_with_the_past(&self) {
+    pub(crate) async fn catch_up_after_start(&self) {
         if self.machine_changes().wait_for(|machine| machine.cluster().is_some()).await.is_err() {
             return;
         }
         // Don't use `catch_up`: without a quorum, other callers would queue behind these retries.
         let attempt =
-            |deadline| async move { self.reach(self.newest(deadline).await?, deadline).await };
+            |deadline| async move { self.reach(self.read_index(deadline).await?, deadline).await };
         while let Err(error) = attempt(Instant::now() + CATCH_UP_TIMEOUT).await {
             debug!(error.message, "the broker has not caught up with the metadata yet");
-            sleep(AGAIN_AFTER).await;
+            sleep(RETRY_DELAY).await;
         }
-        self.knows_the_past.store(true, Ordering::Release);
+        self.has_caught_up.store(true, Ordering::Release);
     }
 
     /// Like [`Cluster::catch_up`], but waits only for the in-memory metadata. The on-disk view can
     /// be blocked by a full disk.
     pub(crate) async fn hear_news(&self, deadline: Instant) -> Result<(), Error> {
-        let newest = self.newest(deadline).await?;
-        let late = || Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");
-        let applied = timeout_at(deadline, self.applied(newest)).await;
-        applied.unwrap_or(false).then_some(()).ok_or_else(late)
+        let read_index = self.read_index(deadline).await?;
+        let timed_out =
+            || Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");
+        let applied = timeout_at(deadline, self.applied(read_index)).await;
+        applied.unwrap_or(false).then_some(()).ok_or_else(timed_out)
     }
 
     /// Returns a read index: a log index, confirmed by a quorum, that covers all changes committed
     /// before this call.
-    async fn newest(&self, deadline: Instant) -> Result<LogIndex, Error> {
+    async fn read_index(&self, deadline: Instant) -> Result<LogIndex, Error> {
         let request = CommandRequest { command: Bytes::new(), forward: false };
         Ok(LogIndex(self.ask_controller(&request, deadline).await?.applied))
     }
@@ -376,8 +378,8 @@ impl Cluster {
         };
         // The change is committed, but describe calls on this broker may not show it yet.
         let message = "timed out waiting for this broker to apply the latest metadata";
-        let late = || Error::new(ErrorCode::RequestTimedOut, message);
-        timeout_at(deadline, shown).await.unwrap_or(false).then_some(()).ok_or_else(late)
+        let timed_out = || Error::new(ErrorCode::RequestTimedOut, message);
+        timeout_at(deadline, shown).await.unwrap_or(false).then_some(()).ok_or_else(timed_out)
     }
 
     pub(crate) async fn ask_controller(
@@ -386,23 +388,26 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<CommandResponse, Error> {
         loop {
-            let until = deadline.min(Instant::now() + TRY_TIMEOUT);
-            let problem = match timeout_at(until, self.ask_once(request)).await {
+            let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
+            let problem = match timeout_at(until, self.send_to_controller(request)).await {
                 Ok(Ok(response)) => return Ok(response),
                 // Rejected commands arrive as responses. Any other failure can be retried, because
                 // every command is safe to propose twice.
                 Ok(Err(problem)) => problem,
                 Err(_) => "timed out".to_owned(),
             };
-            if Instant::now() + AGAIN_AFTER >= deadline {
+            if Instant::now() + RETRY_DELAY >= deadline {
                 let message = format!("request to the metadata leader failed: {problem}");
                 return Err(Error::new(ErrorCode::RequestTimedOut, message));
             }
-            sleep(AGAIN_AFTER).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn ask_once(&self, request: &CommandRequest) -> Result<CommandResponse, String> {
+    async fn send_to_controller(
+        &self,
+        request: &CommandRequest,
+    ) -> Result<CommandResponse, String> {
         let leader = self.controller().ok_or("no leader is elected")?;
         if leader == self.me {
             return controller::execute(&self.metadata, request)

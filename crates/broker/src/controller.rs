@@ -3,8 +3,7 @@
 //! ```text
 //! /tidelog.v1.ControllerService/Command      on the internal listener only
 //! request    1 command bytes    a metadata command, or empty to get only a read index
-//!            2 forward bool     forward to the controller; set by a joining broker, which knows
-//!            none
+//!            2 forward bool     forward it to the controller; set by a joining broker
 //! response   1 reply   bytes    the state machine's reply; empty for an empty command
 //!            2 applied uint64   a log index at which the command has taken effect
 //! ```

@@ -36,8 +36,8 @@ impl ByCode {
     /// Counts an error by its numeric code. An unknown code counts as `UNKNOWN_SERVER_ERROR`.
     pub(crate) fn count(&self, number: i32) {
         let code = ErrorCode::from_number(number).unwrap_or(ErrorCode::UnknownServerError);
-        let place = ErrorCode::ALL.iter().position(|one| *one == code);
-        self.0[place.expect("all codes are listed")].add(1);
+        let index = ErrorCode::ALL.iter().position(|one| *one == code);
+        self.0[index.expect("all codes are listed")].add(1);
     }
 
     /// The codes with a nonzero count.

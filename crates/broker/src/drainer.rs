@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::mover::{is_settled, shown};
 
 /// How often the controller checks for replicas to move.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most partitions that move at once, including manual moves. A higher value drains faster. A
 /// lower one disturbs clients less, and leaves fewer moves unfinished when a drain is cancelled.
@@ -35,7 +35,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
     let rebuild_after = Some(config.replicas.rebuild_after.0).filter(|after| !after.is_zero());
     loop {
-        cluster.node.cadence().tick(LOOK_EVERY).await;
+        cluster.node.cadence().tick(POLL_INTERVAL).await;
         let now = *cluster.metadata.leadership().borrow();
         if now.role != Role::Leader || !now.ready {
             cluster.missed.send_replace(None);
@@ -48,9 +48,9 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
             missed.look(&cluster.machine(), &live);
             lost = rebuild_after.map(|after| missed.longer_than(after)).unwrap_or_default();
         });
-        let shut_out = shut_out(&cluster);
-        mark(&cluster, &shut_out).await;
-        lost.extend(shut_out);
+        let declared_lost = declared_lost(&cluster);
+        mark_draining(&cluster, &declared_lost).await;
+        lost.extend(declared_lost);
         drain(&cluster, &live, &lost).await;
         widen_coordinators(&cluster, &live, &lost).await;
     }
@@ -83,7 +83,7 @@ async fn widen_coordinators(
 }
 
 /// The registered brokers that were declared permanently lost.
-fn shut_out(cluster: &Cluster) -> BTreeSet<BrokerId> {
+fn declared_lost(cluster: &Cluster) -> BTreeSet<BrokerId> {
     let (machine, out) = (cluster.machine(), cluster.node.lost());
     let is_known = |node: &&NodeId| machine.broker(node.broker).is_some_and(|b| b.node() == **node);
     out.iter().filter(is_known).map(|node| node.broker).collect()
@@ -91,8 +91,8 @@ fn shut_out(cluster: &Cluster) -> BTreeSet<BrokerId> {
 
 /// Marks lost brokers as draining once enough other brokers can take their replicas. This records
 /// the loss in the metadata, because the next controller may not know about it.
-async fn mark(cluster: &Cluster, shut_out: &BTreeSet<BrokerId>) {
-    for broker in shut_out.iter().copied() {
+async fn mark_draining(cluster: &Cluster, declared_lost: &BTreeSet<BrokerId>) {
+    for broker in declared_lost.iter().copied() {
         let machine = cluster.machine();
         if machine.broker(broker).is_none_or(|known| known.is_draining) {
             continue;
@@ -130,12 +130,12 @@ async fn move_some(
     plan: impl Fn(&Machine, &BTreeSet<BrokerId>, Grounds<'_>) -> Plan,
 ) {
     let machine = cluster.machine();
-    let told = from(&machine, &shut_out(cluster));
+    let draining = from(&machine, &declared_lost(cluster));
     let from = from(&machine, lost);
     let takers = takers(cluster, &machine, live).difference(lost).copied().collect();
-    let may_leave = |partition: &Partition| may_leave(partition, &told, live);
+    let may_leave = |partition: &Partition| may_leave(partition, &draining, live);
     let stay = machine.live_partitions().filter(|(_, partition)| !may_leave(partition)).count();
-    let moves_max = room(&machine, &from, live);
+    let moves_max = free_move_slots(&machine, &from, live);
     let bytes = BTreeMap::new();
     let grounds = Grounds { takers: &takers, bytes: &bytes, moves_max: moves_max + stay };
     let mut moves = plan(&machine, &from, grounds).moves;
@@ -155,23 +155,32 @@ async fn move_some(
 /// Whether any partition is assigned to a broker that must be emptied, and may be moved off it.
 fn has_work(cluster: &Cluster, lost: &BTreeSet<BrokerId>, live: &BTreeSet<BrokerId>) -> bool {
     let machine = cluster.machine();
-    let told = from(&machine, &shut_out(cluster));
+    let draining = from(&machine, &declared_lost(cluster));
     let from = from(&machine, lost);
     let concerns = |partition: &Partition| partition.replicas.iter().any(|id| from.contains(id));
-    let is_due = |partition: &Partition| concerns(partition) && may_leave(partition, &told, live);
+    let is_due =
+        |partition: &Partition| concerns(partition) && may_leave(partition, &draining, live);
     !from.is_empty() && machine.live_partitions().any(|(_, partition)| is_due(partition))
 }
 
 /// Whether a partition may be reassigned. A partition without a quorum cannot move, and its brokers
 /// may return with their data intact, which would make the copy pointless. It is reassigned anyway
-/// if one of its brokers is draining or was declared lost (`told`).
-fn may_leave(partition: &Partition, told: &BTreeSet<BrokerId>, live: &BTreeSet<BrokerId>) -> bool {
+/// if one of its brokers is draining or was declared lost (`draining`).
+fn may_leave(
+    partition: &Partition,
+    draining: &BTreeSet<BrokerId>,
+    live: &BTreeSet<BrokerId>,
+) -> bool {
     partition.has_majority(|node| live.contains(&node.broker))
-        || partition.replicas.iter().any(|id| told.contains(id))
+        || partition.replicas.iter().any(|id| draining.contains(id))
 }
 
 /// How many more partitions may move.
-fn room(machine: &Machine, from: &BTreeSet<BrokerId>, live: &BTreeSet<BrokerId>) -> usize {
+fn free_move_slots(
+    machine: &Machine,
+    from: &BTreeSet<BrokerId>,
+    live: &BTreeSet<BrokerId>,
+) -> usize {
     let counts = |(_, partition): &(GroupId, &Partition)| is_moving(machine, partition, from, live);
     MOVING_MAX.saturating_sub(machine.live_partitions().filter(counts).count())
 }

@@ -35,14 +35,14 @@ use tracing::info;
 use crate::config::{Config, InitialBroker};
 use crate::environment::Environment;
 use crate::identity::{self, Identity, IdentityError};
-use crate::introducer::Introducer;
-use crate::join::{self, Joined};
+use crate::introducer::Handshake;
+use crate::join::{self, JoinResult};
 
 /// The interval between rounds of handshakes.
-const ASK_EVERY: Duration = Duration::from_millis(200);
+const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often a waiting broker logs what it is waiting for.
-const SAY_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The incarnation that initial brokers begin with.
 const FIRST: Incarnation = Incarnation(1);
@@ -60,14 +60,14 @@ pub enum FormationError {
 
 /// The result of bootstrap: this broker's persisted identity.
 #[derive(Debug)]
-pub(crate) struct Settled {
+pub(crate) struct Bootstrapped {
     pub(crate) identity: Identity,
     /// The initial voters of the metadata Raft group, if this broker must initialize it.
     pub(crate) initialize: Option<BTreeSet<NodeId>>,
 }
 
 /// The handshake response of each other initial broker.
-type Answers = BTreeMap<BrokerId, Result<Introduction, String>>;
+type Responses = BTreeMap<BrokerId, Result<Introduction, String>>;
 
 /// What to do after a round of handshakes.
 #[derive(Debug, PartialEq, Eq)]
@@ -90,38 +90,38 @@ pub(crate) fn initial_nodes(config: &Config) -> BTreeSet<NodeId> {
 
 /// Determines this broker's identity, retrying forever. Calls `waiting` with what it is waiting
 /// for.
-pub(crate) async fn settle(
+pub(crate) async fn bootstrap(
     config: &Config,
     env: &Environment,
     identity: Option<Identity>,
-    introducer: &Introducer,
+    handshake: &Handshake,
     waiting: impl Fn(&str),
-) -> Result<Settled, FormationError> {
+) -> Result<Bootstrapped, FormationError> {
     if let Some(identity) = identity {
-        let answers = ask(config, env, introducer).await;
-        refuse_other_cluster(&identity, &answers)?;
+        let answers = ask(config, env, handshake).await;
+        check_same_cluster(&identity, &answers)?;
         let others: Vec<Introduction> = match config.seeds.is_empty() {
             true => answers.into_values().flatten().collect(),
-            false => others(config, env, introducer).await,
+            false => others(config, env, handshake).await,
         };
-        refuse_removed(&others)?;
+        check_not_removed(&others)?;
         let same = |other: &&Introduction| other.cluster_id.as_ref() == Some(&identity.cluster_id);
-        refuse_level(config, introducer, others.iter().filter(same))?;
+        check_feature_level(config, handshake, others.iter().filter(same))?;
         let initialize = identity.forming.then(|| initial_nodes(config));
-        return Ok(Settled { identity, initialize });
+        return Ok(Bootstrapped { identity, initialize });
     }
     let mut said: Option<(String, Instant)> = None;
     let token = token(env, config).await?;
     loop {
         let decision = if config.seeds.is_empty() {
-            let answers = ask(config, env, introducer).await;
-            refuse_level(config, introducer, answers.values().flatten())?;
+            let answers = ask(config, env, handshake).await;
+            check_feature_level(config, handshake, answers.values().flatten())?;
             decide(config, &answers)
         } else {
-            match join::join(config, env, introducer, token).await {
-                Joined::As(identity) => return join_as(config, env, introducer, identity).await,
-                Joined::Wait(reason) => Decision::Wait(reason),
-                Joined::Refuse(reason) => Decision::Refuse(reason),
+            match join::join(config, env, handshake, token).await {
+                JoinResult::As(identity) => return join_as(config, env, handshake, identity).await,
+                JoinResult::Wait(reason) => Decision::Wait(reason),
+                JoinResult::Refuse(reason) => Decision::Refuse(reason),
             }
         };
         let (cluster_id, forming) = match decision {
@@ -130,19 +130,19 @@ pub(crate) async fn settle(
             Decision::Join(cluster_id) => (cluster_id, false),
             Decision::Wait(reason) => {
                 let old =
-                    |(text, at): &(String, Instant)| *text != reason || at.elapsed() > SAY_EVERY;
+                    |(text, at): &(String, Instant)| *text != reason || at.elapsed() > LOG_INTERVAL;
                 if said.as_ref().is_none_or(old) {
                     info!(reason, "waiting for the cluster to form");
                     waiting(&reason);
                     said = Some((reason, Instant::now()));
                 }
-                sleep(ASK_EVERY).await;
+                sleep(HANDSHAKE_INTERVAL).await;
                 continue;
             }
         };
         let node = NodeId { broker: config.broker(), incarnation: FIRST };
         let identity = Identity::new(cluster_id, node, forming);
-        return join_as(config, env, introducer, identity).await;
+        return join_as(config, env, handshake, identity).await;
     }
 }
 
@@ -150,15 +150,15 @@ pub(crate) async fn settle(
 async fn join_as(
     config: &Config,
     env: &Environment,
-    introducer: &Introducer,
+    handshake: &Handshake,
     identity: Identity,
-) -> Result<Settled, FormationError> {
+) -> Result<Bootstrapped, FormationError> {
     write(env, config, identity.clone()).await?;
     let forming = identity.forming;
     info!(cluster = identity.cluster_id, forming, "joined a cluster");
-    introducer.join(&identity);
+    handshake.join(&identity);
     let initialize = forming.then(|| initial_nodes(config));
-    Ok(Settled { identity, initialize })
+    Ok(Bootstrapped { identity, initialize })
 }
 
 /// Writes the identity file on the blocking executor.
@@ -189,10 +189,10 @@ fn uuid(env: &Environment) -> String {
     tidelog_state::metadata::ClusterId(env.random_uuid()).to_string()
 }
 
-async fn ask(config: &Config, env: &Environment, introducer: &Introducer) -> Answers {
-    let me = introducer.question();
+async fn ask(config: &Config, env: &Environment, handshake: &Handshake) -> Responses {
+    let me = handshake.question();
     let others = config.initial_brokers.iter().filter(|one| one.id != config.broker());
-    let questions = others.map(|one| {
+    let requests = others.map(|one| {
         let me = &me;
         async move {
             let address = one.address.to_string();
@@ -200,11 +200,11 @@ async fn ask(config: &Config, env: &Environment, introducer: &Introducer) -> Ans
             (one.id, answer.map_err(|err| err.to_string()))
         }
     });
-    let answers: Answers = join_all(questions).await.into_iter().collect();
+    let answers: Responses = join_all(requests).await.into_iter().collect();
     let meant = answers.iter().filter_map(|(id, answer)| Some((id, answer.as_ref().ok()?)));
     meant
         .filter(|(id, answer)| answer.broker == **id)
-        .for_each(|(_, answer)| introducer.hear(answer));
+        .for_each(|(_, answer)| handshake.hear(answer));
     answers
 }
 
@@ -212,18 +212,18 @@ async fn ask(config: &Config, env: &Environment, introducer: &Introducer) -> Ans
 pub(crate) async fn others(
     config: &Config,
     env: &Environment,
-    introducer: &Introducer,
+    handshake: &Handshake,
 ) -> Vec<Introduction> {
     if config.seeds.is_empty() {
-        return ask(config, env, introducer).await.into_values().flatten().collect();
+        return ask(config, env, handshake).await.into_values().flatten().collect();
     }
-    let answers = join::ask(config, env, introducer).await;
+    let answers = join::ask(config, env, handshake).await;
     answers.into_iter().filter_map(|(_, answer)| answer.ok()).collect()
 }
 
 /// Fails if a peer reports that this broker was removed. A broker that was down at the time has no
 /// other way to find out.
-pub(crate) fn refuse_removed(others: &[Introduction]) -> Result<(), FormationError> {
+pub(crate) fn check_not_removed(others: &[Introduction]) -> Result<(), FormationError> {
     match others.iter().find(|other| other.removed) {
         None => Ok(()),
         Some(other) => Err(FormationError::Refused(format!(
@@ -236,13 +236,13 @@ pub(crate) fn refuse_removed(others: &[Introduction]) -> Result<(), FormationErr
 
 /// Fails if this broker does not support the cluster's feature level, because it could not read
 /// what the other brokers write.
-pub(crate) fn refuse_level<'a>(
+pub(crate) fn check_feature_level<'a>(
     config: &Config,
-    introducer: &Introducer,
+    handshake: &Handshake,
     others: impl IntoIterator<Item = &'a Introduction>,
 ) -> Result<(), FormationError> {
     let mut levels = others.into_iter().filter_map(|other| other.feature_level);
-    let check = |level| check_levels(level, introducer.levels(), config.broker());
+    let check = |level| check_levels(level, handshake.levels(), config.broker());
     levels.try_for_each(check).map_err(FormationError::Refused)
 }
 
@@ -250,11 +250,11 @@ pub(crate) fn refuse_level<'a>(
 ///
 /// # Errors
 /// When they have no level in common.
-pub(crate) fn founding_level(
+pub(crate) fn initial_feature_level(
     config: &Config,
-    introducer: &Introducer,
+    handshake: &Handshake,
 ) -> Result<Option<FeatureLevel>, String> {
-    let said = config.initial_brokers.iter().map(|one| introducer.heard(one.id));
+    let said = config.initial_brokers.iter().map(|one| handshake.heard(one.id));
     let Some(said) = said.collect::<Option<Vec<_>>>() else { return Ok(None) };
     let newest = said.iter().map(|levels| levels.max).min().unwrap_or_default();
     if said.iter().all(|levels| levels.contains(newest)) {
@@ -268,7 +268,7 @@ pub(crate) fn founding_level(
     ))
 }
 
-fn decide(config: &Config, answers: &Answers) -> Decision {
+fn decide(config: &Config, answers: &Responses) -> Decision {
     let me = config.broker();
     let list = config.initial_list();
     let founder = config.initial_brokers.iter().map(|one| one.id).min().unwrap_or(me);
@@ -349,7 +349,7 @@ fn decide(config: &Config, answers: &Answers) -> Decision {
     }
 }
 
-fn refuse_other_cluster(identity: &Identity, answers: &Answers) -> Result<(), FormationError> {
+fn check_same_cluster(identity: &Identity, answers: &Responses) -> Result<(), FormationError> {
     for (id, answer) in answers {
         let Ok(Introduction { cluster_id: Some(cluster), broker, .. }) = answer else { continue };
         if broker == id && *cluster != identity.cluster_id {
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_forms_once_all_others_are_there_and_empty() {
+    fn lowest_id_forms_once_all_others_are_empty() {
         let both = |a, b| vec![(a, Some(empty(a))), (b, Some(empty(b)))];
         assert_eq!(decided(1, both(2, 3)), Decision::Form);
         assert_eq!(decided(2, both(1, 3)), wait("broker 1 at h1:7171 to form the cluster"));
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_not_registered_joins_once_all_have_answered() {
+    fn unregistered_broker_joins_once_all_have_responded() {
         let joined = Decision::Join("c".to_owned());
         let forming = vec![(1, Some(member(1, "c", &[]))), (3, Some(empty(3)))];
         assert_eq!(decided(2, forming), joined);
@@ -437,7 +437,7 @@ mod tests {
     /// All brokers lose power, the one with the lowest id also loses its disk, and the others
     /// respond before they have loaded their metadata. It must not form a second cluster.
     #[test]
-    fn who_has_just_come_back_is_waited_for() {
+    fn waits_for_restarted_brokers_to_catch_up() {
         let back = |id| Introduction { incarnation: Some(FIRST), ..empty(id) };
         let one = vec![(2, Some(back(2))), (3, Some(empty(3)))];
         assert_eq!(decided(1, one), wait("broker 2 at h2:7171 to catch up"));
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn wiped_foreign_and_divided_are_refused() {
+    fn rejects_wiped_disks_and_mismatched_clusters() {
         let check = |me, answers, expected: &str| match decided(me, answers) {
             Decision::Refuse(reason) => assert!(reason.contains(expected), "{reason}"),
             other => panic!("{other:?}"),
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_somebody_else_is_waited_for() {
+    fn waits_if_another_broker_has_the_address() {
         let swapped = vec![(2, Some(empty(3))), (3, Some(empty(3)))];
         assert_eq!(decided(1, swapped), wait("broker 2 (found broker 3 at h2:7171)"));
     }
@@ -481,8 +481,8 @@ mod tests {
             let answer: Result<_, String> = Ok(member(1, cluster, &[1, 2, 3]));
             BTreeMap::from([(BrokerId(1), answer), (BrokerId(3), Err("refused".to_owned()))])
         };
-        assert!(refuse_other_cluster(&identity, &answers("c")).is_ok());
-        let err = refuse_other_cluster(&identity, &answers("e")).unwrap_err().to_string();
+        assert!(check_same_cluster(&identity, &answers("c")).is_ok());
+        let err = check_same_cluster(&identity, &answers("e")).unwrap_err().to_string();
         assert!(err.contains("belongs to cluster c, but broker 1 belongs to cluster e"), "{err}");
     }
 
@@ -494,12 +494,12 @@ mod tests {
     fn a_cluster_begins_at_the_newest_level_that_all_founders_support() {
         let config = config(1);
         let founding = |mine, two: Option<FeatureLevels>, three: Option<FeatureLevels>| {
-            let introducer = Introducer::new(&config, mine, None);
+            let handshake = Handshake::new(&config, mine, None);
             for (id, said) in [(2, two), (3, three)] {
                 let said = said.map(|levels| Introduction { levels, ..empty(id) });
-                said.iter().for_each(|said| introducer.hear(said));
+                said.iter().for_each(|said| handshake.hear(said));
             }
-            founding_level(&config, &introducer)
+            initial_feature_level(&config, &handshake)
         };
         let newest = |level| Ok(Some(FeatureLevel(level)));
         assert_eq!(founding(levels(1, 2), Some(levels(1, 2)), Some(levels(1, 3))), newest(2));
@@ -516,9 +516,10 @@ mod tests {
     fn a_broker_that_does_not_support_the_level_of_its_cluster_is_refused() {
         let config = config(1);
         let refused = |mine, level: Option<u32>| {
-            let introducer = Introducer::new(&config, mine, None);
+            let handshake = Handshake::new(&config, mine, None);
             let other = Introduction { feature_level: level.map(FeatureLevel), ..empty(2) };
-            refuse_level(&config, &introducer, [&empty(3), &other]).map_err(|err| err.to_string())
+            check_feature_level(&config, &handshake, [&empty(3), &other])
+                .map_err(|err| err.to_string())
         };
         assert_eq!(refused(levels(1, 2), Some(2)), Ok(()));
         assert_eq!(refused(levels(3, 4), None), Ok(()));

@@ -19,18 +19,22 @@ const PREFACE_BYTES: usize = 24;
 /// time.
 pub(crate) struct Guarded {
     io: BoxedIo,
-    preface: Option<Waiting>,
+    preface: Option<PendingPreface>,
     _permit: OwnedSemaphorePermit,
 }
 
-struct Waiting {
+struct PendingPreface {
     bytes: usize,
     deadline: Pin<Box<Sleep>>,
 }
 
 impl Guarded {
-    pub(crate) fn new(io: BoxedIo, permit: OwnedSemaphorePermit, patience: Duration) -> Self {
-        let preface = Some(Waiting { bytes: 0, deadline: Box::pin(sleep(patience)) });
+    pub(crate) fn new(
+        io: BoxedIo,
+        permit: OwnedSemaphorePermit,
+        preface_timeout: Duration,
+    ) -> Self {
+        let preface = Some(PendingPreface { bytes: 0, deadline: Box::pin(sleep(preface_timeout)) });
         Self { io, preface, _permit: permit }
     }
 }
@@ -105,22 +109,22 @@ mod tests {
 
     async fn guarded() -> (Guarded, tokio::io::DuplexStream, Arc<Semaphore>) {
         let (client, server) = duplex(64);
-        let room = Arc::new(Semaphore::new(1));
-        let permit = Arc::clone(&room).acquire_owned().await.unwrap();
-        (Guarded::new(Box::new(server), permit, Duration::from_secs(10)), client, room)
+        let permits = Arc::new(Semaphore::new(1));
+        let permit = Arc::clone(&permits).acquire_owned().await.unwrap();
+        (Guarded::new(Box::new(server), permit, Duration::from_secs(10)), client, permits)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_that_says_nothing_is_cut_off_and_gives_its_place_back() {
-        let (mut guarded, mut client, room) = guarded().await;
+    async fn silent_connection_times_out_and_releases_its_permit() {
+        let (mut guarded, mut client, permits) = guarded().await;
         client.write_all(b"PRI").await.unwrap();
         let mut bytes = [0; 64];
         assert_eq!(guarded.read(&mut bytes).await.unwrap(), 3);
-        assert_eq!(room.available_permits(), 0);
+        assert_eq!(permits.available_permits(), 0);
         let err = guarded.read(&mut bytes).await.unwrap_err();
         assert_eq!(err.kind(), io::ErrorKind::TimedOut);
         drop(guarded);
-        assert_eq!(room.available_permits(), 1);
+        assert_eq!(permits.available_permits(), 1);
     }
 
     #[tokio::test(start_paused = true)]

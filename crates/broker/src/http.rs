@@ -25,17 +25,17 @@ pub(crate) enum Subject {
     /// A started broker.
     Broker(Arc<Core>),
     /// A broker that is still waiting for its id.
-    Nameless,
+    AwaitingId,
 }
 
 /// Serves HTTP until the future is dropped.
 pub(crate) async fn serve(subject: Subject, listener: &mut dyn Listener) {
-    let room = Arc::new(Semaphore::new(limits::HTTP_CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(limits::HTTP_CONNECTIONS_MAX));
     let pages = Arc::new(Semaphore::new(limits::METRICS_PAGES_MAX));
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let Ok(permit) = Arc::clone(&room).acquire_owned().await else { return };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         let io = match listener.accept().await {
             Ok(io) => io,
             Err(err) => {
@@ -45,11 +45,11 @@ pub(crate) async fn serve(subject: Subject, listener: &mut dyn Listener) {
             }
         };
         let (subject, pages) = (subject.clone(), Arc::clone(&pages));
-        let visit = Arc::new(Visit { subject, pages, page: OnceLock::new() });
+        let state = Arc::new(Connection { subject, pages, page: OnceLock::new() });
         connections.spawn(async move {
             let answer = service_fn(move |request| {
-                let visit = Arc::clone(&visit);
-                async move { Ok::<_, Infallible>(visit.answer(&request).await) }
+                let state = Arc::clone(&state);
+                async move { Ok::<_, Infallible>(state.answer(&request).await) }
             });
             let connection = http1::Builder::new()
                 .timer(TokioTimer::new())
@@ -69,7 +69,7 @@ pub(crate) async fn serve(subject: Subject, listener: &mut dyn Listener) {
 
 /// The state of one HTTP connection.
 #[derive(Debug)]
-struct Visit {
+struct Connection {
     subject: Subject,
     /// Limits how many metrics pages are in memory at once.
     pages: Arc<Semaphore>,
@@ -78,7 +78,7 @@ struct Visit {
     page: OnceLock<OwnedSemaphorePermit>,
 }
 
-impl Visit {
+impl Connection {
     async fn answer(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return text(
@@ -95,7 +95,7 @@ impl Visit {
                 Some(reason) => not_ready(&reason),
             },
             ("/metrics", Subject::Broker(core)) => self.metrics(core).await,
-            ("/readyz" | "/metrics", Subject::Nameless) => {
+            ("/readyz" | "/metrics", Subject::AwaitingId) => {
                 not_ready("waiting for a seed to assign this broker an id")
             }
             _ => text(

@@ -194,19 +194,20 @@ impl Identity {
     pub fn write(&self, disk: &dyn Disk, data: &Path) -> Result<(), IdentityError> {
         let text = toml::to_string(self).expect("every field can be serialized as TOML");
         let path = data.join(FILE);
-        disk::replace(disk, &path, sealed(&text).as_bytes()).map_err(io_error("write", &path))
+        disk::replace(disk, &path, with_checksum(&text).as_bytes())
+            .map_err(io_error("write", &path))
     }
 }
 
-fn sealed(text: &str) -> String {
+fn with_checksum(text: &str) -> String {
     format!("{text}# crc-32c {:08x}\n", crc32c::crc32c(text.as_bytes()))
 }
 
 /// Verifies the checksum in the last line, if there is one.
 fn check(text: &str) -> Result<(), &'static str> {
     let body = text.trim_end().rfind('\n').map_or("", |end| &text[..=end]);
-    let is_sealed = text[body.len()..].starts_with('#');
-    if is_sealed && sealed(body) != text { Err("checksum mismatch") } else { Ok(()) }
+    let has_checksum = text[body.len()..].starts_with('#');
+    if has_checksum && with_checksum(body) != text { Err("checksum mismatch") } else { Ok(()) }
 }
 
 /// Returns the stored join token, or stores and returns `fresh`. The token is persisted before it
@@ -277,7 +278,7 @@ mod tests {
 
     #[test]
     fn no_flipped_bit_makes_another_identity() {
-        let text = sealed(&toml::to_string(&identity()).unwrap()).into_bytes();
+        let text = with_checksum(&toml::to_string(&identity()).unwrap()).into_bytes();
         assert_eq!(Identity::parse(Path::new(FILE), &text).unwrap(), identity());
         for bit in 0..text.len() * 8 {
             let mut damaged = text.clone();
@@ -288,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_an_id_again_asks_with_the_same_token_until_it_has_one() {
+    fn join_token_is_reused_until_an_id_is_assigned() {
         let dir = tempfile::tempdir().unwrap();
         let ask = |fresh| joining(&OsDisk, dir.path(), fresh).unwrap();
         assert_eq!((ask(7), ask(8)), (7, 7));

@@ -93,7 +93,7 @@ where
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
         let streams = STREAMS.contains(&method);
         let lease = (!streams).then(|| Lease::new(Arc::clone(&received)));
-        let request = request.map(|body| Body::new(Arriving::new(body, received, streams)));
+        let request = request.map(|body| Body::new(RequestBody::new(body, received, streams)));
         let answer = self.inner.call(request);
         Either::Right(Box::pin(async move {
             let mut answer = answer.await?;
@@ -105,7 +105,7 @@ where
             let held = answer.extensions_mut().remove::<Held>();
             let lease = lease.filter(|_| held.is_none());
             let guards = (held, place);
-            Ok(answer.map(|body| Body::new(Leaving::new(body, lease, guards))))
+            Ok(answer.map(|body| Body::new(ResponseBody::new(body, lease, guards))))
         }))
     }
 }
@@ -116,26 +116,26 @@ fn exhausted(message: &str) -> Status {
 
 /// A request body that reserves memory for partially received messages. A unary request keeps its
 /// reservation until the request ends, because tonic does not process it earlier.
-struct Arriving {
+struct RequestBody {
     body: Body,
     streams: bool,
     place: Cursor,
     lease: Lease,
     /// The timeout for the rest of the current message.
-    hurry: Option<Pin<Box<Sleep>>>,
-    refused: bool,
+    timeout: Option<Pin<Box<Sleep>>>,
+    rejected: bool,
 }
 
-impl Arriving {
+impl RequestBody {
     fn new(body: Body, budget: Arc<Budget>, streams: bool) -> Self {
         let lease = Lease::new(budget);
-        Self { body, streams, place: Cursor::default(), lease, hurry: None, refused: false }
+        Self { body, streams, place: Cursor::default(), lease, timeout: None, rejected: false }
     }
 
-    fn arrived(&mut self, bytes: &[u8]) -> Result<(), Status> {
+    fn reserve(&mut self, bytes: &[u8]) -> Result<(), Status> {
         let whole = self.place.advance(bytes);
         if whole && self.streams {
-            self.hurry = None;
+            self.timeout = None;
         }
         if !self.lease.grow(bytes.len()) {
             return Err(exhausted(
@@ -150,14 +150,14 @@ impl Arriving {
             return None;
         }
         let timer = || Box::pin(sleep(limits::MESSAGE_TIMEOUT));
-        self.hurry.get_or_insert_with(timer).as_mut().poll(cx).is_ready().then(|| {
+        self.timeout.get_or_insert_with(timer).as_mut().poll(cx).is_ready().then(|| {
             let message = "timed out waiting for the rest of the request message";
             Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(false).into()
         })
     }
 }
 
-impl HttpBody for Arriving {
+impl HttpBody for RequestBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -166,7 +166,7 @@ impl HttpBody for Arriving {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
-        if this.refused {
+        if this.rejected {
             return Poll::Ready(None);
         }
         // tonic polls again only after consuming all complete messages, so release their bytes.
@@ -176,21 +176,21 @@ impl HttpBody for Arriving {
         let polled = Pin::new(&mut this.body).poll_frame(cx);
         if polled.is_pending() {
             let Some(late) = this.late(cx) else { return Poll::Pending };
-            this.refused = true;
+            this.rejected = true;
             return Poll::Ready(Some(Err(late)));
         }
         let Some(frame) = ready!(polled).transpose()? else { return Poll::Ready(None) };
         if let Some(bytes) = frame.data_ref()
-            && let Err(refused) = this.arrived(bytes)
+            && let Err(rejected) = this.reserve(bytes)
         {
-            this.refused = true;
-            return Poll::Ready(Some(Err(refused)));
+            this.rejected = true;
+            return Poll::Ready(Some(Err(rejected)));
         }
         Poll::Ready(Some(Ok(frame)))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.refused || self.body.is_end_stream()
+        self.rejected || self.body.is_end_stream()
     }
 }
 
@@ -232,40 +232,40 @@ impl Cursor {
 }
 
 /// The largest chunk of a response that is passed to HTTP/2 at once.
-const PIECE_BYTES_MAX: usize = 128 * 1024;
+const CHUNK_BYTES_MAX: usize = 128 * 1024;
 
 /// A response body that holds its reservations until it has been sent.
-struct Leaving<T> {
+struct ResponseBody<T> {
     body: Body,
     /// The unsent rest of a frame that is sent in chunks.
     rest: Bytes,
     /// The reservation for `rest`, unless the service has made its own.
     lease: Option<Lease>,
-    refused: bool,
+    rejected: bool,
     _guards: T,
 }
 
-impl<T> Leaving<T> {
+impl<T> ResponseBody<T> {
     fn new(body: Body, lease: Option<Lease>, guards: T) -> Self {
-        Self { body, rest: Bytes::new(), lease, refused: false, _guards: guards }
+        Self { body, rest: Bytes::new(), lease, rejected: false, _guards: guards }
     }
 
     /// Accepts a response frame if the budget covers everything after its first chunk.
     fn take(&mut self, frame: Bytes) -> Result<(), Status> {
-        let rest = frame.len().saturating_sub(PIECE_BYTES_MAX);
+        let rest = frame.len().saturating_sub(CHUNK_BYTES_MAX);
         if self.lease.as_mut().is_some_and(|lease| !lease.grow(rest)) {
             let message =
                 "too many bytes in responses that clients have not read (limits.receive_bytes)";
-            let refused = Error::new(ErrorCode::ResourceExhausted, message);
+            let rejected = Error::new(ErrorCode::ResourceExhausted, message);
             // The call has already taken effect. Only its response is lost.
-            return Err(refused.with_maybe_written(true).into());
+            return Err(rejected.with_maybe_written(true).into());
         }
         self.rest = frame;
         Ok(())
     }
 }
 
-impl<T: Unpin> HttpBody for Leaving<T> {
+impl<T: Unpin> HttpBody for ResponseBody<T> {
     type Data = Bytes;
     type Error = Status;
 
@@ -273,17 +273,17 @@ impl<T: Unpin> HttpBody for Leaving<T> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.refused {
+        if self.rejected {
             return Poll::Ready(None);
         }
         if self.rest.is_empty() {
             match ready!(Pin::new(&mut self.body).poll_frame(cx)).transpose()?.map(Frame::into_data)
             {
                 Some(Ok(data)) => {
-                    if let Err(refused) = self.take(data) {
-                        self.refused = true;
+                    if let Err(rejected) = self.take(data) {
+                        self.rejected = true;
                         let mut trailers = HeaderMap::new();
-                        refused.add_header(&mut trailers)?;
+                        rejected.add_header(&mut trailers)?;
                         return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
                     }
                 }
@@ -293,7 +293,7 @@ impl<T: Unpin> HttpBody for Leaving<T> {
         }
         // HTTP/2 accepts a whole frame as soon as its window has one free byte. Sending chunks
         // keeps the rest of the response here, within the budget, while a slow client reads.
-        let bytes = self.rest.len().min(PIECE_BYTES_MAX);
+        let bytes = self.rest.len().min(CHUNK_BYTES_MAX);
         let piece = self.rest.split_to(bytes);
         let left = self.rest.len();
         if let Some(lease) = &mut self.lease {
@@ -341,21 +341,21 @@ mod tests {
         bytes
     }
 
-    fn arriving(pieces: &[&[u8]], budget: &Arc<Budget>) -> Arriving {
+    fn request_body(pieces: &[&[u8]], budget: &Arc<Budget>) -> RequestBody {
         let pieces = pieces.iter().map(|piece| piece.to_vec()).collect();
-        Arriving::new(Body::new(Pieces(pieces)), Arc::clone(budget), true)
+        RequestBody::new(Body::new(Pieces(pieces)), Arc::clone(budget), true)
     }
 
-    async fn next(body: &mut Arriving) -> Result<usize, Status> {
+    async fn next(body: &mut RequestBody) -> Result<usize, Status> {
         let frame = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await;
         Ok(frame.expect("a frame")?.data_ref().expect("data").len())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_what_is_not_whole_takes_room_and_for_a_time_only() {
+    async fn partial_messages_reserve_memory_and_time_out() {
         let budget = Budget::new(100);
         let stream = [message(20), message(0), message(30)].concat();
-        let mut body = arriving(&[&stream[..3], &stream[3..35], &stream[35..]], &budget);
+        let mut body = request_body(&[&stream[..3], &stream[3..35], &stream[35..]], &budget);
         next(&mut body).await.unwrap();
         assert_eq!(budget.used(), 3);
         // The first two messages are now complete, and five bytes of the third have arrived.
@@ -368,7 +368,7 @@ mod tests {
         assert_eq!(budget.used(), 0);
         drop(body);
 
-        let mut body = arriving(&[&stream[..24]], &budget);
+        let mut body = request_body(&[&stream[..24]], &budget);
         next(&mut body).await.unwrap();
         let late = next(&mut body).await.unwrap_err();
         let code = Error::from_status(&late).unwrap().error_code();
@@ -378,9 +378,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_single_message_is_counted_until_its_request_ends_and_that_must_be_soon() {
+    async fn unary_request_holds_memory_until_it_ends_or_times_out() {
         let budget = Budget::new(100);
-        let mut body = Arriving { streams: false, ..arriving(&[&message(20)], &budget) };
+        let mut body = RequestBody { streams: false, ..request_body(&[&message(20)], &budget) };
         next(&mut body).await.unwrap();
         let late = next(&mut body).await.unwrap_err();
         assert_eq!(budget.used(), 25);
@@ -390,24 +390,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_waits_for_its_client_takes_room_or_is_refused() {
-        let budget = Budget::new(2 * PIECE_BYTES_MAX);
-        let leaving = || {
-            let body = Body::new(Pieces([vec![0; 3 * PIECE_BYTES_MAX]].into()));
-            Leaving::new(body, Some(Lease::new(Arc::clone(&budget))), ())
+    async fn unsent_response_reserves_memory_or_is_rejected() {
+        let budget = Budget::new(2 * CHUNK_BYTES_MAX);
+        let response_body = || {
+            let body = Body::new(Pieces([vec![0; 3 * CHUNK_BYTES_MAX]].into()));
+            ResponseBody::new(body, Some(Lease::new(Arc::clone(&budget))), ())
         };
-        let mut first = leaving();
+        let mut first = response_body();
         for left in [2, 1, 0] {
             let frame = poll_fn(|cx| Pin::new(&mut first).poll_frame(cx)).await;
-            assert_eq!(frame.unwrap().unwrap().into_data().unwrap().len(), PIECE_BYTES_MAX);
-            assert_eq!(budget.used(), left * PIECE_BYTES_MAX);
+            assert_eq!(frame.unwrap().unwrap().into_data().unwrap().len(), CHUNK_BYTES_MAX);
+            assert_eq!(budget.used(), left * CHUNK_BYTES_MAX);
             if left == 1 {
-                let mut second = leaving();
+                let mut second = response_body();
                 let frame = poll_fn(|cx| Pin::new(&mut second).poll_frame(cx)).await;
                 let trailers = frame.unwrap().unwrap().into_trailers().unwrap();
-                let refused = Status::from_header_map(&trailers).unwrap();
-                let refused = Error::from_status(&refused).unwrap();
-                let found = (refused.error_code(), refused.maybe_written);
+                let rejected = Status::from_header_map(&trailers).unwrap();
+                let rejected = Error::from_status(&rejected).unwrap();
+                let found = (rejected.error_code(), rejected.maybe_written);
                 assert_eq!(found, (Ok(ErrorCode::ResourceExhausted), true));
                 assert!(poll_fn(|cx| Pin::new(&mut second).poll_frame(cx)).await.is_none());
             }
@@ -415,17 +415,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn beginnings_beyond_the_budget_are_refused() {
+    async fn partial_messages_over_the_budget_are_rejected() {
         let budget = Budget::new(50);
         let half = &message(100)[..40];
-        let mut first = arriving(&[half], &budget);
+        let mut first = request_body(&[half], &budget);
         next(&mut first).await.unwrap();
-        let mut second = arriving(&[half, half], &budget);
-        let refused = Error::from_status(&next(&mut second).await.unwrap_err()).unwrap();
-        assert_eq!(refused.error_code(), Ok(ErrorCode::ResourceExhausted));
-        assert!(refused.retry_after().is_some());
+        let mut second = request_body(&[half, half], &budget);
+        let rejected = Error::from_status(&next(&mut second).await.unwrap_err()).unwrap();
+        assert_eq!(rejected.error_code(), Ok(ErrorCode::ResourceExhausted));
+        assert!(rejected.retry_after().is_some());
         assert!(poll_fn(|cx| Pin::new(&mut second).poll_frame(cx)).await.is_none());
         drop(first);
-        next(&mut arriving(&[half], &budget)).await.unwrap();
+        next(&mut request_body(&[half], &budget)).await.unwrap();
     }
 }

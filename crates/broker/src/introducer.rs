@@ -24,22 +24,22 @@ use crate::formation;
 use crate::identity::Identity;
 
 /// The timeout of one attempt to catch up.
-const TRY_TIMEOUT: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a caught-up broker checks that its metadata replica still has a leader.
-const HEAR_EVERY: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How many consecutive checks rely on the local replica before the broker asks a quorum. Asking
 /// wakes the metadata Raft group on all brokers, but it detects a leader that is isolated together
 /// with this broker.
-const TRUSTED_TIMES: u32 = 30;
+const LOCAL_CHECKS_MAX: u32 = 30;
 
 /// The delay between attempts to catch up.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The state from which this broker builds its handshake requests and responses.
 #[derive(Debug)]
-pub(crate) struct Introducer {
+pub(crate) struct Handshake {
     broker: BrokerId,
     initial_brokers: Vec<String>,
     levels: FeatureLevels,
@@ -58,7 +58,7 @@ struct Phase {
     machine: Option<watch::Receiver<Arc<Machine>>>,
 }
 
-impl Introducer {
+impl Handshake {
     /// Creates the state for a broker that found `identity` in its data directory.
     pub(crate) fn new(config: &Config, levels: FeatureLevels, identity: Option<&Identity>) -> Self {
         // A forming cluster has no registered brokers, and its peers need the cluster id to join.
@@ -152,7 +152,7 @@ impl Introducer {
     }
 
     /// Whether the requesting broker was removed from this broker's cluster.
-    fn has_removed(&self, asker: &v1::IntroduceRequest) -> bool {
+    fn has_removed(&self, request: &v1::IntroduceRequest) -> bool {
         let phase = self.phase.read().unwrap_or_else(PoisonError::into_inner);
         let (Some(identity), Some(machine)) = (&phase.identity, &phase.machine) else {
             return false;
@@ -160,11 +160,11 @@ impl Introducer {
         if canary!(RemovedNotTold) {
             return false;
         }
-        let (id, machine) = (BrokerId(asker.broker_id), machine.borrow());
-        match asker.incarnation {
+        let (id, machine) = (BrokerId(request.broker_id), machine.borrow());
+        match request.incarnation {
             // The requester has an empty disk, and would rejoin under its original incarnation.
             0 => machine.was_removed(id),
-            _ if identity.cluster_id != asker.cluster_id => false,
+            _ if identity.cluster_id != request.cluster_id => false,
             incarnation => machine.has_removed(NodeId::new(id.0, incarnation)),
         }
     }
@@ -180,47 +180,47 @@ pub(crate) async fn catch_up(
     cluster: Arc<Cluster>,
     config: Config,
     env: Environment,
-    introducer: Arc<Introducer>,
+    handshake: Arc<Handshake>,
 ) -> Result<(), String> {
     loop {
-        match cluster.catch_up(Instant::now() + TRY_TIMEOUT).await {
+        match cluster.catch_up(Instant::now() + ATTEMPT_TIMEOUT).await {
             Ok(()) => {
                 let machine = cluster.machine();
                 if machine.cluster().is_some() {
                     let level = machine.feature_level();
-                    check_levels(level, introducer.levels(), cluster.me.broker)?;
+                    check_levels(level, handshake.levels(), cluster.me.broker)?;
                 }
-                introducer.caught_up();
-                until_in_doubt(&cluster).await;
+                handshake.caught_up();
+                wait_for_next_quorum_check(&cluster).await;
             }
             Err(err) => {
                 debug!(%err, "not caught up with the metadata");
-                formation::refuse_removed(&formation::others(&config, &env, &introducer).await)
+                formation::check_not_removed(&formation::others(&config, &env, &handshake).await)
                     .map_err(|err| err.to_string())?;
-                sleep(AGAIN_AFTER).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
 /// Completes when the broker should confirm its metadata with a quorum again.
-async fn until_in_doubt(cluster: &Cluster) {
-    for _ in 0..TRUSTED_TIMES {
-        cluster.node.cadence().tick(HEAR_EVERY).await;
+async fn wait_for_next_quorum_check(cluster: &Cluster) {
+    for _ in 0..LOCAL_CHECKS_MAX {
+        cluster.node.cadence().tick(CHECK_INTERVAL).await;
         if !cluster.metadata.is_led() {
             return;
         }
     }
 }
 
-impl Introduce for Introducer {
-    fn introduce(&self, asker: &v1::IntroduceRequest) -> v1::IntroduceResponse {
+impl Introduce for Handshake {
+    fn introduce(&self, request: &v1::IntroduceRequest) -> v1::IntroduceResponse {
         // A broker that joins through seeds has no `initial_brokers`.
-        let has_list = !asker.initial_brokers.is_empty() && !self.initial_brokers.is_empty();
-        if has_list && asker.initial_brokers != self.initial_brokers {
+        let has_list = !request.initial_brokers.is_empty() && !self.initial_brokers.is_empty();
+        if has_list && request.initial_brokers != self.initial_brokers {
             warn!(
-                broker = asker.broker_id,
-                theirs = asker.initial_brokers.join(","),
+                broker = request.broker_id,
+                theirs = request.initial_brokers.join(","),
                 ours = self.initial_brokers.join(","),
                 "handshake from a broker with different initial_brokers"
             );
@@ -232,7 +232,7 @@ impl Introduce for Introducer {
             cluster_id: me.cluster_id.unwrap_or_default(),
             initial_brokers: me.initial_brokers,
             known_brokers: me.known_brokers.iter().map(|broker| broker.0).collect(),
-            removed: self.has_removed(asker),
+            removed: self.has_removed(request),
             feature_level_min: me.levels.min.0,
             feature_level_max: me.levels.max.0,
             feature_level: me.feature_level.map_or(0, |level| level.0),

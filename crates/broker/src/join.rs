@@ -27,7 +27,7 @@ use crate::controller::{self, CommandRequest};
 use crate::environment::Environment;
 use crate::formation;
 use crate::identity::Identity;
-use crate::introducer::Introducer;
+use crate::introducer::Handshake;
 use crate::others::Others;
 use crate::registry::Advertised;
 
@@ -35,11 +35,11 @@ use crate::registry::Advertised;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The delay between attempts to register.
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The result of one attempt to join.
 #[derive(Debug)]
-pub(crate) enum Joined {
+pub(crate) enum JoinResult {
     /// The broker joined with this identity.
     As(Identity),
     /// Retry. The text says what the broker is waiting for.
@@ -53,34 +53,36 @@ pub(crate) enum Joined {
 pub(crate) async fn join(
     config: &Config,
     env: &Environment,
-    introducer: &Introducer,
+    handshake: &Handshake,
     token: u128,
-) -> Joined {
-    let answers = ask(config, env, introducer).await;
+) -> JoinResult {
+    let answers = ask(config, env, handshake).await;
     let said = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    if let Err(err) = formation::refuse_level(config, introducer, said) {
-        return Joined::Refuse(err.to_string());
+    if let Err(err) = formation::check_feature_level(config, handshake, said) {
+        return JoinResult::Refuse(err.to_string());
     }
     let cluster_id = match decide(config, &answers) {
         Ok(Some(cluster_id)) => cluster_id,
-        Ok(None) => return Joined::Wait(format!("one of its seeds, {}", seeds(config))),
-        Err(reason) => return Joined::Refuse(reason),
+        Ok(None) => return JoinResult::Wait(format!("one of its seeds, {}", seeds(config))),
+        Err(reason) => return JoinResult::Refuse(reason),
     };
     let command = match config.broker_id.map(BrokerId) {
         Some(broker) => Command::RenewBroker { broker, token },
         None => Command::JoinBroker { token },
     };
-    let node = match tell(config, env, &command).await {
+    let node = match send_command(config, env, &command).await {
         Ok(Outcome::Incarnation { incarnation }) => NodeId { broker: config.broker(), incarnation },
         Ok(Outcome::Joined { node }) => node,
-        Ok(other) => return Joined::Wait(format!("a valid response from a seed (got {other:?})")),
-        Err(Told::Refused(reason)) => return Joined::Refuse(reason),
-        Err(Told::NotYet(reason)) => {
-            return Joined::Wait(format!("cluster {cluster_id} to admit it: {reason}"));
+        Ok(other) => {
+            return JoinResult::Wait(format!("a valid response from a seed (got {other:?})"));
+        }
+        Err(CommandFailure::Refused(reason)) => return JoinResult::Refuse(reason),
+        Err(CommandFailure::Retriable(reason)) => {
+            return JoinResult::Wait(format!("cluster {cluster_id} to admit it: {reason}"));
         }
     };
     info!(%node, cluster = cluster_id, "joining a cluster");
-    Joined::As(Identity::new(cluster_id, node, false))
+    JoinResult::As(Identity::new(cluster_id, node, false))
 }
 
 /// Registers this broker through the seeds, retrying until it appears in the local metadata.
@@ -97,14 +99,16 @@ pub(crate) async fn announce(
     let command = Command::RegisterBroker { broker };
     // Once the broker receives metadata, `registry` keeps its registration up to date.
     while cluster.machine().broker(config.broker()).is_none() {
-        match tell(&config, &env, &command).await {
+        match send_command(&config, &env, &command).await {
             Ok(_) => debug!("registered through a seed"),
-            Err(Told::NotYet(err)) => debug!(err, "failed to register through a seed, retrying"),
-            Err(Told::Refused(reason)) => {
+            Err(CommandFailure::Retriable(err)) => {
+                debug!(err, "failed to register through a seed, retrying")
+            }
+            Err(CommandFailure::Refused(reason)) => {
                 return Err(format!("the cluster rejected this broker: {reason}"));
             }
         }
-        sleep(AGAIN_AFTER).await;
+        sleep(RETRY_DELAY).await;
     }
     Ok(())
 }
@@ -113,9 +117,9 @@ pub(crate) async fn announce(
 pub(crate) async fn known(
     config: &Config,
     env: &Environment,
-    introducer: &Introducer,
+    handshake: &Handshake,
 ) -> BTreeMap<NodeId, String> {
-    let answers = ask(config, env, introducer).await;
+    let answers = ask(config, env, handshake).await;
     let node = |(address, answer): (String, Result<Introduction, String>)| {
         let answer = answer.ok()?;
         let incarnation: Incarnation = answer.incarnation?;
@@ -128,11 +132,11 @@ fn seeds(config: &Config) -> String {
     config.seeds.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-type Answers = Vec<(String, Result<Introduction, String>)>;
+type Responses = Vec<(String, Result<Introduction, String>)>;
 
-pub(crate) async fn ask(config: &Config, env: &Environment, introducer: &Introducer) -> Answers {
-    let me = introducer.question();
-    let questions = config.seeds.iter().map(|seed| {
+pub(crate) async fn ask(config: &Config, env: &Environment, handshake: &Handshake) -> Responses {
+    let me = handshake.question();
+    let requests = config.seeds.iter().map(|seed| {
         let me = &me;
         async move {
             let address = seed.to_string();
@@ -140,12 +144,12 @@ pub(crate) async fn ask(config: &Config, env: &Environment, introducer: &Introdu
             (address, answer.map_err(|err| err.to_string()))
         }
     });
-    join_all(questions).await
+    join_all(requests).await
 }
 
 /// Returns the seeds' cluster id once a seed reports both it and the feature level. Without the
 /// level, a broker that does not support it could be given an incarnation.
-fn decide(config: &Config, answers: &Answers) -> Result<Option<String>, String> {
+fn decide(config: &Config, answers: &Responses) -> Result<Option<String>, String> {
     let me: BrokerId = config.broker();
     let answered = || answers.iter().filter_map(|(at, answer)| Some((at, answer.as_ref().ok()?)));
     if let Some((address, _)) = answered().find(|(_, answer)| answer.broker == me) {
@@ -176,15 +180,19 @@ fn decide(config: &Config, answers: &Answers) -> Result<Option<String>, String> 
 }
 
 /// Why a command failed.
-enum Told {
+enum CommandFailure {
     /// The command can be retried.
-    NotYet(String),
+    Retriable(String),
     /// The cluster rejected the command permanently.
     Refused(String),
 }
 
 /// Sends a command to the controller through the first seed that can forward it.
-async fn tell(config: &Config, env: &Environment, command: &Command) -> Result<Outcome, Told> {
+async fn send_command(
+    config: &Config,
+    env: &Environment,
+    command: &Command,
+) -> Result<Outcome, CommandFailure> {
     let others = Others::new(Arc::clone(&env.node.connector));
     let mut problem = "no seeds are configured".to_owned();
     for seed in &config.seeds {
@@ -210,13 +218,13 @@ async fn tell(config: &Config, env: &Environment, command: &Command) -> Result<O
         return match decode_reply(&response.reply) {
             Ok(Ok(outcome)) => Ok(outcome),
             Ok(Err(refusal)) if refusal.code == ErrorCode::ClusterNotFormed => {
-                Err(Told::NotYet(refusal.message))
+                Err(CommandFailure::Retriable(refusal.message))
             }
-            Ok(Err(refusal)) => Err(Told::Refused(refusal.message)),
-            Err(err) => Err(Told::NotYet(format!("{seed}: {err}"))),
+            Ok(Err(refusal)) => Err(CommandFailure::Refused(refusal.message)),
+            Err(err) => Err(CommandFailure::Retriable(format!("{seed}: {err}"))),
         };
     }
-    Err(Told::NotYet(problem))
+    Err(CommandFailure::Retriable(problem))
 }
 
 #[cfg(test)]
@@ -274,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn known_doubled_and_divided_are_refused() {
+    fn rejects_wiped_disks_duplicate_ids_and_mixed_clusters() {
         let check = |answers, expected: &str| {
             let reason = decided(answers).unwrap_err();
             assert!(reason.contains(expected), "{reason}");

@@ -20,17 +20,17 @@ use crate::hosted::Replica;
 
 /// How long reports are batched, since many Raft groups elect at once. The delay doubles while
 /// elections continue, because each report makes every broker scan all its replicas.
-const GATHER_MIN: Duration = Duration::from_millis(5);
-const GATHER_MAX: Duration = Duration::from_millis(320);
+const BATCH_DELAY_MIN: Duration = Duration::from_millis(5);
+const BATCH_DELAY_MAX: Duration = Duration::from_millis(320);
 
 /// A batch of reports is sent early after this long without a leadership change.
-const GATHER_LULL: Duration = Duration::from_millis(40);
+const QUIET_PERIOD: Duration = Duration::from_millis(40);
 
 /// How soon after sending reports the broker checks that the metadata has them.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RECHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// How often all replicas are checked, in case a notification was missed.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The most reports in one command.
 const REPORTS_MAX: usize = 1_000;
@@ -39,22 +39,22 @@ const REPORTS_MAX: usize = 1_000;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval between rounds of preferred leader balancing.
-const BALANCE_EVERY: Duration = Duration::from_secs(5);
+const BALANCE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a broker must have been alive before leadership is transferred back to it.
 const ALIVE_FOR: Duration = Duration::from_secs(10);
 
 /// The most leadership transfers per round. Each one briefly stalls the partition's producers.
-const HANDED_OVER_MAX: usize = 8;
+const TRANSFERS_PER_ROUND_MAX: usize = 8;
 
 /// The delay between transfers within a round.
-const HAND_OVER_PAUSE: Duration = Duration::from_millis(200);
+const TRANSFER_DELAY: Duration = Duration::from_millis(200);
 
 /// How often the broker checks whether it is unfit to lead.
-const RELIEVE_EVERY: Duration = Duration::from_millis(200);
+const FITNESS_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The most concurrent transfers away from a broker that is unfit to lead.
-const RELIEVED_AT_A_TIME: usize = 32;
+const CONCURRENT_TRANSFERS_MAX: usize = 32;
 
 /// The most entries by which the target of a transfer may lag.
 const LAG_ENTRIES_MAX: u64 = 1_000;
@@ -63,15 +63,15 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
     let (changed, mut changes) = mpsc::channel(1);
     let mut watched: BTreeMap<GroupId, tokio::task::JoinHandle<()>> = BTreeMap::new();
-    let (mut arrivals, mut gather) = (cluster.hosted.arrivals(), GATHER_MIN);
+    let (mut arrivals, mut batch_delay) = (cluster.hosted.arrivals(), BATCH_DELAY_MIN);
     loop {
         watch_new(&core, &cluster, &mut watched, &changed);
-        let reports = due(&cluster);
-        let pause = if reports.is_empty() { LOOK_EVERY } else { LOOK_AGAIN_AFTER };
+        let reports = pending_reports(&cluster);
+        let pause = if reports.is_empty() { POLL_INTERVAL } else { RECHECK_DELAY };
         if !reports.is_empty() {
             send(&cluster, reports).await;
         }
-        let looked = Instant::now();
+        let scanned_at = Instant::now();
         // The channels never close, because their senders outlive this loop. Any event triggers a
         // full scan.
         tokio::select! {
@@ -80,20 +80,24 @@ pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
             _ = arrivals.changed() => {}
             () = sleep(pause) => {}
         }
-        gather = if looked.elapsed() < gather { (gather * 2).min(GATHER_MAX) } else { GATHER_MIN };
+        batch_delay = if scanned_at.elapsed() < batch_delay {
+            (batch_delay * 2).min(BATCH_DELAY_MAX)
+        } else {
+            BATCH_DELAY_MIN
+        };
         // Send after a quiet period or after the batching delay, whichever comes first.
-        let _ = timeout(gather, lull(&mut changes, &mut arrivals)).await;
+        let _ = timeout(batch_delay, wait_until_quiet(&mut changes, &mut arrivals)).await;
     }
 }
 
 /// Completes once no leadership has changed and no replica has arrived for a while.
-async fn lull(changes: &mut mpsc::Receiver<()>, arrivals: &mut watch::Receiver<()>) {
+async fn wait_until_quiet(changes: &mut mpsc::Receiver<()>, arrivals: &mut watch::Receiver<()>) {
     loop {
         tokio::select! {
             biased;
             Some(()) = changes.recv() => {}
             Ok(()) = arrivals.changed() => {}
-            () = sleep(GATHER_LULL) => return,
+            () = sleep(QUIET_PERIOD) => return,
         }
     }
 }
@@ -103,13 +107,13 @@ fn watch_new(
     core: &Arc<Core>,
     cluster: &Cluster,
     watched: &mut BTreeMap<GroupId, tokio::task::JoinHandle<()>>,
-    bell: &mpsc::Sender<()>,
+    notify: &mpsc::Sender<()>,
 ) {
     watched.retain(|_, task| !task.is_finished());
     for replica in cluster.hosted.all() {
         let Some(mut leadership) = replica.leadership_changes() else { continue };
         watched.entry(replica.group).or_insert_with(|| {
-            let (core, bell) = (Arc::clone(core), bell.clone());
+            let (core, notify) = (Arc::clone(core), notify.clone());
             tokio::spawn(async move {
                 let mut before = Leadership::default();
                 loop {
@@ -117,7 +121,7 @@ fn watch_new(
                     count(&core, before, now);
                     before = now;
                     // A full channel means that a notification is already pending.
-                    let _ = bell.try_send(());
+                    let _ = notify.try_send(());
                     if leadership.changed().await.is_err() {
                         return;
                     }
@@ -138,15 +142,15 @@ fn count(core: &Core, before: Leadership, now: Leadership) {
 }
 
 /// The leaderships of this broker that the metadata does not have yet.
-fn due(cluster: &Cluster) -> Vec<LeaderReport> {
+fn pending_reports(cluster: &Cluster) -> Vec<LeaderReport> {
     let machine = cluster.machine();
     let report = |replica: Arc<Replica>| {
         let now = replica.leadership()?;
         let (group, term) = (replica.group, now.term);
         let known = machine.partition(group)?.leader;
-        let news = known.is_none_or(|known| known.term < term);
+        let is_newer = known.is_none_or(|known| known.term < term);
         let leads = now.role == Role::Leader && now.ready;
-        (leads && news).then_some(LeaderReport { group, term, leader: cluster.me })
+        (leads && is_newer).then_some(LeaderReport { group, term, leader: cluster.me })
     };
     cluster.hosted.all().into_iter().filter_map(report).take(REPORTS_MAX).collect()
 }
@@ -165,7 +169,7 @@ pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
     let mut alive_since: BTreeMap<NodeId, Instant> = BTreeMap::new();
     let (mut changes, mut is_balanced) = (cluster.machine_changes(), false);
     loop {
-        sleep(BALANCE_EVERY).await;
+        sleep(BALANCE_INTERVAL).await;
         if *core.stopping.borrow() {
             return;
         }
@@ -177,23 +181,24 @@ pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
         // Every new leadership is reported to the metadata, so only a metadata change can upset the
         // balance.
         if changes.borrow_and_update().has_changed() || !is_balanced {
-            let is_astray = |replica: &Arc<Replica>| preferred_leader(&cluster, replica).is_some();
-            is_balanced = !cluster.hosted.all().iter().any(is_astray);
+            let is_misplaced =
+                |replica: &Arc<Replica>| preferred_leader(&cluster, replica).is_some();
+            is_balanced = !cluster.hosted.all().iter().any(is_misplaced);
         }
         if is_balanced {
             continue;
         }
         let settled =
             |node: &NodeId| alive_since.get(node).is_some_and(|since| since.elapsed() >= ALIVE_FOR);
-        let mut handed_over = 0;
+        let mut transfers = 0;
         for replica in cluster.hosted.all() {
-            if handed_over == HANDED_OVER_MAX {
+            if transfers == TRANSFERS_PER_ROUND_MAX {
                 break;
             }
             if let Some(to) = better_leader(&cluster, &replica, settled) {
-                hand_over(&core, &replica, to).await;
-                handed_over += 1;
-                sleep(HAND_OVER_PAUSE).await;
+                transfer(&core, &replica, to).await;
+                transfers += 1;
+                sleep(TRANSFER_DELAY).await;
             }
         }
     }
@@ -201,9 +206,9 @@ pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
 
 /// Transfers leaderships to healthy replicas while this broker is unfit to lead, such as when its
 /// disk is nearly full or its clock is skewed. A partition without a healthy replica stays here.
-pub(crate) async fn relieve(core: Arc<Core>, cluster: Arc<Cluster>) {
+pub(crate) async fn shed_leadership(core: Arc<Core>, cluster: Arc<Cluster>) {
     loop {
-        cluster.node.cadence().tick(RELIEVE_EVERY).await;
+        cluster.node.cadence().tick(FITNESS_CHECK_INTERVAL).await;
         if *core.stopping.borrow() {
             return;
         }
@@ -214,18 +219,23 @@ pub(crate) async fn relieve(core: Arc<Core>, cluster: Arc<Cluster>) {
         let live = cluster.node.live();
         // Transfer concurrently: if the disk hangs, every transfer waits for its full timeout.
         let led = cluster.hosted.all().into_iter();
-        let led = led.filter_map(|replica| Some((relief(&replica, &live, &unfit)?, replica)));
-        let hand_over = |(to, replica): (NodeId, Arc<Replica>)| {
+        let led =
+            led.filter_map(|replica| Some((healthy_successor(&replica, &live, &unfit)?, replica)));
+        let transfer = |(to, replica): (NodeId, Arc<Replica>)| {
             let core = &core;
-            async move { hand_over(core, &replica, to).await }
+            async move { transfer(core, &replica, to).await }
         };
-        stream::iter(led).for_each_concurrent(RELIEVED_AT_A_TIME, hand_over).await;
+        stream::iter(led).for_each_concurrent(CONCURRENT_TRANSFERS_MAX, transfer).await;
     }
 }
 
 /// Picks the most up-to-date healthy voter to take over a partition. Returns `None` if the healthy
 /// voters are not a majority, because writes would fail under any leader.
-fn relief(replica: &Replica, live: &BTreeSet<NodeId>, unfit: &BTreeSet<NodeId>) -> Option<NodeId> {
+fn healthy_successor(
+    replica: &Replica,
+    live: &BTreeSet<NodeId>,
+    unfit: &BTreeSet<NodeId>,
+) -> Option<NodeId> {
     replica.partition()?;
     replica.leadership().filter(|now| now.role == Role::Leader && now.ready)?;
     let status = replica.raft_status()?;
@@ -235,11 +245,11 @@ fn relief(replica: &Replica, live: &BTreeSet<NodeId>, unfit: &BTreeSet<NodeId>) 
         return None;
     }
     let best = status.voters.iter().filter(could).max_by_key(|node| matched(node))?;
-    lacks_little(&status, *best).then_some(*best)
+    is_caught_up(&status, *best).then_some(*best)
 }
 
 /// Whether a node is close enough to the leader's log to take over immediately.
-fn lacks_little(status: &RaftStatus, node: NodeId) -> bool {
+fn is_caught_up(status: &RaftStatus, node: NodeId) -> bool {
     let last = status.last.map_or(0, |last| last.index.0);
     let matched = status.matched.get(&node).copied().flatten();
     matched.is_some_and(|matched| last.saturating_sub(matched.0) <= LAG_ENTRIES_MAX)
@@ -269,11 +279,11 @@ fn better_leader(
     let status = replica.raft_status()?;
     let could = status.voters.contains(&preferred)
         && cluster.node.reaches_quorum(preferred, &status.voters)
-        && lacks_little(&status, preferred);
+        && is_caught_up(&status, preferred);
     could.then_some(preferred)
 }
 
-async fn hand_over(core: &Core, replica: &Replica, to: NodeId) {
+async fn transfer(core: &Core, replica: &Replica, to: NodeId) {
     let (topic, number) = (&replica.topic, replica.group.partition);
     match replica.transfer_leader(to).await {
         Ok(()) => {

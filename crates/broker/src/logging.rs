@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_and_lists_are_taken_and_nonsense_is_not() {
+    fn accepts_levels_and_lists_only() {
         for filter in ["info", "trace", "info,tidelog_raft=trace", "openraft=debug"] {
             assert!(parse(filter).is_ok(), "{filter}");
         }
@@ -97,7 +97,7 @@ mod tests {
 
     /// openraft logs a line per message and snapshot chunk, which would flood the log.
     #[test]
-    fn engine_stays_quiet_at_every_level_unless_it_is_named() {
+    fn openraft_stays_quiet_unless_it_is_named() {
         for level in ["info", "debug", "trace"] {
             let filter = parse(level).unwrap().to_string();
             assert!(filter.contains("openraft=error"), "{level}: {filter}");

@@ -23,12 +23,12 @@ use crate::hosted::Replica;
 
 /// The most concurrent membership steps. A higher value moves faster, and a lower one disturbs
 /// clients less.
-const AT_A_TIME: usize = 8;
+const CONCURRENT_STEPS_MAX: usize = 8;
 
 /// How often the broker checks whether it has become leader of a partition that must move.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The delay between steps. It doubles up to [`LOOK_EVERY`] while no move makes progress, because
+/// The delay between steps. It doubles up to [`POLL_INTERVAL`] while no move makes progress, because
 /// each step contacts a quorum.
 const STEP_PAUSE: Duration = Duration::from_millis(100);
 
@@ -46,7 +46,7 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
         changes.borrow_and_update();
         let due = due(&cluster);
         if due.is_empty() {
-            let changed = match timeout(LOOK_EVERY, changes.changed()).await {
+            let changed = match timeout(POLL_INTERVAL, changes.changed()).await {
                 Ok(changed) => changed,
                 // No partition is moving, so a new leadership cannot create work. Wait for the
                 // metadata.
@@ -60,18 +60,18 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
             continue;
         }
         let has_moved = step_all(&cluster, due).await;
-        pause = if has_moved { STEP_PAUSE } else { (pause * 2).min(LOOK_EVERY) };
+        pause = if has_moved { STEP_PAUSE } else { (pause * 2).min(POLL_INTERVAL) };
         sleep(pause).await;
     }
 }
 
 /// A partition that must move, and the term in which this broker leads it.
-struct Due {
+struct PendingMove {
     replica: Arc<Replica>,
     term: Term,
 }
 
-fn due(cluster: &Cluster) -> Vec<Due> {
+fn due(cluster: &Cluster) -> Vec<PendingMove> {
     let machine = cluster.machine();
     let due = |replica: Arc<Replica>| {
         let partition = machine.partition(replica.group)?;
@@ -79,7 +79,7 @@ fn due(cluster: &Cluster) -> Vec<Due> {
             return None;
         }
         let now = replica.leadership().filter(|now| now.role == Role::Leader && now.ready)?;
-        Some(Due { replica, term: now.term })
+        Some(PendingMove { replica, term: now.term })
     };
     cluster.hosted.all().into_iter().filter_map(due).collect()
 }
@@ -96,7 +96,7 @@ pub(crate) fn is_settled(machine: &Machine, partition: &Partition) -> bool {
 }
 
 /// Takes one step for each partition. Returns whether any made progress.
-async fn step_all(cluster: &Cluster, due: Vec<Due>) -> bool {
+async fn step_all(cluster: &Cluster, due: Vec<PendingMove>) -> bool {
     // Catch up after the elections that `due` saw, so that all replicas released earlier are known.
     if let Err(err) = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await {
         debug!(%err, "partition moves are waiting for a metadata refresh");
@@ -104,11 +104,11 @@ async fn step_all(cluster: &Cluster, due: Vec<Due>) -> bool {
     }
     let machine = cluster.machine();
     let steps = due.into_iter().map(|due| step(&machine, due));
-    let steps: Vec<_> = stream::iter(steps).buffer_unordered(AT_A_TIME).collect().await;
-    let has_moved = steps.iter().any(|step| !matches!(step, Step::Waits));
+    let steps: Vec<_> = stream::iter(steps).buffer_unordered(CONCURRENT_STEPS_MAX).collect().await;
+    let has_moved = steps.iter().any(|step| !matches!(step, Step::Waiting));
     let there = steps.into_iter().filter_map(|step| match step {
         Step::There(report) => Some(report),
-        Step::Changed | Step::Waits => None,
+        Step::Changed | Step::Waiting => None,
     });
     let reports: Vec<_> = there.collect();
     if reports.is_empty() {
@@ -124,7 +124,7 @@ async fn step_all(cluster: &Cluster, due: Vec<Due>) -> bool {
 /// The result of one step of a move.
 enum Step {
     /// The move made no progress.
-    Waits,
+    Waiting,
     /// The Raft membership changed.
     Changed,
     /// The membership matches the target.
@@ -132,9 +132,9 @@ enum Step {
 }
 
 /// Takes one step.
-async fn step(machine: &Machine, Due { replica, term }: Due) -> Step {
+async fn step(machine: &Machine, PendingMove { replica, term }: PendingMove) -> Step {
     let group = replica.group;
-    let Some(partition) = machine.partition(group) else { return Step::Waits };
+    let Some(partition) = machine.partition(group) else { return Step::Waiting };
     let revision = partition.revision;
     let voters = machine.target_nodes(partition).into_iter().collect();
     let target = Target { voters, ..Target::default() };
@@ -155,7 +155,7 @@ async fn step(machine: &Machine, Due { replica, term }: Due) -> Step {
         Ok(Err(err)) => warn!(%name, %err, "partition move step failed, retrying"),
         Err(_) => warn!(%name, "partition move step timed out waiting for a quorum, retrying"),
     }
-    Step::Waits
+    Step::Waiting
 }
 
 /// Formats node or broker ids as a comma-separated list.

@@ -21,7 +21,7 @@ const DIAL_STALE: Duration = Duration::from_secs(3);
 
 /// The keepalive interval, even for idle connections. Without pings, every call on a silently
 /// broken connection would time out until TCP notices, which takes about 15 minutes.
-const PING_EVERY: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The timeout for a ping, after which the connection is reestablished.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -100,7 +100,7 @@ impl Others {
     fn open(&self, address: &str) -> io::Result<Channel> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|err| io::Error::new(io::ErrorKind::InvalidInput, err))?
-            .http2_keep_alive_interval(PING_EVERY)
+            .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
             // Calls time out before a ping does, so only idle pings can detect a dead connection.
             .keep_alive_while_idle(true)
@@ -109,7 +109,9 @@ impl Others {
         let (connector, address) = (Arc::clone(&self.connector), address.to_owned());
         let dial = tower::service_fn(move |_| {
             let (connector, address) = (Arc::clone(&connector), address.clone());
-            async move { fresh(move || connector.connect(address.clone())).await.map(TokioIo::new) }
+            async move {
+                connect_fresh(move || connector.connect(address.clone())).await.map(TokioIo::new)
+            }
         });
         Ok(endpoint.connect_with_connector_lazy(dial))
     }
@@ -118,7 +120,9 @@ impl Others {
 /// Connects within [`DIAL_TIMEOUT`]. When a call is cancelled, tonic suspends its connection
 /// attempt and gives the result to the next call, however much later. Such a stale result says
 /// nothing about the peer, so this connects again.
-async fn fresh<T, F: Future<Output = io::Result<T>>>(mut dial: impl FnMut() -> F) -> io::Result<T> {
+async fn connect_fresh<T, F: Future<Output = io::Result<T>>>(
+    mut dial: impl FnMut() -> F,
+) -> io::Result<T> {
     loop {
         let began = Instant::now();
         let dialed = timeout(DIAL_TIMEOUT, dial()).await;
@@ -139,9 +143,9 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_refusal_that_nobody_waited_for_fails_no_later_call() {
+    async fn stale_connect_error_does_not_fail_a_later_call() {
         let mut answers = [Err(io::ErrorKind::ConnectionRefused.into()), Ok(())].into_iter();
-        let mut dial = pin!(fresh(|| {
+        let mut dial = pin!(connect_fresh(|| {
             let answer = answers.next().unwrap();
             sleep(DIAL_TIMEOUT / 2).map(|()| answer)
         }));
@@ -151,8 +155,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_dial_that_is_waited_for_times_out() {
-        let dialed = fresh(pending::<io::Result<()>>).await;
+    async fn polled_connect_times_out() {
+        let dialed = connect_fresh(pending::<io::Result<()>>).await;
         assert_eq!(dialed.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 }

@@ -29,18 +29,18 @@ use crate::{log_names, repair};
 
 /// How many replicas are opened concurrently. New replicas share syncs, so a lower value costs more
 /// syncs. A higher one delays disk reads.
-const OPENED_AT_A_TIME: usize = 64;
+const CONCURRENT_OPENS_MAX: usize = 64;
 
 /// How many replicas are deleted concurrently.
-const DELETED_AT_A_TIME: usize = 16;
+const CONCURRENT_DELETES_MAX: usize = 16;
 
 /// How many positions a new replica is moved back in the opening order if it starts the first
 /// election, so that the other voters have opened theirs by then. If this is too low, its vote
 /// requests find no replica. If it is too high, the other voters time out and campaign.
-const LEADS_LATER_BY: usize = 192;
+const FIRST_LEADER_DELAY: usize = 192;
 
 /// The delay before a failed reconciliation is retried.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The timeout for reporting deleted replicas.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,16 +51,16 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
     let mut is_fresh = false;
     loop {
         let mut machine = Arc::clone(&changes.borrow_and_update());
-        if !is_fresh && needs_news(&cluster, &machine) {
-            let news = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await;
-            is_fresh = news.is_ok();
+        if !is_fresh && needs_fresh_metadata(&cluster, &machine) {
+            let refreshed = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await;
+            is_fresh = refreshed.is_ok();
             machine = cluster.machine();
         }
         // Publish the names first, so that the log names a new replica from its first line on.
         log_names::publish(&machine);
         let done = reconcile(&cluster, &config, &machine, is_fresh).await;
         if !done {
-            sleep(AGAIN_AFTER).await;
+            sleep(RETRY_DELAY).await;
             continue;
         }
         tokio::select! {
@@ -96,12 +96,12 @@ async fn reconcile(
         leave(cluster, released(cluster, machine)).await
     } else {
         wanted.retain(|wanted| cluster.node.holds(wanted.group));
-        !needs_news(cluster, machine)
+        !needs_fresh_metadata(cluster, machine)
     };
     wanted.retain(|wanted| !reconfigure(cluster, wanted));
     let opened = stream::iter(followers_first(wanted))
         .map(|wanted| open(cluster, wanted, &config.limits))
-        .buffer_unordered(OPENED_AT_A_TIME)
+        .buffer_unordered(CONCURRENT_OPENS_MAX)
         .fold(true, |all, one| async move { all && one });
     let opened = opened.await;
     let deleted = delete(cluster, machine).await;
@@ -109,7 +109,7 @@ async fn reconcile(
 }
 
 /// Whether a replica must be created, or a released one deleted. Both require fresh metadata.
-fn needs_news(cluster: &Cluster, machine: &Machine) -> bool {
+fn needs_fresh_metadata(cluster: &Cluster, machine: &Machine) -> bool {
     let me = cluster.me;
     machine.live_partitions().any(|(group, partition)| {
         partition.has_released(me)
@@ -134,9 +134,9 @@ fn partition_config(machine: &Machine, group: GroupId) -> Option<PartitionConfig
 /// Gives the Raft layer up-to-date partition configs on demand. A broker can lead partitions while
 /// it is cut off from the controller, so its local metadata may be stale.
 #[derive(Debug)]
-pub(crate) struct Newest(pub(crate) Weak<Cluster>);
+pub(crate) struct LatestConfigs(pub(crate) Weak<Cluster>);
 
-impl Configs for Newest {
+impl Configs for LatestConfigs {
     fn catch_up(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let Some(cluster) = self.0.upgrade() else { return false };
@@ -174,9 +174,9 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
 /// Orders the replicas for opening, delaying those that start the first election.
 fn followers_first(wanted: Vec<Wanted>) -> impl Iterator<Item = Wanted> {
     let mut placed: Vec<_> = wanted.into_iter().enumerate().collect();
-    placed.sort_by_key(|(place, wanted)| match wanted.founding {
-        Founding::Leads => place + LEADS_LATER_BY,
-        Founding::Follows | Founding::Over => *place,
+    placed.sort_by_key(|(position, wanted)| match wanted.founding {
+        Founding::Leads => position + FIRST_LEADER_DELAY,
+        Founding::Follows | Founding::Over => *position,
     });
     placed.into_iter().map(|(_, wanted)| wanted)
 }
@@ -215,7 +215,7 @@ async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> 
         let partition = cluster.node.open_partition(group, &voters, config, founding).await;
         partition.map(ReplicaState::Open)
     };
-    let mut comes_back = false;
+    let mut needs_repair = false;
     let state = match opened {
         Ok(state) => {
             info!(%topic, partition = %group.partition, id = %group.topic, "opened a replica");
@@ -224,7 +224,7 @@ async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> 
         Err(err @ (RaftError::Quarantined { .. } | RaftError::Log { .. })) => {
             let reason = with_sources(&err);
             error!(%topic, partition = %group.partition, err = reason, "quarantined a replica that failed to open");
-            comes_back = matches!(err, RaftError::Quarantined { is_repairable: true, .. });
+            needs_repair = matches!(err, RaftError::Quarantined { is_repairable: true, .. });
             ReplicaState::Out(reason)
         }
         Err(err) => {
@@ -234,9 +234,9 @@ async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> 
         }
     };
     cluster.hosted.put(Arc::new(Replica::new(group, topic, state, limits, takes)));
-    if comes_back {
+    if needs_repair {
         // Start the repair only now, because it looks the replica up in `hosted`.
-        tokio::spawn(repair::bring_back(Arc::clone(cluster), group));
+        tokio::spawn(repair::repair_replica(Arc::clone(cluster), group));
     }
     true
 }
@@ -263,7 +263,7 @@ async fn leave(cluster: &Arc<Cluster>, groups: Vec<(GroupId, LogIndex)>) -> bool
         .map(|(group, released)| async move {
             delete_replica(cluster, group, released).await.then_some(group)
         })
-        .buffer_unordered(DELETED_AT_A_TIME)
+        .buffer_unordered(CONCURRENT_DELETES_MAX)
         .filter_map(|gone| async move { gone })
         .collect()
         .await;
@@ -314,7 +314,7 @@ async fn delete(cluster: &Arc<Cluster>, machine: &Machine) -> bool {
             let deleted = delete_replica(cluster, group, LogIndex::ZERO).await;
             (!deleted).then_some(group.topic)
         })
-        .buffer_unordered(DELETED_AT_A_TIME)
+        .buffer_unordered(CONCURRENT_DELETES_MAX)
         .filter_map(|failed| async move { failed })
         .collect()
         .await;

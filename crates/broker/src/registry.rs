@@ -16,17 +16,17 @@ use crate::config::{Config, HostPort};
 use crate::environment::{Environment, ListenerName};
 use crate::formation;
 use crate::identity::Identity;
-use crate::introducer::Introducer;
+use crate::introducer::Handshake;
 
 /// The delay between attempts.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long to wait for all initial brokers' feature levels. After that the cluster forms at the
 /// lowest level, because a level can be raised later but never lowered.
-const SAY_WITHIN: Duration = Duration::from_secs(10);
+const FEATURE_LEVELS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout of one attempt.
-const TRY_TIMEOUT: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The addresses and software version that a broker registers.
 #[derive(Clone, Debug)]
@@ -67,14 +67,14 @@ pub(crate) async fn follow(
     env: Environment,
     identity: Identity,
     advertised: Advertised,
-    introducer: Arc<Introducer>,
+    handshake: Arc<Handshake>,
 ) -> Result<(), String> {
     let begun = Instant::now();
     let mut changes = cluster.machine_changes();
     let mut forming = identity.forming;
     loop {
         let machine = Arc::clone(&changes.borrow_and_update());
-        refuse_newer(&machine, introducer.levels(), cluster.me.broker)?;
+        check_level_not_newer(&machine, handshake.levels(), cluster.me.broker)?;
         cluster.node.set_addresses(cluster.internal_addresses());
         let known = cluster.internal_addresses();
         cluster.others.keep(|address| known.values().any(|one| one == address));
@@ -85,14 +85,14 @@ pub(crate) async fn follow(
             info!(cluster = cluster.id, "formed the cluster");
         }
         let is_done = if machine.cluster().is_none() {
-            form(&cluster, &config, &env, &introducer, begun).await?;
+            form(&cluster, &config, &env, &handshake, begun).await?;
             false
         } else {
-            step(&cluster, &config, &advertised, &machine).await?
+            register(&cluster, &config, &advertised, &machine).await?
         };
-        let again_after = if is_done { Duration::MAX } else { AGAIN_AFTER };
+        let retry_delay = if is_done { Duration::MAX } else { RETRY_DELAY };
         // If the step above has already changed the metadata, this returns immediately.
-        if let Ok(Err(_)) = timeout(again_after, changes.changed()).await {
+        if let Ok(Err(_)) = timeout(retry_delay, changes.changed()).await {
             return Ok(());
         }
     }
@@ -103,7 +103,7 @@ pub(crate) async fn follow(
 ///
 /// # Errors
 /// A one-line message with both levels.
-pub(crate) fn refuse_newer(
+pub(crate) fn check_level_not_newer(
     machine: &Machine,
     levels: FeatureLevels,
     me: BrokerId,
@@ -114,7 +114,7 @@ pub(crate) fn refuse_newer(
 
 /// Registers this broker if its registration is missing or outdated. Returns `true` if it was
 /// already up to date.
-async fn step(
+async fn register(
     cluster: &Cluster,
     config: &Config,
     advertised: &Advertised,
@@ -132,7 +132,7 @@ async fn step(
     }
     let broker = advertised.spec(config, cluster.me.incarnation);
     let command = Command::RegisterBroker { broker };
-    match cluster.propose(&command, Instant::now() + TRY_TIMEOUT).await {
+    match cluster.propose(&command, Instant::now() + ATTEMPT_TIMEOUT).await {
         Ok(_) => {
             info!(node = %cluster.me, "registered");
             Ok(false)
@@ -152,21 +152,21 @@ async fn form(
     cluster: &Cluster,
     config: &Config,
     env: &Environment,
-    introducer: &Introducer,
+    handshake: &Handshake,
     begun: Instant,
 ) -> Result<(), String> {
     if cluster.controller() != Some(cluster.me) {
         return Ok(());
     }
-    if formation::founding_level(config, introducer)?.is_none() {
+    if formation::initial_feature_level(config, handshake)?.is_none() {
         // Repeat the handshakes to learn the missing levels. Those brokers may be down by now.
-        formation::others(config, env, introducer).await;
+        formation::others(config, env, handshake).await;
     }
-    let level = match formation::founding_level(config, introducer)? {
+    let level = match formation::initial_feature_level(config, handshake)? {
         Some(level) => level,
-        None if begun.elapsed() < SAY_WITHIN => return Ok(()),
+        None if begun.elapsed() < FEATURE_LEVELS_TIMEOUT => return Ok(()),
         None => {
-            let level = introducer.levels().min;
+            let level = handshake.levels().min;
             warn!(%level, "an initial broker did not report its feature levels, using the lowest");
             level
         }
@@ -182,7 +182,7 @@ async fn form(
     };
     let brokers = config.initial_brokers.iter().map(spec).collect();
     let command = Command::FormCluster { cluster: ClusterId(id), level, brokers };
-    if let Err(err) = cluster.propose(&command, Instant::now() + TRY_TIMEOUT).await {
+    if let Err(err) = cluster.propose(&command, Instant::now() + ATTEMPT_TIMEOUT).await {
         warn!(%err, "failed to form the cluster, retrying");
     }
     Ok(())

@@ -16,19 +16,19 @@ use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::hosted::ReplicaState;
 
 /// The initial and maximum delay between repair attempts.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Quarantines replicas whose corruption cannot be repaired while they are open. Runs until the
 /// Raft node stops.
-pub(crate) async fn take_out(cluster: Arc<Cluster>) {
+pub(crate) async fn quarantine_corrupt(cluster: Arc<Cluster>) {
     // The receiver can be taken only once, and this task takes it at startup.
     let Some(mut outs) = cluster.node.stepping_out() else { return };
     while let Some(SteppedOut { group, reason, .. }) = outs.recv().await {
         if group == GroupId::METADATA {
             // The metadata log is repaired when its next entry is written, so propose a no-op.
-            let nothing = Command::ReportDeleted { node: cluster.me, topics: Vec::new() };
-            if let Err(err) = cluster.propose(&nothing, Instant::now() + CATCH_UP_TIMEOUT).await {
+            let no_op = Command::ReportDeleted { node: cluster.me, topics: Vec::new() };
+            if let Err(err) = cluster.propose(&no_op, Instant::now() + CATCH_UP_TIMEOUT).await {
                 warn!(%err, reason, "local metadata log stays corrupt until the next metadata change");
             }
             continue;
@@ -50,20 +50,20 @@ pub(crate) async fn take_out(cluster: Arc<Cluster>) {
 }
 
 /// Repairs a quarantined replica, retrying until it succeeds or is deleted, then has it reopened.
-pub(crate) async fn bring_back(cluster: Arc<Cluster>, group: GroupId) {
-    let mut pause = AGAIN_AFTER;
+pub(crate) async fn repair_replica(cluster: Arc<Cluster>, group: GroupId) {
+    let mut pause = RETRY_DELAY;
     loop {
         sleep(pause).await;
-        pause = (pause * 2).min(AGAIN_AFTER_MAX);
+        pause = (pause * 2).min(RETRY_DELAY_MAX);
         let hosted = cluster.hosted.find(group);
         // The replica was deleted, for example with its topic.
         if hosted.is_none_or(|replica| !matches!(replica.state, ReplicaState::Out(_))) {
             return;
         }
         // The partition may have moved while this replica was quarantined or its broker was down.
-        let news = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await;
+        let refreshed = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await;
         let voters = cluster.machine().partition(group).map(|partition| partition.voters.clone());
-        let (Ok(()), Some(voters)) = (news, voters) else {
+        let (Ok(()), Some(voters)) = (refreshed, voters) else {
             warn!(%group, "cannot repair a replica until its current voters are known, retrying");
             continue;
         };

@@ -169,17 +169,17 @@ fn connections(
     core: Arc<Core>,
     name: ListenerName,
     listener: Box<dyn Listener>,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 ) -> impl Stream<Item = io::Result<Guarded>> {
-    unfold((core, listener, room), move |(core, mut listener, room)| async move {
+    unfold((core, listener, permits), move |(core, mut listener, permits)| async move {
         loop {
             // At the limit, stop accepting. New connections wait in the listen backlog.
-            let permit = Arc::clone(&room).acquire_owned().await.ok()?;
+            let permit = Arc::clone(&permits).acquire_owned().await.ok()?;
             match listener.accept().await {
                 Ok(io) => {
                     let io = Box::new(Closable::new(io, core.closed()));
                     let guarded = Guarded::new(io, permit, limits::HANDSHAKE_TIMEOUT);
-                    return Some((Ok(guarded), (core, listener, room)));
+                    return Some((Ok(guarded), (core, listener, permits)));
                 }
                 Err(err) => {
                     warn!(%err, listener = %name, "failed to accept a connection");

@@ -16,7 +16,7 @@ use crate::mover::shown;
 
 /// How often the membership is checked. Polling is needed because liveness changes do not change
 /// the metadata.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay between membership steps.
 const STEP_PAUSE: Duration = Duration::from_millis(50);
@@ -43,11 +43,11 @@ struct Candidate {
 /// Maintains the metadata Raft group's membership until the broker stops.
 pub(crate) async fn follow(cluster: Arc<Cluster>) {
     let mut changes = cluster.machine_changes();
-    let mut on_the_way = false;
+    let mut is_changing = false;
     loop {
         changes.borrow_and_update();
-        on_the_way = step(&cluster, on_the_way).await;
-        if on_the_way {
+        is_changing = step(&cluster, is_changing).await;
+        if is_changing {
             sleep(STEP_PAUSE).await;
             continue;
         }
@@ -55,13 +55,13 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
             biased;
             // An error means that the metadata replica has stopped.
             changed = changes.changed() => if changed.is_err() { return },
-            () = cluster.node.cadence().tick(LOOK_EVERY) => {}
+            () = cluster.node.cadence().tick(POLL_INTERVAL) => {}
         }
     }
 }
 
 /// Takes one membership step if needed. Returns whether more steps may follow.
-async fn step(cluster: &Cluster, on_the_way: bool) -> bool {
+async fn step(cluster: &Cluster, is_changing: bool) -> bool {
     let now = *cluster.metadata.leadership().borrow();
     let machine = cluster.machine();
     if now.role != Role::Leader || !now.ready || machine.cluster().is_none() {
@@ -73,7 +73,7 @@ async fn step(cluster: &Cluster, on_the_way: bool) -> bool {
     let learners: BTreeSet<NodeId> = status.learners.iter().copied().collect();
     let target = target(&candidates(cluster, &machine), &voters);
     if target == (Target { voters, learners }) {
-        if on_the_way {
+        if is_changing {
             let (voters, learners) = (shown(&target.voters), shown(&target.learners));
             info!(%voters, %learners, "metadata membership change finished");
         }
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_gone_keeps_its_vote_and_is_given_none() {
+    fn dead_brokers_stay_voters_but_are_not_promoted() {
         let three = [broker(1), dead(2), dead(3)];
         assert_eq!(of(&three, &[1, 2, 3]), (vec![1, 2, 3], vec![]));
         let five = [broker(1), broker(2), broker(3), broker(4), dead(5)];
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_being_drained_votes_only_where_it_must() {
+    fn draining_brokers_vote_only_if_needed() {
         let five = [drained(1), drained(2), broker(3), broker(4), broker(5)];
         assert_eq!(of(&five, &[1, 2, 3, 4, 5]), (vec![3, 4, 5], vec![1, 2]));
         assert_eq!(of(&[drained(1), broker(2), broker(3)], &[1, 2, 3]), (vec![1, 2, 3], vec![]));

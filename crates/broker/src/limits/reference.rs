@@ -412,7 +412,7 @@ mod tests {
     use crate::docs_test::assert_page;
 
     #[test]
-    fn the_page_is_what_the_code_says() {
+    fn generated_page_is_up_to_date() {
         assert_page("docs/limits.md", &reference());
     }
 }

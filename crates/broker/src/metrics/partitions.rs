@@ -11,7 +11,7 @@ use crate::limits;
 use crate::services::is_under_replicated;
 
 /// How many replicas are read before the task yields to the runtime.
-const AT_A_TIME: usize = 256;
+const REPLICAS_PER_YIELD: usize = 256;
 
 /// The per-partition values of one replica.
 struct Row {
@@ -36,7 +36,7 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
     let (mut led, mut out, mut leaderless, mut under, mut bytes) = (0, 0, 0, 0, 0);
     let (mut rows, mut unshown) = (Vec::new(), 0);
     for (n, replica) in replicas.iter().enumerate() {
-        if n % AT_A_TIME == AT_A_TIME - 1 {
+        if n % REPLICAS_PER_YIELD == REPLICAS_PER_YIELD - 1 {
             tokio::task::yield_now().await;
         }
         let now = replica.leadership();
