@@ -1,5 +1,5 @@
-//! What the leader of a coordinator does by itself, on a clock: it expires members that are silent or
-//! give up too slowly, and tells the groups when their topics change.
+//! The periodic work of a coordinator's leader: expires members that exceed their session or
+//! rebalance timeout, and updates consumer groups when their topics change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,26 +17,27 @@ use super::{Led, coordinators, new_partitions};
 use crate::cluster::Cluster;
 use crate::core::Core;
 
-/// How often everything is looked at. Smaller: work. Larger: silent members stay longer, and new topics
-/// are taken up later.
+/// How often all groups are checked. A shorter interval costs more CPU. A longer one delays member
+/// expiry and the assignment of new topics.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// A sleep so much longer than it should be: this process was stopped or starved, and has not read what
-/// members sent it.
+/// A tick that takes longer than this means that the process was paused or starved, and may have
+/// unread heartbeats.
 const STOOD_STILL: Duration = Duration::from_millis(900);
 
-/// How long a proposal may take before the next look proposes it again.
+/// The timeout of a proposal. The next check proposes the command again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the metadata may take to catch up before a new leader looks at the topics.
+/// How long a new coordinator leader waits for current metadata before it resolves topics.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Commands that are under way at a time, of one coordinator.
+/// The maximum number of concurrent proposals per coordinator.
 const AT_A_TIME: usize = 64;
 
-/// Keeps the groups of all coordinators that this broker leads, until the node stops.
+/// Maintains the consumer groups of all coordinators that this broker leads, until the broker
+/// stops.
 pub(crate) async fn keep(core: Arc<Core>, cluster: Arc<Cluster>) {
-    // An error says that the replica of the metadata has stopped before there were any.
+    // An error means that the metadata replica stopped before any coordinator was created.
     if cluster.machine_changes().wait_for(|machine| coordinators(machine) > 0).await.is_err() {
         return;
     }
@@ -64,26 +65,27 @@ pub(crate) async fn keep(core: Arc<Core>, cluster: Arc<Cluster>) {
     }
 }
 
-/// What a coordinator's groups were last compared with.
+/// The state for which a coordinator's subscriptions were last resolved.
 #[derive(Clone)]
 struct Seen {
     machine: Arc<Machine>,
-    /// Of the coordinator's changes: a member that joined may have brought topics.
+    /// The coordinator's change counter. A member that joined since may have added topics.
     changes: u64,
 }
 
-/// Looks at one coordinator; gives what its groups are known to follow.
+/// Checks the groups of one coordinator. Returns the state that they are now up to date with, or
+/// `None` if the next check must resolve their topics again.
 async fn look(core: &Core, led: &Led, seen: Option<Seen>) -> Option<Seen> {
     let (id, term) = (led.coordinator.id(), led.leadership.term);
     let new = core.sessions.lead(id, term);
     let changes = *led.coordinator.changes().borrow();
     let mut commands = overdue(core, id, &led.coordinator.groups());
 
-    // A broker that was away may know less of the topics than the groups do: what it does not know must
-    // not look deleted.
+    // This broker's metadata may be older than the groups' state, for example after a restart.
+    // Catch up first, or topics that it does not know yet would look deleted.
     if new || seen.is_none() || !core.sessions.has_caught_up(id, term) {
         if led.cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await.is_err() {
-            // Who is silent is so whatever the topics are.
+            // Expiring members does not depend on the metadata, so do it anyway.
             propose_all(&led.coordinator, &commands).await;
             return None;
         }
@@ -100,7 +102,7 @@ async fn look(core: &Core, led: &Led, seen: Option<Seen>) -> Option<Seen> {
         let topics = new_partitions::subscribed_topics(&machine, &group);
         let added = new_partitions::added_while_subscribed(&group, &topics);
         if !added.is_empty() {
-            // The next look assigns the new partitions, once their start offsets are stored.
+            // The next check assigns the new partitions, once their start offsets are stored.
             starts.push((name.clone(), added));
         } else if topics != *group.topics() {
             commands.push(Command::Resolve { group: name.clone(), topics });
@@ -116,7 +118,7 @@ async fn look(core: &Core, led: &Led, seen: Option<Seen>) -> Option<Seen> {
     (all || !follow).then_some(Seen { machine, changes })
 }
 
-/// Stores the start offsets of new partitions. The next look retries after a failure.
+/// Stores the start offsets of new partitions. The next check retries after a failure.
 async fn store_starts(led: &Led, starts: &[(GroupName, Vec<OffsetChange>)]) {
     for groups in starts.chunks(AT_A_TIME) {
         let stores = groups.iter().map(|(name, starts)| async move {
@@ -128,7 +130,7 @@ async fn store_starts(led: &Led, starts: &[(GroupName, Vec<OffsetChange>)]) {
     }
 }
 
-/// Whether all of them took effect.
+/// Proposes the commands, and returns whether none of them needs a retry.
 async fn propose_all(coordinator: &Coordinator, commands: &[Command]) -> bool {
     let mut all = true;
     for commands in commands.chunks(AT_A_TIME) {
@@ -138,7 +140,7 @@ async fn propose_all(coordinator: &Coordinator, commands: &[Command]) -> bool {
     all
 }
 
-/// Members whose time is over.
+/// The commands that expire members whose session or rebalance timeout has passed.
 fn overdue(core: &Core, id: GroupId, groups: &[(GroupName, Arc<Group>)]) -> Vec<Command> {
     let slow = |group: &GroupName, name: &MemberId, member: &Member| {
         let revoking = core.sessions.revoking(id, group, name, member.revoking_since);
@@ -167,8 +169,8 @@ fn overdue(core: &Core, id: GroupId, groups: &[(GroupName, Arc<Group>)]) -> Vec<
 
 /// The command that deletes the group's offsets in deleted topics, if it has any.
 fn delete_stale_offsets(machine: &Machine, name: &GroupName, group: &Group) -> Option<Command> {
-    // The metadata is newer than the group, see `look`, and ids are never used again: a topic that it does
-    // not know was deleted.
+    // The metadata is newer than the group (see `check_groups`) and topic ids are never reused, so
+    // an unknown topic was deleted.
     let deleted =
         |id: &TopicId| machine.topic(*id).is_none_or(|topic| topic.state == TopicState::Deleting);
     let gone = group.offsets().map(|(at, _)| *at).filter(|(topic, _)| deleted(topic));
@@ -176,13 +178,13 @@ fn delete_stale_offsets(machine: &Machine, name: &GroupName, group: &Group) -> O
     (!partitions.is_empty()).then(|| Command::DeleteOffsets { group: name.clone(), partitions })
 }
 
-/// Whether the command needs no other try.
+/// Proposes a command, and returns `false` if it must be retried.
 async fn propose(coordinator: &Coordinator, command: &Command) -> bool {
     match timeout(PROPOSE_TIMEOUT, coordinator.propose(command)).await {
         Ok(Ok(_)) => true,
-        // The group changed meanwhile; the next look sees how.
+        // The group changed in the meantime. The next check sees its new state.
         Ok(Err(CommandError::Refused(refusal))) => {
-            debug!(coordinator = %coordinator.id(), err = refusal.message, "a group was not kept");
+            debug!(coordinator = %coordinator.id(), err = refusal.message, "the coordinator rejected a group maintenance command");
             true
         }
         Ok(Err(_)) | Err(_) => false,

@@ -1,5 +1,5 @@
-//! How far consumer groups are behind, for monitoring: the leader of a group's coordinator asks the
-//! leaders of the partitions, as long as somebody looks.
+//! Measures consumer lag for metrics. The leader of a group's coordinator asks the partition
+//! leaders for their offsets, but only while the metrics are being scraped.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -22,19 +22,20 @@ use crate::environment::ListenerName;
 use crate::limits;
 use crate::services::{Api, list_offsets};
 
-/// Pause between two measurements.
+/// The interval between measurements.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
 
-/// How long it is measured after somebody has looked: over Prometheus' own pause of a minute.
+/// How long measuring continues after a scrape. It exceeds Prometheus' default scrape interval of
+/// one minute.
 const LOOKED_WITHIN: Duration = Duration::from_secs(300);
 
-/// How long the leader of partitions may take for one question.
+/// The timeout of one `ListOffsets` call to a partition leader.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Ages in one question: each may be a read of the disk.
+/// The maximum number of append time lookups per call. Each may read from disk.
 const AGES_AT_A_TIME: usize = 500;
 
-/// How far a group is behind in a topic.
+/// A consumer group's lag in one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lag {
     /// Retained records that the group has not committed, summed over all partitions.
@@ -47,16 +48,16 @@ pub(crate) struct Lag {
 /// When the first record that a group has not committed was appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Oldest {
-    /// There is none.
+    /// The group has no lag.
     #[default]
     None,
-    /// Not known.
+    /// The append time could not be looked up.
     Unknown,
     At(Timestamp),
 }
 
 impl Lag {
-    /// How old the oldest record is that is not committed; zero without one.
+    /// The age of the oldest uncommitted record: zero without lag, and `None` if unknown.
     pub(crate) fn age(&self, now: Timestamp) -> Option<Duration> {
         let ms = match self.oldest {
             Oldest::None => 0,
@@ -66,7 +67,7 @@ impl Lag {
         Some(Duration::from_millis(u64::try_from(ms).unwrap_or_default()))
     }
 
-    /// Adds one partition.
+    /// Adds the lag of one partition.
     fn add(&mut self, records: u64, appended: Option<Timestamp>) {
         self.records += records;
         if records == 0 {
@@ -75,23 +76,23 @@ impl Lag {
         self.oldest = match (self.oldest, appended) {
             (Oldest::At(known), Some(time)) => Oldest::At(known.min(time)),
             (_, Some(time)) => Oldest::At(time),
-            // A partition whose age is not known hides no other's.
+            // Report an unknown age only if no other partition's age is known.
             (Oldest::None, None) => Oldest::Unknown,
             (known, None) => known,
         };
     }
 }
 
-/// What was measured.
+/// The result of one lag measurement.
 #[derive(Debug, Default)]
 pub(crate) struct Measured {
-    /// By group and topic.
+    /// The lag by consumer group and topic.
     pub(crate) lags: BTreeMap<(GroupName, String), Lag>,
-    /// Partitions of which nothing is known.
+    /// The number of partitions whose lag could not be measured.
     pub(crate) unknown: usize,
 }
 
-/// The last measurement, and whether another one is wanted.
+/// The latest lag measurement, and the time of the last scrape.
 #[derive(Debug)]
 pub(crate) struct Lags {
     looked: watch::Sender<Option<Instant>>,
@@ -105,7 +106,7 @@ impl Default for Lags {
 }
 
 impl Lags {
-    /// What was measured last; for a while it is measured again and again.
+    /// Returns the latest measurement, and keeps measuring active for `IDLE_TIMEOUT`.
     pub(crate) fn look(&self) -> Arc<Measured> {
         self.looked.send_replace(Some(Instant::now()));
         Arc::clone(&self.measured.lock().unwrap_or_else(PoisonError::into_inner))
@@ -120,13 +121,13 @@ impl Lags {
     }
 }
 
-/// Measures while somebody looks, until the node stops.
+/// Measures lag periodically while the metrics are being scraped, until the broker stops.
 pub(crate) async fn measure(core: Arc<Core>, cluster: Arc<Cluster>) {
     let mut looked = core.lags.looked.subscribe();
     let mut times = Times::default();
     loop {
         if !Lags::wanted(*looked.borrow()) {
-            // What was true a while ago is worse than nothing.
+            // Clear the measurement: stale lag is more misleading than none.
             core.lags.set(Measured::default());
             times = Times::default();
             // The sender lives as long as the core.
@@ -137,16 +138,17 @@ pub(crate) async fn measure(core: Arc<Core>, cluster: Arc<Cluster>) {
     }
 }
 
-/// When the records were appended that groups have to read next: asked once for each.
+/// Caches the append time of each group's next record per partition, so that it is looked up only
+/// once.
 type Times = HashMap<(GroupName, GroupId), (Offset, Timestamp)>;
 
-/// A partition that a group has committed something of.
+/// A consumer group's position in a partition for which it has committed an offset.
 struct Place {
     group: GroupName,
     topic: String,
     partition: GroupId,
     committed: Offset,
-    /// What the partition holds; `None` where its leader does not tell.
+    /// The range from log start to high watermark. `None` if the leader did not respond.
     held: Option<Range<Offset>>,
     /// When the record at `committed` was appended, if that is known.
     appended: Option<Timestamp>,
@@ -161,7 +163,7 @@ impl Place {
         self.held.as_ref().map(|held| held.end.0.saturating_sub(self.committed.max(held.start).0))
     }
 
-    /// Whether its leader has to look for the record that comes next.
+    /// Whether the append time of the group's next record must still be looked up.
     fn lacks_age(&self) -> bool {
         self.appended.is_none() && !self.is_overrun() && self.records() > Some(0)
     }
@@ -207,8 +209,8 @@ async fn look(core: &Arc<Core>, cluster: &Arc<Cluster>, times: &mut Times) -> Me
     Measured { lags, unknown }
 }
 
-/// The partitions of all groups whose coordinators this broker leads, as far as the limit allows, and how
-/// many there are beyond.
+/// Returns the positions of all groups that this broker coordinates, up to `LAG_PARTITIONS_MAX`,
+/// and the number of positions left out.
 async fn places(cluster: &Arc<Cluster>, times: &Times) -> (Vec<Place>, usize) {
     let machine = cluster.machine();
     let (mut places, mut beyond) = (Vec::new(), 0);
@@ -220,7 +222,7 @@ async fn places(cluster: &Arc<Cluster>, times: &Times) -> (Vec<Place>, usize) {
                 continue;
             }
             for ((topic, number), committed) in offsets {
-                // A topic that was deleted is taken out of the group soon.
+                // Skip deleted topics. Their offsets will be removed from the group soon.
                 let Some(known) = machine.topic(*topic) else { continue };
                 let partition = GroupId::new(*topic, *number);
                 let asked = times.get(&(name.clone(), partition));
@@ -235,7 +237,7 @@ async fn places(cluster: &Arc<Cluster>, times: &Times) -> (Vec<Place>, usize) {
                 });
             }
         }
-        // Whoever owes heartbeats on this thread comes first.
+        // Yield, so that this loop does not delay heartbeats on the same thread.
         tokio::task::yield_now().await;
     }
     beyond += places.len().saturating_sub(limits::LAG_PARTITIONS_MAX);
@@ -243,7 +245,7 @@ async fn places(cluster: &Arc<Cluster>, times: &Times) -> (Vec<Place>, usize) {
     (places, beyond)
 }
 
-/// Asks the leader of partitions what they hold, which it has in memory.
+/// Asks a leader for each partition's log start and high watermark, which needs no disk read.
 async fn ask_ends(core: &Arc<Core>, cluster: &Arc<Cluster>, leader: NodeId, places: &mut [Place]) {
     for places in places.chunks_mut(limits::LIST_OFFSETS_ITEMS_MAX / 4) {
         let bounds = [OffsetBound::Earliest, OffsetBound::Latest];
@@ -259,7 +261,7 @@ async fn ask_ends(core: &Arc<Core>, cluster: &Arc<Cluster>, leader: NodeId, plac
     }
 }
 
-/// Asks it when the records were appended that the groups have to read next.
+/// Asks a leader for the append time of each group's next record.
 async fn ask_ages(core: &Arc<Core>, cluster: &Arc<Cluster>, leader: NodeId, places: &mut [Place]) {
     let mut lacking: Vec<_> = places.iter_mut().filter(|place| place.lacks_age()).collect();
     for places in lacking.chunks_mut(AGES_AT_A_TIME) {
@@ -272,7 +274,7 @@ async fn ask_ages(core: &Arc<Core>, cluster: &Arc<Cluster>, leader: NodeId, plac
     }
 }
 
-/// What a leader says to each item; nothing to any when it does not answer in time.
+/// Calls `ListOffsets` on a leader. A failed item yields `None`, as do all items after a timeout.
 pub(super) async fn list(
     core: &Arc<Core>,
     cluster: &Arc<Cluster>,
@@ -330,7 +332,7 @@ mod tests {
         assert_eq!(of(&[(3, None)]), (3, None));
         assert_eq!(of(&[(3, None), (1, Some(8_000))]), (4, Some(2_000)));
         assert_eq!(of(&[(1, Some(8_000)), (3, None)]), (4, Some(2_000)));
-        // A leader whose clock is ahead.
+        // The leader's clock is ahead of this broker's.
         assert_eq!(of(&[(1, Some(11_000))]), (1, Some(0)));
     }
 }

@@ -1,5 +1,7 @@
-//! Consumer groups on this broker: which coordinator a group belongs to, and what only the leader of a
-//! coordinator does: it remembers when it heard of members, expires the silent, and follows the topics.
+//! Consumer group coordination on this broker.
+//!
+//! A group's id is hashed to one coordinator, which is a partition of an internal topic. The
+//! coordinator's leader tracks heartbeats, expires members, follows topic changes and measures lag.
 
 mod keeper;
 mod lag;
@@ -25,7 +27,7 @@ use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::services::by_key;
 
-/// A coordinator that this broker leads, and may serve.
+/// A coordinator that this broker leads and is ready to serve.
 #[derive(Clone, Debug)]
 pub(crate) struct Led {
     pub(crate) cluster: Arc<Cluster>,
@@ -34,7 +36,7 @@ pub(crate) struct Led {
 }
 
 impl Cluster {
-    /// The coordinator of a consumer group; `None` before there are any.
+    /// The Raft group that coordinates a consumer group. `None` until the coordinators are created.
     pub(crate) fn coordinator_of(&self, group: &GroupName) -> Option<GroupId> {
         let coordinators = coordinators(&self.machine()) as u32;
         let number = (coordinators > 0).then(|| by_key(group.as_str().as_bytes(), coordinators))?;
@@ -58,12 +60,12 @@ impl Cluster {
     }
 }
 
-/// How many coordinators the cluster has: none before the first call that needs one.
+/// The number of coordinators. It is 0 until the first call that needs one creates them.
 pub(crate) fn coordinators(machine: &Machine) -> usize {
     machine.topic(TopicId::CONSUMER_GROUPS).map_or(0, |topic| topic.partitions.len())
 }
 
-/// Makes the coordinators, unless there are some.
+/// Creates the coordinators if they do not exist yet.
 pub(crate) async fn make_coordinators(
     core: &Core,
     cluster: &Cluster,
@@ -86,11 +88,11 @@ pub(crate) async fn make_coordinators(
         unreachable: cluster.dead_brokers(),
     };
     cluster.propose(&command, deadline).await?;
-    info!(coordinators = core.config.groups.coordinators, "made the coordinators of groups");
+    info!(coordinators = core.config.groups.coordinators, "created the group coordinators");
     Ok(())
 }
 
-/// The answer of a broker that does not lead a group's coordinator.
+/// The error from a broker that does not lead the group's coordinator.
 pub(crate) fn not_coordinator(cluster: &Cluster, group: &GroupName) -> Error {
     let me = cluster.me.broker;
     let message = format!("broker {me} does not lead the coordinator of group {group}");

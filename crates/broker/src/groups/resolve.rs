@@ -1,4 +1,4 @@
-//! What the names and patterns of a group stand for in the metadata.
+//! Resolves a consumer group's topic names and patterns against the metadata.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ use crate::limits;
 /// The memory that a compiled pattern may take.
 const PATTERN_BYTES_MAX: usize = 256 << 10;
 
-/// Looks up names and patterns. A pattern that does not parse, which [`check_pattern`] has kept out,
-/// matches nothing.
+/// Finds the topics that match the names and patterns. An invalid pattern matches nothing, though
+/// [`check_pattern`] rejects those earlier.
 pub(crate) fn resolve<'a>(
     machine: &Machine,
     names: impl Iterator<Item = &'a TopicName>,
@@ -45,7 +45,7 @@ pub(crate) fn resolve<'a>(
     topics
 }
 
-/// Refuses a pattern that does not parse.
+/// Rejects a pattern that is too long or is not a valid regular expression.
 pub(crate) fn check_pattern(pattern: &str) -> Result<(), Error> {
     let refused = |message| Err(Error::new(ErrorCode::InvalidRegularExpression, message));
     if pattern.len() > limits::TOPIC_PATTERN_BYTES_MAX {
@@ -57,12 +57,12 @@ pub(crate) fn check_pattern(pattern: &str) -> Result<(), Error> {
     }
     match compile(pattern) {
         Ok(_) => Ok(()),
-        Err(err) => refused(format!("topic pattern does not parse: {err}")),
+        Err(err) => refused(format!("topic pattern is not a valid regular expression: {err}")),
     }
 }
 
 fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
-    // Alone first: "a)|(b" would parse once it stands in a group.
+    // Compile the bare pattern first: the invalid "a)|(b" would parse once wrapped in parentheses.
     RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build()?;
     RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(PATTERN_BYTES_MAX).build()
 }

@@ -1,5 +1,6 @@
-//! When the leader of a coordinator last heard of each member. Not in the log: a heartbeat that changes
-//! nothing costs no write, and a new leader gives every member a whole session.
+//! Tracks each member's last heartbeat on the coordinator's leader. These times are not replicated,
+//! so a heartbeat that changes nothing costs no write. A new leader gives every member a full
+//! session timeout.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,33 +9,34 @@ use std::time::Duration;
 use tidelog_types::{GroupId, GroupName, MemberId, Term, Timestamp};
 use tokio::time::Instant;
 
-/// Signs of life, of all coordinators that this broker leads.
+/// The heartbeat times for all coordinators that this broker leads.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions(Mutex<BTreeMap<GroupId, Session>>);
 
-/// Signs of life under one leadership.
+/// The heartbeat times for one coordinator in one term.
 #[derive(Debug)]
 struct Session {
     term: Term,
     since: Instant,
-    /// The metadata here is at least as new as it was when the leadership began.
+    /// Whether this broker's metadata has caught up since the term began.
     caught_up: bool,
-    /// All members have been looked at since the leadership began: one that is new has joined since.
+    /// Whether all members have been checked once in this term. If so, an unseen member has just
+    /// joined.
     looked: bool,
     heard: BTreeMap<(GroupName, MemberId), Instant>,
-    /// Members that are to give partitions up: since when by the log, which tells one time from another, and since when
-    /// they have been seen to.
+    /// The members that must release partitions. The timestamp from the log identifies the
+    /// revocation, and the instant is when this leader first saw it.
     revoking: BTreeMap<(GroupName, MemberId), (Timestamp, Instant)>,
 }
 
 impl Sessions {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, Session>> {
-        // Each change is a single insertion: a panic between two of them spoils nothing.
+        // Ignore poisoning: each change is a single insertion, so a panic leaves the map
+        // consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A coordinator is led here since now, unless it was under this term already. Tells whether the
-    /// leadership is new.
+    /// Records that this broker leads the coordinator in `term`. Returns whether the term is new.
     pub(crate) fn lead(&self, coordinator: GroupId, term: Term) -> bool {
         let mut sessions = self.lock();
         if sessions.get(&coordinator).is_some_and(|session| session.term == term) {
@@ -52,7 +54,7 @@ impl Sessions {
         true
     }
 
-    /// The metadata has caught up since the leadership began.
+    /// Records that the metadata has caught up in `term`.
     pub(crate) fn catch_up(&self, coordinator: GroupId, term: Term) {
         let mut sessions = self.lock();
         if let Some(session) = sessions.get_mut(&coordinator).filter(|held| held.term == term) {
@@ -60,14 +62,14 @@ impl Sessions {
         }
     }
 
-    /// Whether the metadata has caught up since the leadership began.
+    /// Whether the metadata has caught up in `term`.
     pub(crate) fn has_caught_up(&self, coordinator: GroupId, term: Term) -> bool {
         let sessions = self.lock();
         sessions.get(&coordinator).is_some_and(|held| held.term == term && held.caught_up)
     }
 
-    /// Every member gets a whole session from now on: this process stood still, and their signs of life
-    /// may wait to be read.
+    /// Restarts every member's timeouts. Called after the process was paused, when heartbeats may
+    /// be waiting to be read.
     pub(crate) fn begin_anew(&self) {
         for session in self.lock().values_mut() {
             session.since = Instant::now();
@@ -77,12 +79,12 @@ impl Sessions {
         }
     }
 
-    /// Only these coordinators are led here.
+    /// Drops the state of coordinators that this broker no longer leads.
     pub(crate) fn keep(&self, led: impl Fn(&GroupId) -> bool) {
         self.lock().retain(|coordinator, _| led(coordinator));
     }
 
-    /// A member is alive.
+    /// Records a heartbeat from a member.
     pub(crate) fn hear(
         &self,
         coordinator: GroupId,
@@ -96,9 +98,9 @@ impl Sessions {
         }
     }
 
-    /// For how long a member has been silent: at most since the leadership began. One that joined since
-    /// counts from when it is first looked at, in case it was heard before its join was applied, and was
-    /// forgotten meanwhile as one that is no member.
+    /// The time since the member's last heartbeat, or at most since the term began. A member that
+    /// joined later counts from its first check, because `retain` may have dropped a heartbeat that
+    /// arrived before the join was applied.
     pub(crate) fn silence(
         &self,
         coordinator: GroupId,
@@ -112,8 +114,9 @@ impl Sessions {
         heard.or_insert(first).elapsed()
     }
 
-    /// For how long a member has been about to give partitions up, `since` a time of the log: at most since the leadership
-    /// began. Clocks of others say nothing here, and nobody could give anything up while there was no leader.
+    /// How long this leader has seen the revocation that began at log time `since`. It uses the
+    /// local clock because other brokers' clocks may be skewed, and members cannot release
+    /// partitions while there is no leader.
     pub(crate) fn revoking(
         &self,
         coordinator: GroupId,
@@ -135,7 +138,8 @@ impl Sessions {
         seen.1.elapsed()
     }
 
-    /// Forgets members of a coordinator that are gone, after all were looked at.
+    /// Drops members that have left the coordinator's groups. Called after all members were
+    /// checked.
     pub(crate) fn retain(
         &self,
         coordinator: GroupId,
@@ -185,7 +189,7 @@ mod tests {
         assert_eq!(revoking(Some(Timestamp(5))), Duration::ZERO);
         tokio::time::advance(SECOND).await;
         assert_eq!(revoking(Some(Timestamp(5))), SECOND);
-        // Another one, or none in between.
+        // A new revocation restarts the timer, and so does a finished one.
         assert_eq!(revoking(Some(Timestamp(6))), Duration::ZERO);
         tokio::time::advance(SECOND).await;
         assert_eq!(
@@ -197,7 +201,7 @@ mod tests {
         assert_eq!(revoking(Some(Timestamp(6))), Duration::ZERO);
     }
 
-    /// It is heard before its join is applied, and looked for in between.
+    /// The member's heartbeat arrives before its join is applied, and a check runs in between.
     #[tokio::test(start_paused = true)]
     async fn a_member_that_is_joining_is_not_taken_for_one_that_is_gone() {
         let sessions = Sessions::default();

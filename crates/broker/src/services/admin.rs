@@ -1,5 +1,5 @@
-//! `AdminService`: changing the cluster, and looking inside it. Any broker takes every change: the
-//! command goes to the leader of the metadata group from here.
+//! `AdminService`: changes and inspects the cluster. Any broker accepts a metadata change and
+//! forwards the command to the controller, which is the leader of the metadata Raft group.
 
 use std::time::Duration;
 
@@ -96,10 +96,10 @@ impl AdminService for Api {
         &self,
         request: Request<ScrubPartitionRequest>,
     ) -> Result<Response<ScrubPartitionResponse>, Status> {
-        // Not one of those of the other calls: it may take days.
+        // A scrub can take days, so scrubs have their own limit instead of the admin call limit.
         let calls = &self.core.counters.scrub_calls;
         let _place = calls.enter(limits::SCRUB_CALLS_MAX as u64).ok_or_else(|| {
-            let message = "the broker reads enough replicas again already";
+            let message = "too many scrubs are running on this broker: retry when one has finished";
             Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
         })?;
         Ok(Response::new(self.scrubbed(request.into_inner()).await?))
@@ -195,11 +195,11 @@ impl AdminService for Api {
 }
 
 impl Api {
-    /// A place among the calls of this service.
+    /// Takes a permit for an admin call, or rejects the call if too many are in progress.
     pub(super) fn enter(&self) -> Result<Place, Error> {
         let calls = &self.core.counters.admin_calls;
         calls.enter(limits::ADMIN_CALLS_MAX as u64).ok_or_else(|| {
-            let message = "too many calls of the admin service at a time";
+            let message = "too many concurrent admin calls: retry later";
             Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
         })
     }
@@ -214,10 +214,15 @@ impl Api {
         let deadline = Instant::now() + time(request.timeout_ms, default, most, "timeout_ms")?;
         let cluster = self.core.cluster()?;
         let mut results = Vec::with_capacity(request.items.len());
-        // One by one: a storm of elections would help nobody.
+        // Transfer one partition at a time, to avoid a burst of simultaneous elections.
         for item in &request.items {
             let moved = timeout_at(deadline, self.leader_transferred(&cluster, item)).await;
-            let late = || Error::new(ErrorCode::RequestTimedOut, "no new leader showed in time");
+            let late = || {
+                Error::new(
+                    ErrorCode::RequestTimedOut,
+                    "timed out waiting for the new leader to be elected",
+                )
+            };
             let moved = moved.unwrap_or_else(|_| Err(late().with_maybe_written(false)));
             let result = Some(moved.map_or_else(Moved::Error, Moved::Leader));
             results.push(TransferLeaderResult { result });
@@ -245,7 +250,7 @@ impl Api {
                 TransferError::NotLeader { .. } => cluster.not_leader(group, self.listener),
                 other => Error::new(ErrorCode::LeaderNotAvailable, other.to_string()),
             })?;
-            info!(topic = item.topic, partition = item.partition, %to, "handed leadership over");
+            info!(topic = item.topic, partition = item.partition, %to, "transferred partition leadership");
         }
         let mut leadership = partition.leadership();
         let moved = |now: &tidelog_raft::Leadership| {
@@ -284,7 +289,7 @@ impl Api {
         let replica = replica.ok_or_else(|| cluster.not_leader(group, self.listener))?;
         let partition = match &replica.state {
             ReplicaState::Open(partition) => partition,
-            // Its topic is not found by name.
+            // Unreachable in practice: clients cannot look up the coordinators' topic by name.
             ReplicaState::Coordinator(_) => return Err(cluster.not_leader(group, self.listener)),
             ReplicaState::Out(reason) => {
                 return Ok(PartitionRaft {
@@ -317,7 +322,9 @@ impl Api {
         &self,
         request: ScrubPartitionRequest,
     ) -> Result<ScrubPartitionResponse, Error> {
-        let asked = request.partition.ok_or_else(|| invalid("no partition".to_owned()))?;
+        let asked = request
+            .partition
+            .ok_or_else(|| invalid("the request must name a partition".to_owned()))?;
         self.allow(Operation::Alter, Resource::Topic(&asked.topic))?;
         let cluster = self.core.cluster()?;
         let group = cluster.find_fresh(&asked.topic, asked.partition, "").await?;
@@ -329,8 +336,9 @@ impl Api {
         }
         let rate = Some(request.bytes_per_second).filter(|rate| *rate > 0).unwrap_or(u64::MAX);
         let report = cluster.node.scrub(group, rate).await;
-        let report =
-            report.ok_or_else(|| out("the replica left its group meanwhile".to_owned()))?;
+        let report = report.ok_or_else(|| {
+            out("the replica was quarantined or removed during the scrub".to_owned())
+        })?;
         let damaged = report.mended.len() + report.stepped_out.len() + report.left.len();
         let (topic, partition) = (asked.topic, asked.partition);
         info!(topic, partition, bytes = report.bytes, damaged, "scrubbed a replica on request");
@@ -346,7 +354,10 @@ impl Api {
         self.allow(Operation::Alter, Resource::Cluster)?;
         if filter.len() > limits::LOG_FILTER_BYTES_MAX {
             let most = limits::LOG_FILTER_BYTES_MAX;
-            return Err(invalid(format!("log filter has {} bytes, at most {most}", filter.len())));
+            return Err(invalid(format!(
+                "log filter has {} bytes, at most {most} are allowed",
+                filter.len()
+            )));
         }
         let Some(log) = &self.core.env.log_filter else {
             let message = "this broker's log level cannot be changed while it runs";
@@ -358,7 +369,7 @@ impl Api {
     }
 }
 
-/// A call's deadline.
+/// Converts the `timeout_ms` of an admin request into a deadline.
 pub(super) fn admin_deadline(timeout_ms: u32) -> Result<Instant, Error> {
     let default = limits::ADMIN_TIMEOUT_DEFAULT;
     let time: Duration = time(timeout_ms, default, limits::TIMEOUT_MAX, "timeout_ms")?;
@@ -370,13 +381,13 @@ fn voter(status: &RaftStatus, broker: BrokerId) -> Result<NodeId, Error> {
     found.copied().ok_or_else(|| {
         let voters: Vec<_> = status.voters.iter().map(|node| node.broker.to_string()).collect();
         invalid(format!(
-            "broker {broker} holds no voting replica of the partition, brokers {} do",
+            "broker {broker} has no voting replica of the partition: choose one of brokers {}",
             voters.join(", ")
         ))
     })
 }
 
-/// The live voter whose log matches furthest.
+/// The live voting follower that has replicated the most of the leader's log.
 fn best_follower(cluster: &Cluster, status: &RaftStatus) -> Result<NodeId, Error> {
     let live = cluster.node.live();
     let others = status.voters.iter().filter(|node| **node != cluster.me && live.contains(node));

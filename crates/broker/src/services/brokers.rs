@@ -1,4 +1,5 @@
-//! `DrainBroker`, `RemoveBroker` and `DescribeReplicas`: brokers that are to go, and what each hosts.
+//! `DrainBroker`, `RemoveBroker` and `DescribeReplicas`: decommissions brokers and lists the
+//! replicas that a broker hosts.
 
 use tidelog_proto::v1::{
     DescribeReplicasResponse, DrainBrokerRequest, DrainBrokerResponse, Error, HostedReplica,
@@ -52,14 +53,14 @@ impl Api {
         let is_draining = cluster.machine().broker(broker).is_some_and(|known| known.is_draining);
         if votes && is_draining {
             let message = format!(
-                "broker {broker} still votes on the metadata: its vote goes to another broker, if \
-                 three others are alive"
+                "broker {broker} is still a metadata voter: retry after another broker \
+                 has replaced it, which requires three other live brokers"
             );
             return Err(Error::new(ErrorCode::ReassignmentInProgress, message));
         }
         if votes {
             return Err(invalid(format!(
-                "broker {broker} takes part in the cluster: drain it first"
+                "broker {broker} is still an active member of the cluster: drain it first"
             )));
         }
         cluster.propose(&Command::RemoveBroker { broker }, deadline).await?;
@@ -81,8 +82,9 @@ impl Api {
     }
 }
 
-/// Has the coordinators of groups make do with the brokers that are left without `broker`, if that is all that would
-/// keep it from being drained: nobody else may move them.
+/// Reduces the replication factor of the group coordinators to the number of brokers that remain
+/// without `broker`, if only the coordinators block its drain. Operators cannot reassign these
+/// internal partitions themselves.
 async fn narrow_coordinators(
     cluster: &Cluster,
     broker: BrokerId,
@@ -96,7 +98,8 @@ async fn narrow_coordinators(
     if own.is_empty() || !of_users.is_empty() || others.is_empty() {
         return Ok(());
     }
-    // They have more replicas than there are others, so that each gets one; who was to lead first still is.
+    // There are fewer remaining brokers than replicas, so every remaining broker gets a replica.
+    // Keeping the order keeps the preferred leader.
     let without = |(group, partition): (GroupId, &Partition)| {
         let mut replicas = partition.replicas.clone();
         replicas.retain(|id| others.contains(id));
@@ -105,6 +108,6 @@ async fn narrow_coordinators(
     };
     let moves = own.into_iter().map(without).collect();
     cluster.propose(&Command::MovePartitions { moves }, deadline).await?;
-    info!(%broker, "coordinators of groups make do with fewer replicas");
+    info!(%broker, "reduced the replication factor of the group coordinators to drain a broker");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Topics: created, deleted, configured.
+//! Creates, deletes and configures topics, and adds partitions to them.
 
 use tidelog_proto::v1::create_topics_result::Result as Created;
 use tidelog_proto::v1::{
@@ -45,7 +45,8 @@ impl Api {
     ) -> Result<CreatedTopic, Error> {
         self.allow(Operation::Create, Resource::Topic(&new.name))?;
         let name = new.name.clone();
-        // Where the metadata have a leader the others are up as well, and it shows who is not: new replicas keep off those.
+        // Catch up first. Once the controller responds, the other brokers have had time to connect,
+        // so `dead_brokers` is accurate and new replicas avoid only brokers that are really down.
         cluster.catch_up(deadline).await?;
         let configs = format_changes(&config_changes(new.configs.clone()));
         let command = self.creation(cluster, new)?;
@@ -76,7 +77,7 @@ impl Api {
         })
     }
 
-    /// What the command would come to, on a copy of the machine.
+    /// Applies the command to a copy of the metadata state machine and returns its outcome.
     pub(super) fn rehearse(&self, machine: &Machine, command: &Command) -> Result<Outcome, Error> {
         let outcome = machine.rehearse(command, self.core.env.node.clock.now());
         outcome.map_err(rejected)
@@ -143,11 +144,11 @@ impl Api {
         deadline: Instant,
     ) -> Result<(), Error> {
         self.allow(Operation::Delete, Resource::Topic(name))?;
-        // The topic of this name may have been deleted and made anew.
+        // The topic may have been deleted and re-created, so stale metadata would give the old id.
         cluster.catch_up(deadline).await?;
         let topic = cluster.find_fresh(name, 0, "").await?.topic;
         match cluster.propose(&Command::DeleteTopic { topic }, deadline).await {
-            // A first try of this very call was carried out, and its answer was lost.
+            // An earlier attempt of this call deleted the topic, but its response was lost.
             Err(error) if error.error_code() == Ok(ErrorCode::UnknownTopicOrPartition) => {}
             done => {
                 done?;
@@ -190,7 +191,7 @@ impl Api {
             return self.rehearse(&cluster.machine(), &command).map(|_| ());
         }
         cluster.propose(&command, deadline).await?;
-        info!(topic = wanted.topic, configs, "changed configs of a topic");
+        info!(topic = wanted.topic, configs, "changed topic configs");
         Ok(())
     }
 }

@@ -1,5 +1,5 @@
-//! What only the answering broker knows, laid over the rows of the view: who is alive, who leads now,
-//! and the address on the listener that the call came in by.
+//! Adds to the rows of the metadata view what only the responding broker knows: which brokers are
+//! alive, the current leaders, and addresses on the listener that received the call.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::Api;
 use crate::cluster::Cluster;
 use crate::config::HostPort;
 
-/// Completes brokers for the caller.
+/// Fills in whether each broker is alive, and its address on the caller's listener.
 pub(super) fn complete_brokers(api: &Api, live: &BTreeSet<BrokerId>, brokers: &mut [Broker]) {
     for broker in brokers {
         broker.alive = live.contains(&BrokerId(broker.id));
@@ -23,7 +23,7 @@ pub(super) fn complete_brokers(api: &Api, live: &BTreeSet<BrokerId>, brokers: &m
     }
 }
 
-/// Counts the partitions that each broker has a replica of, or may have to keep one of.
+/// Counts the replicas on each broker, including those that a reassignment has yet to remove.
 pub(super) fn count_replicas(machine: &Machine, brokers: &mut [Broker]) {
     let mut counts: BTreeMap<u32, u32> = BTreeMap::new();
     for (_, partition) in machine.live_partitions() {
@@ -36,7 +36,7 @@ pub(super) fn count_replicas(machine: &Machine, brokers: &mut [Broker]) {
     }
 }
 
-/// Tells what each broker runs.
+/// Fills in the software version and supported feature levels of each broker.
 pub(super) fn tell_software(machine: &Machine, brokers: &mut [Broker]) {
     for broker in brokers {
         let known = machine.broker(BrokerId(broker.id));
@@ -50,7 +50,7 @@ pub(super) fn tell_software(machine: &Machine, brokers: &mut [Broker]) {
     }
 }
 
-/// Completes a topic for the caller.
+/// Fills in the current leader and the live replicas of each partition.
 pub(super) fn complete_topic(
     api: &Api,
     cluster: &Cluster,
@@ -60,7 +60,7 @@ pub(super) fn complete_topic(
     let id = topic.id.parse().unwrap_or(TopicId(0));
     for partition in &mut topic.partitions {
         let group = GroupId::new(id, PartitionId(partition.partition));
-        // A replica here knows better than the view; the view knows of the others.
+        // A local replica may know a newer leader than the view does, so take the higher epoch.
         let known = cluster.hint(group, api.listener);
         let epoch = |hint: &tidelog_proto::v1::LeaderHint| hint.leader_epoch;
         let shown = partition.leader.take().map(|mut hint| {

@@ -26,8 +26,9 @@ impl Api {
             level => FeatureLevel(level),
         };
         let command = Command::FinalizeUpgrade { level };
-        // Refused before it is proposed: a broker that does not know the command cannot even read on
-        // behind one that was refused. So nothing is proposed either where the level stays.
+        // Validate before proposing: an older broker that cannot decode the command cannot apply
+        // any later entry, even if the command is rejected. For the same reason, propose nothing if
+        // the level is unchanged.
         self.rehearse(&machine, &command)?;
         if level != previous && !request.validate_only {
             match cluster.propose(&command, deadline).await? {

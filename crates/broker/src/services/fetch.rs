@@ -1,7 +1,9 @@
-//! The fetch stream: batches of one partition, as they become readable and as credit allows.
+//! The fetch stream: sends the batches of one partition as they become readable and as the client's
+//! credit allows.
 //!
-//! The stream is pulled: nothing is read before HTTP/2 has room for it, so a slow consumer holds one
-//! response at most, and that is counted against the node's budget until the next one is asked for.
+//! The broker reads from the log only when HTTP/2 asks for the next response. A slow consumer
+//! therefore holds at most one response, which counts against the broker's fetch memory budget
+//! until HTTP/2 asks for the next one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,10 +28,11 @@ use crate::cluster::Cluster;
 use crate::counters::{Place, Traffic};
 use crate::limits;
 
-/// What a response may hold even when the node's budget, or nearly all credit, is used up.
+/// The size that a response may reach even if the fetch memory budget or the client's credit is
+/// nearly exhausted.
 const RESPONSE_BYTES_LEAST: usize = 64 << 10;
 
-/// What the client of a fetch stream says.
+/// The requests that the client sends on a fetch stream.
 type Requests = BoxStream<'static, Result<FetchRequest, Status>>;
 
 /// One fetch stream.
@@ -49,25 +52,25 @@ struct Fetch {
     wait: Duration,
     bytes_min: usize,
     bytes_max: usize,
-    /// Below zero after a response that was larger than what was left.
+    /// Bytes that the client still accepts. Negative after a response that exceeded the credit.
     credit: i64,
     pause: ReadPause,
-    /// What the partition held when the stream opened; taken by the first response.
+    /// The partition's watermarks when the stream opened. The first response reports them.
     opening: Option<View>,
     ended: bool,
-    /// The room of the response that HTTP/2 has now.
+    /// The memory reservation for the response that HTTP/2 is sending.
     loan: Option<Loan>,
     _place: Place,
 }
 
-/// Opens a stream: its first request must say what to read.
+/// Opens a fetch stream. The first request must name the partition and the start position.
 pub(crate) async fn open(
     api: Api,
     mut requests: Requests,
 ) -> Result<impl Stream<Item = Result<FetchResponse, Status>> + Send + 'static, Status> {
     let first = requests.next().await.transpose()?;
     let Some(Asked::Open(open)) = first.and_then(|first| first.request) else {
-        return Err(invalid("the first request of a fetch stream must open it").into());
+        return Err(invalid("the first request of a fetch stream must be an `open` request").into());
     };
     let core = Arc::clone(&api.core);
     let failed = move |error: Error| {
@@ -86,7 +89,8 @@ async fn prepare(api: Api, requests: Requests, open: FetchOpen) -> Result<Fetch,
     let cluster = api.core.cluster()?;
     let streams = &api.core.counters.fetch_streams;
     let place = streams.enter(api.core.config.limits.fetch_streams.into()).ok_or_else(|| {
-        let message = "the broker has as many fetch streams as limits.fetch_streams allows";
+        let message =
+            "too many fetch streams on this broker: retry later or raise limits.fetch_streams";
         Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
     })?;
     let wait =
@@ -100,15 +104,18 @@ async fn prepare(api: Api, requests: Requests, open: FetchOpen) -> Result<Fetch,
     let traffic = cluster.hosted.find(group).map(|replica| Arc::clone(&replica.traffic));
     let view = fresh_view(&api, &cluster, &partition).await?;
     let spec = open.start.and_then(|start| start.spec);
-    let start = spec.ok_or_else(|| invalid("start is missing: an offset, a time or a bound"))?;
+    let start = spec.ok_or_else(|| {
+        invalid("start is missing: set an offset, a time, or a bound (earliest or latest)")
+    })?;
     let next = resolve(&partition, view, &start).await?;
     if let (Spec::Offset(_), Some(epoch @ 0..)) = (&start, open.start_epoch) {
         check_history(&partition, next, epoch).await?;
     }
     let until = match open.until.and_then(|until| until.until) {
-        Some(Until::Offset(offset)) => {
-            Some(Offset::from_wire(offset).ok_or_else(|| invalid(format!("until is {offset}")))?)
-        }
+        Some(Until::Offset(offset)) => Some(
+            Offset::from_wire(offset)
+                .ok_or_else(|| invalid(format!("until is {offset}, but must not be negative")))?,
+        ),
         Some(Until::End(true)) => Some(view.progress.high_watermark),
         Some(Until::End(false)) | None => None,
     };
@@ -120,7 +127,7 @@ async fn prepare(api: Api, requests: Requests, open: FetchOpen) -> Result<Fetch,
         cluster,
         group,
         partition,
-        // It is there, or it was a moment ago: then nobody asks for its numbers any more.
+        // If the replica was just removed, its traffic counters are no longer reported anyway.
         traffic: traffic.unwrap_or_default(),
         requests: Some(requests),
         next,
@@ -138,7 +145,8 @@ async fn prepare(api: Api, requests: Requests, open: FetchOpen) -> Result<Fetch,
     })
 }
 
-/// The partition, if this broker leads it and under no older epoch than the client has seen.
+/// Returns the partition if this broker leads it, in a leader epoch at least as new as the
+/// client's.
 pub(super) fn serving(
     api: &Api,
     cluster: &Cluster,
@@ -153,8 +161,9 @@ pub(super) fn serving(
     }
 }
 
-/// What the partition holds, with everything that was committed before the call: a deposed leader
-/// that has not noticed must neither hide acked records nor refuse an offset that exists.
+/// Returns watermarks that include everything committed before the call. A quorum confirms the
+/// leadership first, so that a deposed leader cannot hide acknowledged records or reject a valid
+/// offset.
 pub(super) async fn fresh_view(
     api: &Api,
     cluster: &Cluster,
@@ -164,14 +173,14 @@ pub(super) async fn fresh_view(
     let fresh = async {
         let confirmed = partition.linearize().await;
         confirmed.map_err(|err| propose_error(api, cluster, group, &err))?;
-        // What is applied was made visible before the engine heard of it.
+        // Records become visible before openraft learns that their entry was applied.
         Ok(partition.now())
     };
     let late = |_| cluster.not_leader(group, api.listener);
     timeout(limits::LINEARIZE_TIMEOUT, fresh).await.map_err(late)?
 }
 
-/// The offset that `spec` stands for, checked against what the partition holds.
+/// Resolves `spec` to an offset between the log start and the high watermark.
 pub(super) async fn resolve(
     partition: &Partition,
     view: View,
@@ -181,7 +190,8 @@ pub(super) async fn resolve(
     match spec {
         Spec::Offset(wire) => {
             let offset = Offset::from_wire(*wire);
-            let offset = offset.ok_or_else(|| invalid(format!("offset is {wire}")))?;
+            let offset = offset
+                .ok_or_else(|| invalid(format!("offset is {wire}, but must not be negative")))?;
             if (progress.log_start..=progress.high_watermark).contains(&offset) {
                 return Ok(offset);
             }
@@ -198,20 +208,24 @@ pub(super) async fn resolve(
         Spec::Bound(bound) => match OffsetBound::try_from(*bound) {
             Ok(OffsetBound::Earliest) => Ok(progress.log_start),
             Ok(OffsetBound::Latest) => Ok(progress.high_watermark),
-            Ok(OffsetBound::Unspecified) | Err(_) => Err(invalid(format!("bound is {bound}"))),
+            Ok(OffsetBound::Unspecified) | Err(_) => {
+                Err(invalid(format!("bound is {bound}, but must be earliest or latest")))
+            }
         },
     }
 }
 
-/// Refuses to go on at `next` for who has read the record before it under `epoch`, when that record is gone and another
-/// one stands there.
+/// Detects log truncation (as in KIP-320). The client read the record before `next` in leader epoch
+/// `epoch`. Fails if that epoch now ends earlier, because other records have replaced the ones that
+/// the client read.
 async fn check_history(partition: &Partition, next: Offset, epoch: i32) -> Result<(), Error> {
     let end = partition.term_end(Term(epoch as u64)).await.map_err(|err| read_error(&err))?;
     match end {
         Some(end) if end < next => {
             let message = format!(
-                "the record before offset {next} was of leader epoch {epoch}, which ends at {end}: this log has lost \
-                 records, and others have taken their offsets"
+                "log truncation detected: the record before offset {next} was read in \
+                 leader epoch {epoch}, which now ends at {end}; the log has lost records \
+                 and reused their offsets"
             );
             Err(Error::new(ErrorCode::OffsetOutOfRange, message))
         }
@@ -219,8 +233,8 @@ async fn check_history(partition: &Partition, next: Offset, epoch: i32) -> Resul
     }
 }
 
-/// The first record at or after `time`. All that is committed is looked at, so this replica's own
-/// disk must have it first.
+/// Finds the first record at or after `time`. The search covers all committed records, so it first
+/// waits until they are on this replica's own disk.
 pub(super) async fn find_time(
     partition: &Partition,
     view: View,
@@ -228,8 +242,11 @@ pub(super) async fn find_time(
 ) -> Result<Option<(Offset, Timestamp)>, Error> {
     let here = |now: &View| now.readable >= view.progress.high_watermark;
     let late = || {
-        Error::new(ErrorCode::OffsetNotAvailable, "the leader's disk is behind its quorum")
-            .with_retry_after(limits::RETRY_AFTER)
+        Error::new(
+            ErrorCode::OffsetNotAvailable,
+            "the leader has not written all committed records to its own disk yet: retry later",
+        )
+        .with_retry_after(limits::RETRY_AFTER)
     };
     let mut changes = partition.view();
     match timeout(limits::LINEARIZE_TIMEOUT, changes.wait_for(here)).await {
@@ -239,7 +256,7 @@ pub(super) async fn find_time(
     partition.offset_at(time).await.map_err(|err| read_error(&err))
 }
 
-/// The wire's error for a read that gave nothing.
+/// Converts a failed read into a protocol error.
 pub(super) fn read_error(err: &ReadError) -> Error {
     let code = match err {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
@@ -247,22 +264,22 @@ pub(super) fn read_error(err: &ReadError) -> Error {
         _ => ErrorCode::StorageError,
     };
     let mut error = Error::new(code, err.to_string());
-    // It is mended with what the other replicas have.
+    // A retry can succeed, because the broker repairs corruption from the other replicas.
     error.retriable |= matches!(err, ReadError::Corrupt(_));
     error
 }
 
-/// What to do next.
+/// The next action of a fetch stream.
 enum Step {
     Answer(FetchResponse),
-    /// For news, until then at most.
+    /// Wait for a change, at most until this time.
     Wait(Instant),
 }
 
 impl Fetch {
-    /// The next response; `None` at the end.
+    /// Returns the next response, or `None` at the end of the stream.
     async fn respond(&mut self) -> Result<Option<FetchResponse>, Error> {
-        // HTTP/2 asks for more: it has passed the last response on.
+        // HTTP/2 has sent the previous response, so release its memory reservation.
         self.loan = None;
         if self.ended {
             return Ok(None);
@@ -300,7 +317,7 @@ impl Fetch {
             let read = self.read().await?;
             let bytes = read.bytes();
             let reaches = self.until.is_some_and(|until| read.next >= until);
-            // More is there, and found no room: waiting would bring nothing.
+            // The read stopped at its size limit, so waiting would not make the response larger.
             let is_full = read.next < view.readable;
             if bytes >= self.bytes_min || is_full || due || reaches {
                 self.count(&read, bytes);
@@ -358,7 +375,7 @@ impl Fetch {
     ) -> FetchResponse {
         FetchResponse {
             batches,
-            // The read may have seen more than the view did.
+            // The high watermark may have advanced between taking `view` and reading.
             high_watermark: view.progress.high_watermark.max(self.next).to_wire(),
             log_start: view.progress.log_start.to_wire(),
             next_offset: self.next.to_wire(),
@@ -373,13 +390,13 @@ impl Fetch {
         let asked = async {
             match requests {
                 Some(requests) => requests.next().await,
-                // The client has no more to say; it still listens.
+                // The client has closed its half of the stream but still reads responses.
                 None => std::future::pending().await,
             }
         };
         let asked = tokio::select! {
             biased;
-            // An error says that the replica is gone: the next step tells.
+            // A closed channel means that the replica was removed, which ends the stream.
             changed = leadership.changed() => return gone(changed.is_err(), self),
             _ = stopping.changed() => return Ok(()),
             asked = asked => asked,
@@ -396,7 +413,9 @@ impl Fetch {
     fn grant(&mut self, request: &FetchRequest) -> Result<(), Error> {
         let Some(Asked::Credit(credit)) = &request.request else {
             self.ended = true;
-            return Err(invalid("a fetch stream is opened once; later requests grant credit"));
+            return Err(invalid(
+                "the fetch stream is already open: later requests may only grant credit",
+            ));
         };
         let most = limits::FETCH_CREDIT_BYTES_MAX as i64;
         let bytes = i64::try_from(credit.bytes).unwrap_or(most);

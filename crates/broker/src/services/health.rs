@@ -1,4 +1,4 @@
-//! Whether the cluster is well, as this broker sees it.
+//! `ClusterHealth`: the health of the cluster as this broker sees it.
 
 use std::collections::BTreeSet;
 
@@ -13,16 +13,16 @@ use crate::cluster::Cluster;
 use crate::core::Phase;
 use crate::limits;
 
-/// Entries that a follower may lack before it counts as far behind.
+/// A follower that lags by more log entries than this makes its partition under-replicated.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 
-/// Partitions that are looked at before others have their turn.
+/// How many partitions are checked before yielding to other tasks.
 const PARTITIONS_AT_A_TIME: u32 = 256;
 
 /// One-way links that the summary names. The response lists all of them.
 const SUMMARY_LINKS_MAX: usize = 4;
 
-/// Partitions of one kind: all counted, some named.
+/// The partitions that have one kind of problem: the total, and the names of the first few.
 #[derive(Default)]
 struct Found {
     count: u32,
@@ -50,7 +50,7 @@ impl Api {
         };
         match phase {
             Phase::Waiting(reason) => unavailable(format!(
-                "the cluster has not formed, broker {broker_id} waits for {reason}"
+                "the cluster has not formed: broker {broker_id} is waiting for {reason}"
             )),
             Phase::Running(cluster) if cluster.machine().cluster().is_none() => {
                 unavailable("the cluster is forming".to_owned())
@@ -101,8 +101,8 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
     ClusterHealthResponse {
         status: status.into(),
         summary: format!(
-            "{} of {brokers} brokers are alive; of {partitions} partitions {} have no leader and {} \
-             miss a replica{}{}{}{}",
+            "{} of {brokers} brokers are alive; {partitions} partitions: {} offline, {} \
+             under-replicated{}{}{}{}",
             brokers - dead.len(),
             leaderless.count,
             under.count,
@@ -113,11 +113,11 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
             },
             match off.len() {
                 0 => String::new(),
-                1 => "; the clock of 1 broker is far off".to_owned(),
-                off => format!("; the clocks of {off} brokers are far off"),
+                1 => "; 1 broker has clock skew".to_owned(),
+                off => format!("; {off} brokers have clock skew"),
             },
             summarize_links(&one_way),
-            if controller.is_none() { "; the metadata group has no leader" } else { "" }
+            if controller.is_none() { "; the metadata Raft group has no leader" } else { "" }
         ),
         broker_id: cluster.me.broker.0,
         controller_id: controller.map(|node| node.broker.0),
@@ -153,15 +153,15 @@ fn summarize_links(links: &[OneWayLink]) -> String {
 
 fn has_leader(cluster: &Cluster, live: &BTreeSet<BrokerId>, group: GroupId) -> bool {
     let here = cluster.hosted.find(group).and_then(|replica| replica.leadership());
-    // A leader here knows whether it still has its quorum.
+    // A local leader knows whether it still has a quorum.
     if let Some(now) = here.filter(|now| now.role == Role::Leader) {
         return now.ready;
     }
     cluster.leader_of(group).is_some_and(|(leader, _)| live.contains(&leader.broker))
 }
 
-/// Whether a partition misses a replica: its broker does not answer or, as the leader here knows, it is far
-/// behind.
+/// Whether a replica's broker is down, the local replica is out of service, or a follower lags too
+/// far. Only the partition's leader can detect lag.
 pub(crate) fn is_under_replicated(
     cluster: &Cluster,
     live: &BTreeSet<BrokerId>,

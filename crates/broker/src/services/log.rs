@@ -74,13 +74,15 @@ impl LogService for Api {
 }
 
 impl Api {
-    /// The next epoch of the identity that is held, or a new one.
+    /// Bumps the epoch of the given producer id. Allocates a new id if none is given or its epochs
+    /// are exhausted.
     async fn identity(&self, held: Option<ProducerIdentity>) -> Result<ProducerIdentity, Error> {
         self.allow(Operation::Write, Resource::Cluster)?;
         let cluster = self.core.cluster()?;
         if let Some(held) = held {
             let parts = held.parts();
-            let (id, epoch) = parts.ok_or_else(|| invalid(format!("no producer is {held:?}")))?;
+            let (id, epoch) =
+                parts.ok_or_else(|| invalid(format!("invalid producer id or epoch: {held:?}")))?;
             if let Some(epoch) = epoch.0.checked_add(1) {
                 return Ok((id, ProducerEpoch(epoch)).into());
             }

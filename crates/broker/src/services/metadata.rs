@@ -1,4 +1,4 @@
-//! `MetadataService`: what the cluster and its topics look like, from the view.
+//! `MetadataService`: describes the cluster and its topics from the metadata view.
 
 use std::collections::HashSet;
 
@@ -83,8 +83,9 @@ impl Api {
         at_most(request.topics.len(), limits::DESCRIBE_TOPICS_MAX, "topics")?;
         let mut named = HashSet::new();
         if !request.topics.iter().all(|name| named.insert(name.as_str())) {
-            // An answer may be long: a thousand times the same one would be too long.
-            return Err(invalid("a topic is named twice"));
+            // A topic's description can be large, so repeating a name could inflate the response
+            // enormously.
+            return Err(invalid("a topic is named twice in the request"));
         }
         let cluster = self.core.cluster()?;
         let live = cluster.live_brokers();
@@ -94,7 +95,7 @@ impl Api {
         };
         let (mut topics, mut doubt) = (found().await?, None);
         if topics.iter().any(Option::is_none) {
-            // Only who has all the news may say that a topic does not exist.
+            // Catch up with the controller before reporting that a topic does not exist.
             match cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await {
                 Ok(()) => topics = found().await?,
                 Err(error) => doubt = Some(error),
@@ -125,7 +126,7 @@ impl Api {
         let (default, most) = (limits::LIST_TOPICS_DEFAULT, limits::LIST_TOPICS_MAX);
         let count = size(request.max_topics, default, most, "max_topics")?;
         let cluster = self.core.cluster()?;
-        // One more than wanted tells whether there are more.
+        // Read one extra topic to find out whether there is another page.
         let page = cluster.view.page(request.after, count + 1).await;
         let mut page = page.map_err(|err| view_failed(&err))?;
         let more = page.len() > count;

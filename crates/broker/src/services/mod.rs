@@ -1,7 +1,8 @@
 //! The gRPC services of one listener.
 //!
-//! Each call passes [`Api::allow`] first and gives the address of a leader on the listener that it
-//! came in by. Errors of a call are [`tidelog_proto::v1::Error`], inside a status.
+//! Every call is first authorized by [`Api::allow`]. Leader addresses in a response are those of
+//! the listener that received the call. A failed call returns a [`tidelog_proto::v1::Error`] inside
+//! its gRPC status.
 
 mod admin;
 mod brokers;
@@ -46,7 +47,7 @@ use crate::access::{Operation, Principal, Resource};
 use crate::core::Core;
 use crate::environment::ListenerName;
 
-/// The services, as one listener shows them.
+/// Implements all the services for one listener.
 #[derive(Clone, Debug)]
 pub(crate) struct Api {
     pub(crate) core: Arc<Core>,
@@ -58,7 +59,7 @@ impl Api {
         Self { core, listener }
     }
 
-    /// Lets the caller pass, or refuses it.
+    /// Checks that the caller is authorized to perform `operation` on `resource`.
     fn allow(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Error> {
         let principal = match self.listener {
             ListenerName::Internal => Principal::Broker,
@@ -67,29 +68,29 @@ impl Api {
         self.core.access.check(&principal, operation, resource)
     }
 
-    /// Whether a call may be passed on to another broker: what came from one is not.
+    /// Whether the call may be forwarded. A call from another broker is never forwarded again.
     fn may_forward(&self) -> bool {
         self.listener != ListenerName::Internal
     }
 }
 
-/// A request that nobody can carry out.
+/// An `InvalidRequest` error.
 fn invalid(message: impl Into<String>) -> Error {
     Error::new(ErrorCode::InvalidRequest, message)
 }
 
-/// A request about a broker that the cluster does not have.
+/// The error for a request that names an unknown broker.
 fn no_broker(machine: &Machine, id: BrokerId) -> Error {
     let all: Vec<_> = machine.brokers().map(|broker| broker.id.to_string()).collect();
-    invalid(format!("there is no broker {id}, brokers are {}", all.join(", ")))
+    invalid(format!("there is no broker {id}: the cluster has brokers {}", all.join(", ")))
 }
 
-/// The name of a group's topic; empty for the metadata, and for what is not known here.
+/// The name of a Raft group's topic. Empty for the metadata Raft group and for unknown topics.
 fn topic_name(machine: &Machine, group: GroupId) -> String {
     machine.topic(group.topic).map(|topic| topic.name.to_string()).unwrap_or_default()
 }
 
-/// Refuses more items than a call may have.
+/// Rejects a request that has more than `most` items.
 fn at_most(count: usize, most: usize, what: &str) -> Result<(), Error> {
     if count <= most {
         return Ok(());
@@ -97,7 +98,7 @@ fn at_most(count: usize, most: usize, what: &str) -> Result<(), Error> {
     Err(invalid(format!("{count} {what} in one call, at most {most} are allowed")))
 }
 
-/// A time in milliseconds out of a request, where 0 stands for the default.
+/// Validates a request's duration in milliseconds. 0 selects the default.
 fn time(ms: u32, default: Duration, most: Duration, what: &str) -> Result<Duration, Error> {
     let time = if ms == 0 { default } else { Duration::from_millis(ms.into()) };
     if time <= most {
@@ -106,7 +107,7 @@ fn time(ms: u32, default: Duration, most: Duration, what: &str) -> Result<Durati
     Err(invalid(format!("{what} is {ms} ms, at most {} are allowed", most.as_millis())))
 }
 
-/// A size in bytes out of a request, where 0 stands for the default.
+/// Validates a request's size or count. 0 selects the default.
 fn size(bytes: u32, default: usize, most: usize, what: &str) -> Result<usize, Error> {
     let size = if bytes == 0 { default } else { bytes as usize };
     if size <= most {
@@ -115,8 +116,9 @@ fn size(bytes: u32, default: usize, most: usize, what: &str) -> Result<usize, Er
     Err(invalid(format!("{what} is {bytes}, at most {most} is allowed")))
 }
 
-/// What another broker's status says. One that is none of ours says mostly that a connection broke; an answer that
-/// is too large would be too large once more.
+/// Converts the status of a forwarded call into an error. A status without a Tidelog error usually
+/// means a broken connection and yields `lost()`. The exception is an oversized response, which a
+/// retry would not fix.
 fn told(status: &Status, lost: impl FnOnce() -> Error) -> Error {
     Error::from_status(status).unwrap_or_else(|| match status.code() {
         Code::OutOfRange => Error::new(ErrorCode::MessageTooLarge, status.message()),
@@ -124,12 +126,12 @@ fn told(status: &Status, lost: impl FnOnce() -> Error) -> Error {
     })
 }
 
-/// Blocking work did not come to its end: a bug.
+/// The error for a background task that did not finish, which indicates a bug.
 fn unfinished(err: std::io::Error) -> Error {
     Error::new(ErrorCode::UnknownServerError, err.to_string())
 }
 
-/// The view could not be read: a broken disk, or a bug.
+/// The error for a failed read of the metadata view, which indicates a disk failure or a bug.
 fn view_failed(err: &std::io::Error) -> Error {
-    Error::new(ErrorCode::StorageError, format!("read the view of the metadata: {err}"))
+    Error::new(ErrorCode::StorageError, format!("cannot read the metadata view: {err}"))
 }

@@ -1,4 +1,4 @@
-//! `MovePartitions`: tells where the replicas of partitions should be.
+//! `MovePartitions`: reassigns the replicas of partitions to other brokers.
 
 use tidelog_proto::v1::{Error, MovePartitionsItem, MovePartitionsRequest, MovePartitionsResponse};
 use tidelog_state::metadata::{Command, Outcome, PartitionMove};

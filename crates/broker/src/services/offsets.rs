@@ -1,4 +1,4 @@
-//! Looking offsets up, after a quorum has confirmed the leader.
+//! `ListOffsets`: looks up offsets after a quorum has confirmed the partition's leader.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,13 +23,13 @@ use crate::cluster::Cluster;
 use crate::environment::ListenerName;
 use crate::limits;
 
-/// Pause before who leads is asked instead of who did a moment ago.
+/// The delay before retrying after a `NotLeader` error, which lets a leadership transfer finish.
 const HANDED_OVER_WITHIN: Duration = Duration::from_millis(20);
 
-/// Partitions that are asked at a time.
+/// The maximum number of concurrent partition lookups.
 const AT_A_TIME: usize = 32;
 
-/// A partition that this broker leads, as of the call.
+/// A partition that this broker leads, with its watermarks as of the call.
 type Fresh = Result<(Partition, View), Error>;
 
 pub(crate) async fn list(
@@ -38,13 +38,13 @@ pub(crate) async fn list(
 ) -> Result<ListOffsetsResponse, Error> {
     at_most(request.items.len(), limits::LIST_OFFSETS_ITEMS_MAX, "items")?;
     if request.unconfirmed && api.listener != ListenerName::Internal {
-        return Err(invalid("unconfirmed is for brokers among themselves"));
+        return Err(invalid("only brokers may set `unconfirmed`"));
     }
     let cluster = api.core.cluster()?;
-    // Together: those that are not known ask the leader of the metadata once for all of them.
+    // Resolve concurrently, so that all unknown topics share one metadata refresh.
     let finds: Vec<_> = request.items.iter().map(|item| find(api, &cluster, item)).collect();
     let groups: Vec<_> = stream::iter(finds).buffered(AT_A_TIME).collect().await;
-    // Each partition's quorum is asked once, if at all, however many items look at it.
+    // Confirm each partition's leadership at most once, however many items name the partition.
     let mut asked: HashMap<GroupId, Fresh> = HashMap::new();
     let mut distinct: Vec<_> = groups.iter().filter_map(|group| group.clone().ok()).collect();
     distinct.sort_unstable();
@@ -58,7 +58,7 @@ pub(crate) async fn list(
     Ok(ListOffsetsResponse { results: stream::iter(looks).buffered(AT_A_TIME).collect().await })
 }
 
-/// The end of a partition, wherever its leader is.
+/// Gets a partition's high watermark from its leader, which may be another broker.
 pub(super) async fn high_watermark(
     api: &Api,
     cluster: &Arc<Cluster>,
@@ -68,8 +68,8 @@ pub(super) async fn high_watermark(
     find_offset(api, cluster, topic, group, Spec::Bound(OffsetBound::Latest.into())).await
 }
 
-/// The offset that `spec` stands for in a partition, wherever its leader is. One that has just handed over is not the last
-/// that is asked.
+/// Resolves `spec` on the partition's leader, which may be another broker. Retries if leadership
+/// has just moved.
 pub(super) async fn find_offset(
     api: &Api,
     cluster: &Arc<Cluster>,
@@ -87,13 +87,14 @@ pub(super) async fn find_offset(
                 told = error.leader.map(|hint| hint.address).filter(|address| !address.is_empty());
                 sleep(HANDED_OVER_WITHIN).await;
             }
-            // A hint would be for whoever called.
+            // Drop the leader hint, or the client would redirect its own call to that broker.
             found => return found.map_err(|error| error.with_leader(None)),
         }
     }
 }
 
-/// The same, of the leader that is known here, or of who was `told` to be it.
+/// Makes one attempt to resolve `spec`. A remote call goes to the `hinted` address if there is one,
+/// and otherwise to the known leader.
 async fn ask_leader(
     api: &Api,
     cluster: &Arc<Cluster>,
@@ -166,7 +167,11 @@ async fn look_up(
     let leader_epoch = partition.leadership().borrow().term.to_leader_epoch();
     let high_watermark = view.progress.high_watermark;
     let (offset, time_ms) = match item.spec.as_ref().and_then(|spec| spec.spec.as_ref()) {
-        None => return Err(invalid("spec is missing: an offset, a time or a bound")),
+        None => {
+            return Err(invalid(
+                "spec is missing: set an offset, a time, or a bound (earliest or latest)",
+            ));
+        }
         Some(spec @ Spec::Offset(_)) => {
             let offset = resolve(partition, view, spec).await?;
             let appended =

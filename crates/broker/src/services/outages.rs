@@ -1,7 +1,8 @@
-//! What becomes of the replicas of brokers that are gone: a part of `ClusterHealth`.
+//! The part of `ClusterHealth` that reports when and where the replicas of dead brokers will be
+//! rebuilt.
 //!
-//! The leader of the metadata knows, for it is the one that would have them made anew, by its own
-//! configuration; other brokers ask it. While it is not reached the dead are named, and no more.
+//! The controller starts those rebuilds according to its own configuration, so other brokers ask
+//! it. If the controller is unreachable, the response lists only the ids of the dead brokers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,11 +20,12 @@ use crate::drainer::takers;
 use crate::environment::ListenerName;
 use crate::missed::Missed;
 
-/// How long the leader of the metadata may take. Short: the health must be told without it as well.
+/// How long to wait for the controller. It is short because health checks must also work without
+/// one.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Api {
-    /// Adds what becomes of the dead brokers that `health` names.
+    /// Adds the rebuild status of each dead broker in `health`.
     pub(super) async fn with_outages(
         &self,
         cluster: &Cluster,
@@ -53,7 +55,7 @@ impl Api {
     }
 }
 
-/// The same, of whoever leads the metadata; nothing when that one is not reached.
+/// Asks the controller for its health report. Returns `None` if it is unreachable.
 async fn told_by_leader(cluster: &Cluster) -> Option<ClusterHealthResponse> {
     let leader = cluster.controller().filter(|leader| *leader != cluster.me)?;
     let address = cluster.address(leader.broker, ListenerName::Internal)?;
@@ -63,7 +65,7 @@ async fn told_by_leader(cluster: &Cluster) -> Option<ClusterHealthResponse> {
     match timeout(ANSWER_TIMEOUT, asked).await {
         Ok(Ok(told)) => Some(told.into_inner()),
         Ok(Err(status)) => {
-            debug!(node = %leader, err = status.message(), "dead brokers are named without more");
+            debug!(node = %leader, err = status.message(), "cannot get the rebuild status of dead brokers from the controller");
             None
         }
         Err(_) => None,

@@ -1,11 +1,11 @@
-//! Which partition a key belongs to: Kafka's murmur2, so that all producers agree.
+//! Maps a key to a partition with Kafka's murmur2 hash, so that all producers agree.
 
 /// Kafka's seed.
 const SEED: u32 = 0x9747_b28c;
 
 /// The partition of `key` among `partitions`, which must not be 0.
 pub(crate) fn by_key(key: &[u8], partitions: u32) -> u32 {
-    // Kafka takes the sign bit away instead of the absolute value, which overflows for one hash.
+    // Like Kafka, clear the sign bit instead of taking the absolute value, which can overflow.
     (murmur2(key) & 0x7fff_ffff) % partitions
 }
 

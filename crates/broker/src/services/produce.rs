@@ -1,8 +1,8 @@
-//! The produce stream: batches in, in the order of arrival; answers out, in order per partition.
+//! The produce stream: appends batches in arrival order and responds in order per partition.
 //!
-//! A batch is admitted (`admission`), queued at its partition in the order of arrival (`order`), and
-//! answered once a quorum has it. Its bytes are not copied unless its header must be corrected. One task
-//! polls the whole stream: requests, outcomes and deadlines.
+//! A batch is admitted (`admission`), queued at its partition in arrival order (`order`), and
+//! acknowledged once a quorum has written it. Its bytes are not copied unless its header must be
+//! corrected. One task polls the whole stream: requests, append results and deadlines.
 
 mod admission;
 mod errors;
@@ -34,17 +34,18 @@ use crate::cluster::Cluster;
 use crate::hosted::Replica;
 use crate::limits;
 
-/// Requests taken in before answers are looked at again.
+/// How many requests are read before the stream checks for finished responses again.
 const REQUESTS_PER_TURN: usize = 64;
 
-/// How long an ack is held for `limits.partition_rate_max`. A batch that would wait longer is not taken: so the rate
-/// holds however many producers there are, and a stop of the broker waits no longer than this.
+/// The longest that an ack is delayed to enforce `limits.partition_rate_max`. A batch that would
+/// wait longer is rejected. This enforces the rate for any number of producers, and bounds the
+/// delay of a broker shutdown.
 const HELD_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// One produce stream.
 pub(crate) struct ProduceStream {
     api: Api,
-    /// `None` once the client has ended it, or the broker stops.
+    /// `None` once the client has closed the stream or the broker is stopping.
     requests: Option<BoxStream<'static, Result<ProduceRequest, Status>>>,
     validations: Validations,
     lanes: Lanes<ProduceResponse>,
@@ -59,7 +60,7 @@ impl ProduceStream {
     ) -> Self {
         let mut stopping = api.core.stopping.subscribe();
         let stopping = async move {
-            // An error says that the broker is gone: that is a stop too.
+            // A closed channel also means that the broker is stopping.
             let _ = stopping.wait_for(|stopping| *stopping).await;
         };
         Self {
@@ -72,7 +73,7 @@ impl ProduceStream {
         }
     }
 
-    /// Takes in what has arrived, up to the limits.
+    /// Reads and admits the requests that have arrived, up to the stream's limits.
     fn take_in(&mut self, cx: &mut Context<'_>) {
         if self.stopping.as_mut().is_some_and(|stopping| stopping.poll_unpin(cx).is_ready()) {
             self.stopping = None;
@@ -96,11 +97,11 @@ impl ProduceStream {
                 }
             }
         }
-        // More may be there.
+        // More requests may be ready, so ask to be polled again.
         cx.waker().wake_by_ref();
     }
 
-    /// Admits a batch and reserves the place of its response.
+    /// Admits a batch and queues its future response in its partition's lane.
     fn accept(&mut self, request: ProduceRequest) {
         let (api, id) = (self.api.clone(), request.correlation_id);
         let admitted = self.admit(&request);
@@ -118,7 +119,7 @@ impl ProduceStream {
             let result = Some(answer.map_or_else(Answer::Error, Answer::Appended));
             ProduceResponse { correlation_id: id, result }
         };
-        // A name that is too long to be one is remembered by none.
+        // Don't keep an oversized, and therefore invalid, topic name in memory as a lane key.
         let known = request.topic.len() <= TOPIC_NAME_BYTES_MAX;
         let topic = if known { request.topic } else { String::new() };
         self.lanes.push(topic, request.partition, outcome.boxed());
@@ -146,32 +147,32 @@ impl Stream for ProduceStream {
         match self.lanes.poll_next_unpin(cx) {
             Poll::Ready(Some(answer)) => Poll::Ready(Some(Ok(answer))),
             Poll::Pending => Poll::Pending,
-            // What was taken in is answered before the stream ends.
+            // End the stream only after the client is done and every batch has a response.
             Poll::Ready(None) if self.requests.is_some() => Poll::Pending,
             Poll::Ready(None) => Poll::Ready(self.failed.take().map(Err)),
         }
     }
 }
 
-/// A batch on its way into the log, in its place.
+/// A batch that is queued at its partition and waits to be committed.
 struct Taken {
     cluster: Arc<Cluster>,
     replica: Arc<Replica>,
-    /// In which this broker led when it took the batch.
+    /// The term in which this broker led when it accepted the batch.
     term: Term,
     pending: PendingAppend,
     info: Info,
     taken: Instant,
     deadline: Instant,
-    /// Until when its ack is held, if its partition is ahead of its rate.
+    /// When the ack may be sent, if the partition is over its rate limit.
     held: Option<Instant>,
 }
 
-/// A batch that was not taken.
+/// Why a batch was not admitted.
 pub(super) enum Refused {
-    /// For this reason.
+    /// The error is final.
     Because(Error),
-    /// Its topic is not known here; another broker may just have created it.
+    /// This broker does not know the topic, but another broker may have just created it.
     Unknown(Arc<Cluster>, Error),
 }
 
@@ -182,7 +183,8 @@ impl From<Error> for Refused {
 }
 
 impl Refused {
-    /// The answer, after a second look at a topic that is not known.
+    /// Returns the error for the producer. For an unknown topic, refreshes the metadata first and
+    /// asks for a retry if it changed.
     pub(super) async fn explain(self, api: &Api) -> Error {
         let (cluster, unknown) = match self {
             Self::Because(error) => return error,
@@ -205,7 +207,7 @@ impl Refused {
     }
 }
 
-/// A batch's time, out of its request.
+/// Validates the `timeout_ms` of a produce request.
 pub(super) fn deadline(timeout_ms: u32) -> Result<std::time::Duration, Error> {
     time(timeout_ms, limits::PRODUCE_TIMEOUT_DEFAULT, limits::TIMEOUT_MAX, "timeout_ms")
 }
@@ -223,13 +225,15 @@ pub(super) async fn append(
     Taken::enqueue(api, reserved, batch)?.outcome(api).await
 }
 
-/// Counts a batch against the rate of its partition; gives until when those before it have used that up. The batch is
-/// written at once all the same: it is the next ones that wait, in their producers.
+/// Counts a batch against its partition's rate limit, and returns when its ack may be sent. The
+/// batch itself is written at once: the delayed ack slows down the producer's next batches.
 fn hold(replica: &Replica, bytes: usize) -> Result<Option<Instant>, Error> {
     let Some(throttle) = &replica.throttle else { return Ok(None) };
     let (now, free_at) = (Instant::now(), throttle.free_at());
     if free_at > now + HELD_MAX {
-        return Err(exhausted("the partition gets more than limits.partition_rate_max allows"));
+        return Err(exhausted(
+            "the partition's produce rate exceeds limits.partition_rate_max: retry later",
+        ));
     }
     throttle.take(bytes, now);
     Ok((free_at > now).then_some(free_at))
@@ -250,14 +254,14 @@ impl Taken {
         Ok(Self { cluster, replica, term, pending, info, taken: Instant::now(), deadline, held })
     }
 
-    /// What becomes of the batch, by its deadline.
+    /// Waits until the batch is committed, fails or reaches its deadline.
     async fn outcome(self, api: &Api) -> Result<Appended, Error> {
         let Self { cluster, replica, term, pending, info, taken, deadline, held } = self;
         let outcome = timeout_at(deadline, pending).await;
         api.core.counters.produce_times.record(taken.elapsed());
         let late = |_| {
             let message = format!(
-                "no quorum of {}/{} wrote the batch in time",
+                "timed out waiting for a quorum of {}/{} to write the batch",
                 replica.topic, replica.group.partition
             );
             Error::new(ErrorCode::RequestTimedOut, message)
@@ -268,8 +272,9 @@ impl Taken {
             | ProposeError::Sequence { code: ErrorCode::OutOfOrderSequence, .. },
         ) = outcome
         {
-            // A leader that was deposed and has not noticed lacks batches that were acked.
-            // Boxed, or every batch would carry the room for it.
+            // A deposed leader may lack acknowledged batches and report a false sequence error, so
+            // confirm leadership first. Boxing keeps this rare future from enlarging that of every
+            // batch.
             let confirmed = Box::pin(confirm(api, &cluster, &replica, term));
             timeout_at(deadline, confirmed).await.map_err(late)??;
         }
@@ -283,7 +288,8 @@ impl Taken {
         let log_start = partition.map(|one| one.view().borrow().progress.log_start);
         let term = replica.leadership().map(|leadership| leadership.term);
         if let Some(held) = held {
-            // The ack must still find its producer waiting.
+            // Delay by at most half the timeout, so that the ack arrives before the producer gives
+            // up.
             sleep_until(held.min(taken + deadline.duration_since(taken) / 2)).await;
         }
         failpoint!("answer", "produce", Before);
@@ -297,7 +303,7 @@ impl Taken {
     }
 }
 
-/// Has a quorum confirm that this broker still leads in `term`.
+/// Confirms with a quorum that this broker is still the leader in `term`.
 async fn confirm(api: &Api, cluster: &Cluster, replica: &Replica, term: Term) -> Result<(), Error> {
     let deposed = || cluster.not_leader(replica.group, api.listener);
     let partition = replica.partition().ok_or_else(deposed)?;

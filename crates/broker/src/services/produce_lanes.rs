@@ -1,8 +1,8 @@
-//! Answers in order per partition, and out of order between partitions.
+//! Orders produce responses within each partition, but not across partitions.
 //!
-//! Each partition of a stream has a lane: a queue of batches whose outcomes come one by one. Only the
-//! front of each lane is awaited, so a partition that is blocked holds up its own lane alone, and a
-//! batch costs one wake-up.
+//! Each partition of a stream has a lane: a queue of pending responses. Only the first response of
+//! each lane is polled, so a blocked partition delays only its own lane, and each batch costs one
+//! wake-up.
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
@@ -11,13 +11,14 @@ use std::task::{Context, Poll};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 
-/// A lane's number in its stream.
+/// Identifies a lane within its stream.
 type LaneId = u64;
 
-/// The answer that a batch is going to get.
+/// The pending response to a batch.
 pub(super) type Outcome<T> = BoxFuture<'static, T>;
 
-/// The lanes of one stream; as a stream itself it gives the answers, and ends while there are none.
+/// The lanes of one produce stream. As a `Stream`, it yields finished responses, and `None`
+/// whenever no batch is pending.
 pub(super) struct Lanes<T: Send + 'static> {
     fronts: FuturesUnordered<BoxFuture<'static, (LaneId, T)>>,
     lanes: HashMap<LaneId, Lane<T>>,
@@ -29,7 +30,7 @@ pub(super) struct Lanes<T: Send + 'static> {
 struct Lane<T> {
     topic: String,
     partition: u32,
-    /// Behind the front.
+    /// The pending responses after the first one, which is in `fronts`.
     queue: VecDeque<Outcome<T>>,
 }
 
@@ -46,7 +47,7 @@ impl<T: Send + 'static> Default for Lanes<T> {
 }
 
 impl<T: Send + 'static> Lanes<T> {
-    /// Batches that have not been answered.
+    /// The number of batches that have no response yet.
     pub(super) fn waiting(&self) -> usize {
         self.waiting
     }
@@ -70,7 +71,7 @@ impl<T: Send + 'static> Lanes<T> {
         self.fronts.push(Box::pin(async move { (id, outcome.await) }));
     }
 
-    /// The front of a lane is answered: the next one is awaited, or the lane closed.
+    /// Starts polling the lane's next response, or removes the lane if it is empty.
     fn advance(&mut self, id: LaneId) {
         self.waiting -= 1;
         let lane = self.lanes.get_mut(&id).expect("a lane lives as long as it has a front");

@@ -1,5 +1,5 @@
-//! `RaftService` of the internal listener: introduces the broker from the start, and carries all
-//! groups once there is a node.
+//! `RaftService` on the internal listener. It serves only the handshake at first, and the traffic
+//! of all Raft groups once the Raft node has started.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -11,7 +11,7 @@ use tidelog_proto::v1::{
 use tidelog_raft::RaftServer;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The service, whatever phase the broker is in.
+/// A `RaftService` whose implementation can be replaced while the listener runs.
 #[derive(Clone, Debug)]
 pub(crate) struct SwitchingRaft(Arc<RwLock<RaftServer>>);
 
@@ -20,12 +20,12 @@ impl SwitchingRaft {
         Self(Arc::new(RwLock::new(server)))
     }
 
-    /// From now on `server` answers.
+    /// Sends all further calls to `server`.
     pub(crate) fn switch(&self, server: RaftServer) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = server;
     }
 
-    /// Who answers now.
+    /// The server that currently handles calls.
     pub(crate) fn server(&self) -> RaftServer {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -1,4 +1,5 @@
-//! `RebalancePartitions`: a plan from what all live brokers tell of their replicas, and its moves.
+//! `RebalancePartitions`: collects replica sizes from all live brokers, plans reassignments and
+//! starts them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ use crate::drainer::takers;
 use crate::environment::ListenerName;
 use crate::limits;
 
-/// How long another broker may take to tell what it hosts. Of one that does not no bytes are known.
+/// How long another broker may take to list its replicas. After that, the plan ignores the sizes on
+/// that broker.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 
 type Bytes = BTreeMap<GroupId, u64>;
@@ -42,7 +44,7 @@ impl Api {
         let takers = takers(&cluster, &machine, &cluster.live_brokers());
         let moves_max = limits::ADMIN_PARTITIONS_MAX;
         let of = Arc::clone(&machine);
-        // It looks at all partitions for each move.
+        // Planning scans all partitions for each move, so keep it off the async workers.
         let planned = self.core.env.blocking(move || {
             let plan = rebalance(&of, Grounds { takers: &takers, bytes: &bytes, moves_max });
             (plan, bytes)
@@ -89,7 +91,7 @@ fn planned_load(id: BrokerId, (before, after): &(Load, Load)) -> PlannedLoad {
     }
 }
 
-/// The bytes of each partition's log: the most that any broker has of it.
+/// The log size of each partition, taken from its largest replica.
 pub(super) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
     let others = cluster.live_brokers().into_iter().filter(|id| *id != cluster.me.broker);
     let told = join_all(others.map(|other| hosted_there(cluster, other))).await;
@@ -115,12 +117,12 @@ async fn hosted_there(cluster: &Cluster, other: BrokerId) -> Vec<HostedReplica> 
         let mut client =
             AdminServiceClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
         let asked = client.describe_replicas(DescribeReplicasRequest {});
-        let answer = timeout(ANSWER_TIMEOUT, asked).await.map_err(|_| "no answer in time")?;
+        let answer = timeout(ANSWER_TIMEOUT, asked).await.map_err(|_| "the request timed out")?;
         let answer = answer.map_err(|status| status.message().to_owned())?;
         Ok::<_, String>(answer.into_inner().replicas)
     };
     told.await.unwrap_or_else(|err| {
-        warn!(broker = %other, err, "a broker does not tell what it hosts");
+        warn!(broker = %other, err, "cannot get replica sizes from a broker");
         Vec::new()
     })
 }

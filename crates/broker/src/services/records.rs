@@ -1,5 +1,6 @@
-//! Structured records, for scripts and languages without an encoder: any broker takes them, encodes
-//! and decodes, and goes to the leader for them.
+//! `ProduceRecords` and `FetchRecords`, for clients that cannot encode record batches. Any broker
+//! accepts these calls, converts between records and batches, and forwards to the partition's
+//! leader.
 
 mod forward;
 
@@ -35,23 +36,24 @@ use crate::environment::ListenerName;
 use crate::intake::Held;
 use crate::limits;
 
-/// Pause before a leader is looked for again.
+/// The delay before looking up the partition's leader again.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// What an answer may hold even when the node's budget is used up.
+/// The size that a response may reach even if the fetch memory budget is exhausted.
 const RESPONSE_BYTES_LEAST: usize = 64 << 10;
 
-/// How long a fetch may look for a leader.
+/// How long a fetch keeps trying to reach a leader.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The producer id, epoch and base sequence of an idempotent write.
 type Sequence = (ProducerId, ProducerEpoch, i32);
 
-/// A place among the calls with structured records: each may inflate a batch.
+/// Takes a permit for a `ProduceRecords` or `FetchRecords` call. They are limited because each may
+/// decompress a batch.
 fn enter(api: &Api) -> Result<Place, Error> {
     let calls = &api.core.counters.records_calls;
     calls.enter(limits::RECORDS_CALLS_MAX as u64).ok_or_else(|| {
-        let message = "too many calls with structured records at a time";
+        let message = "too many concurrent ProduceRecords and FetchRecords calls: retry later";
         Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
     })
 }
@@ -63,7 +65,7 @@ pub(super) async fn produce(
     request: ProduceRecordsRequest,
 ) -> Result<ProduceRecordsResponse, Error> {
     if request.records.is_empty() {
-        return Err(invalid("there is no record"));
+        return Err(invalid("the request contains no records"));
     }
     at_most(request.records.len(), limits::PRODUCE_RECORDS_MAX, "records")?;
     let sequence = sequence(&request)?;
@@ -118,7 +120,7 @@ fn sequence(request: &ProduceRecordsRequest) -> Result<Option<Sequence>, Error> 
     }
 }
 
-/// The partition of each record.
+/// Chooses the partition of each record.
 fn place(api: &Api, request: &ProduceRecordsRequest, partitions: u32) -> Vec<u32> {
     if let Some(partition) = request.partition {
         return vec![partition; request.records.len()];
@@ -128,8 +130,8 @@ fn place(api: &Api, request: &ProduceRecordsRequest, partitions: u32) -> Vec<u32
     keys.map(|key| key.map_or(keyless, |key| by_key(key, partitions))).collect()
 }
 
-/// Writes records of one partition, wherever its leader is; gives the offset of the first. Tries
-/// again as long as nothing was written.
+/// Writes records to one partition through its leader, and returns the offset of the first. Retries
+/// only while it is certain that nothing was written.
 async fn write(
     api: &Api,
     cluster: &Arc<Cluster>,
@@ -171,8 +173,8 @@ fn may_try_again(api: &Api, error: &Error, until: Instant) -> bool {
     retriable && !error.maybe_written && Instant::now() + AGAIN_AFTER < until
 }
 
-/// A connection to the leader for a call that may wait so long, when it is another broker and the call
-/// may be passed on.
+/// A connection to the partition's leader, suitable for a call that blocks for `wait`. `None` if
+/// the leader is unknown or is this broker, or if the call may not be forwarded.
 fn leader_elsewhere(
     api: &Api,
     cluster: &Cluster,
@@ -213,7 +215,10 @@ fn encode(records: &[&Record], sequence: Option<Sequence>, now: Timestamp) -> Re
         };
         if builder.bytes_with(&new) > limits::BATCH_BYTES_MAX {
             let most = limits::BATCH_BYTES_MAX;
-            let message = format!("records of one partition make a batch above {most} bytes");
+            let message = format!(
+                "the records for one partition exceed the batch limit of {most} bytes: send \
+             fewer per call"
+            );
             return Err(Error::new(ErrorCode::MessageTooLarge, message));
         }
         builder.push(&new).map_err(refused)?;
@@ -223,13 +228,13 @@ fn encode(records: &[&Record], sequence: Option<Sequence>, now: Timestamp) -> Re
 
 // Reading.
 
-/// An answer, and the room that it takes.
+/// A response and the resources that it holds.
 type Fetched = (FetchRecordsResponse, Room);
 
-/// Bytes, and a place among the calls with structured records where there are any records.
+/// A response's memory reservation, and its call permit. An empty response may have no permit.
 type Room = (Loan, Option<Place>);
 
-/// An answer, and the room that it takes until the client has it.
+/// Fetches records. The returned guard keeps their memory reserved until the response is sent.
 pub(super) async fn fetch(
     api: &Api,
     request: FetchRecordsRequest,
@@ -238,8 +243,8 @@ pub(super) async fn fetch(
     Ok((answer, Held::new(room)))
 }
 
-/// An answer out of the topic that has this name and id. How long it stays in memory is for the caller
-/// to count.
+/// Fetches records from the topic with this name and id. The caller must account for the response's
+/// memory.
 pub(super) async fn fetch_piece(
     api: &Api,
     request: FetchRecordsRequest,
@@ -263,7 +268,8 @@ async fn fetch_of(
             None => read_here(api, &cluster, group, &request, &wanted).await,
             Some(leader) => {
                 let read = fetch_there(api, leader, &request, &wanted, until + wanted.wait).await;
-                // The leader was asked by name: it must not have answered for a namesake.
+                // The request names the topic without its id, so check that the topic was not
+                // re-created meanwhile.
                 read.and_then(|read| {
                     cluster.find(&request.topic, request.partition, topic_id).map(|_| read)
                 })
@@ -283,20 +289,22 @@ async fn fetch_there(
     wanted: &Wanted,
     until: Instant,
 ) -> Result<Fetched, Error> {
-    // Whoever just waits takes nobody's place.
+    // A long poll takes no permit while it waits, so that idle consumers do not block other calls.
     let mut place = if wanted.wait.is_zero() { Some(enter(api)?) } else { None };
     let mut request = request.clone();
-    // As much as there would be room for, here too.
+    // Ask the leader for no more bytes than this broker could reserve.
     let room = api.core.fetched.take_some(wanted.bytes, RESPONSE_BYTES_LEAST).bytes();
     request.max_bytes = u32::try_from(room).unwrap_or(u32::MAX);
     let lost = |message: &str| Error::new(ErrorCode::BrokerNotAvailable, message);
     let mut client = client(leader);
     let call = timeout_at(until, client.fetch_records(request)).await;
-    let answer = call.map_err(|_| lost("the leader did not answer in time"))?;
+    let answer =
+        call.map_err(|_| lost("timed out waiting for the partition's leader to respond"))?;
     let answer = answer.map(tonic::Response::into_inner);
     let answer = answer.map_err(|status| told(&status, || lost(status.message())))?;
     if place.is_none() && !answer.records.is_empty() {
-        // Without one the answer goes: reading it again costs less than memory without bound.
+        // Without a permit, drop the response: fetching it again is better than unbounded memory
+        // use.
         place = Some(enter(api)?);
     }
     let bytes = answer.encoded_len();
@@ -304,7 +312,7 @@ async fn fetch_there(
     Ok((answer, (loan, place)))
 }
 
-/// The bounds of a call.
+/// The validated limits of a `FetchRecords` request.
 struct Wanted {
     records: usize,
     bytes: usize,
@@ -343,17 +351,19 @@ async fn read_here(
     let partition = serving(api, cluster, group, None)?;
     let view = fresh_view(api, cluster, &partition).await?;
     let spec = request.start.as_ref().and_then(|start| start.spec.as_ref());
-    let spec = spec.ok_or_else(|| invalid("start is missing: an offset, a time or a bound"))?;
+    let spec = spec.ok_or_else(|| {
+        invalid("start is missing: set an offset, a time, or a bound (earliest or latest)")
+    })?;
     let start = resolve(&partition, view, spec).await?;
 
     let mut changes = partition.view();
     let wait = Instant::now() + wanted.wait;
-    // Nothing in time is no error: the answer is empty.
+    // A timeout is not an error: the response is just empty.
     let _ = timeout_at(wait, changes.wait_for(|view| view.readable > start)).await;
     if let Some(due) = partition.read_due(ReadPause::default(), start) {
         sleep_until(due).await;
     }
-    // Only now: whoever just waits takes nobody's place.
+    // Take the permit only after the wait, so that idle consumers do not block other calls.
     let place = enter(api)?;
     let mut loan = api.core.fetched.take_some(wanted.bytes, RESPONSE_BYTES_LEAST);
     let read = partition.read(start, loan.bytes()).await.map_err(|err| read_error(&err))?;
@@ -362,11 +372,11 @@ async fn read_here(
     let next = read.next;
     let batches = read.batches.len();
     let inflating = Arc::clone(&api.core.inflating).acquire_owned().await;
-    // On threads of its own: a batch that inflates to much keeps a core busy for longer than the
-    // heartbeats of its groups can wait.
+    // Decode on a blocking thread: decompressing a large batch on an async worker could delay Raft
+    // heartbeats for too long.
     let records_max = wanted.records;
     let decoded = move || {
-        // Work that was begun goes on when its caller goes away, so the place goes with it.
+        // The work continues if the call is cancelled, so the work holds the permit.
         let _inflating = inflating;
         decode(&read.batches, start, records_max, bytes_max)
     };
@@ -388,19 +398,20 @@ async fn read_here(
     Ok((response, (loan, Some(place))))
 }
 
-/// What an answer holds.
+/// The decoded records of one response.
 #[derive(Default)]
 struct Decoded {
     records: Vec<FetchedRecord>,
     bytes: usize,
-    /// The first record that found no room.
+    /// The offset of the first record that did not fit.
     next: Option<Offset>,
 }
 
-/// The records of `batches` from `start` on, as many as there may be, and at least one.
+/// Decodes `batches` from offset `start`, up to the limits. The first record may exceed
+/// `bytes_max`.
 ///
 /// # Errors
-/// When a batch cannot be read, or the first record is more than any answer holds.
+/// Fails if a batch is corrupt, or if the first record exceeds the maximum message size.
 fn decode(
     batches: &[Bytes],
     start: Offset,
@@ -433,8 +444,8 @@ fn decode(
     Ok(decoded)
 }
 
-/// What a record takes in the memory of an answer: more than its bytes, where there are many and small ones.
-/// Always more than the record takes on the wire, so a bound on the sum also bounds the encoded response.
+/// The memory that a record takes in a response, including per-record and per-header overhead. It
+/// always exceeds the encoded size, so a limit on the sum also limits the encoded response.
 fn record_bytes(record: &batch::Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let header = |header: &batch::Header| {
@@ -444,8 +455,8 @@ fn record_bytes(record: &batch::Record) -> usize {
     size_of::<FetchedRecord>() + length(&record.key) + length(&record.value) + headers
 }
 
-/// The record on its own: a slice of its batch would keep all that the batch inflated to in memory
-/// for as long as the client takes to read the answer.
+/// Copies a record into its protobuf message. Sharing the batch's buffer would keep the whole
+/// decompressed batch in memory until the client has read the response.
 fn spell_out(record: batch::Record) -> FetchedRecord {
     let own = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
     let header = |header: batch::Header| RecordHeader {

@@ -1,7 +1,9 @@
-//! `UnsafeRecover`: groups that have lost their majority for good go on with what this broker holds.
+//! `UnsafeRecover`: restarts Raft groups that have permanently lost their majority from this
+//! broker's replicas. Like Kafka's unclean leader election, it can lose acknowledged records.
 //!
-//! Everything is checked before anything is done, by this broker and not by whoever calls: that the lost do
-//! not answer anybody, that every other replica was heard, and that none of them is further.
+//! The broker does not trust the caller. Before it changes anything, it checks that no broker can
+//! reach the lost brokers, that every other replica has responded, and that none has a more recent
+//! log.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,10 +28,10 @@ use crate::cluster::Cluster;
 use crate::limits;
 use crate::mover::shown;
 
-/// Groups that begin anew at a time.
+/// The maximum number of Raft groups that are recovered concurrently.
 const AT_A_TIME: usize = 16;
 
-/// What other brokers hold of the groups.
+/// The status of each other broker's replicas, by Raft group.
 type Others = BTreeMap<NodeId, BTreeMap<GroupId, Standing>>;
 
 impl Api {
@@ -44,7 +46,9 @@ impl Api {
         let me = cluster.me.broker;
         if request.broker_id != me.0 {
             let asked = request.broker_id;
-            return Err(invalid(format!("this is broker {me}: ask broker {asked} itself")));
+            return Err(invalid(format!(
+                "this is broker {me}: send the request directly to broker {asked}"
+            )));
         }
         let mut lost = lost(&cluster, &request)?;
         let groups = groups(&cluster, &request, &lost)?;
@@ -58,7 +62,8 @@ impl Api {
                 let _turn = cluster.node.take_turn(within).map_err(refused)?;
                 info!(lost = shown(&lost), partitions = groups.len(), "unsafe recovery started");
                 let done = fence_and_go_on(&cluster, groups, &lost, deadline).await;
-                // Who is not told waits until the time is up.
+                // Lift the fence on the other brokers. If this fails, the fence expires at the
+                // deadline.
                 drop(survey(&cluster, &lost, Some(Duration::ZERO), &[]).await);
                 done?
             }
@@ -71,8 +76,8 @@ impl Api {
     }
 }
 
-/// Refuses while a broker is neither lost nor heard: it may have a replica that nobody here knows of.
-/// Members of groups that are no part of the cluster any more are lost.
+/// Fails if a broker is unreachable but not declared lost, because it may have a replica that this
+/// broker does not know about. Adds Raft group members that have left the cluster to `lost`.
 fn all_are_heard(
     cluster: &Cluster,
     groups: &[GroupId],
@@ -83,7 +88,7 @@ fn all_are_heard(
     if let Some(node) = brokers.find(|node| !live.contains(node) && !lost.contains(node)) {
         let id = node.broker;
         return Err(invalid(format!(
-            "broker {id} does not answer: start it, or name it as lost, if it is"
+            "broker {id} is unreachable: start it, or declare it lost if it will never return"
         )));
     }
     let members = groups.iter().flat_map(|group| cluster.node.members(*group));
@@ -91,7 +96,7 @@ fn all_are_heard(
     Ok(())
 }
 
-/// Shuts the lost out everywhere, and only then has groups go on.
+/// Fences the lost brokers on every surviving broker, and only then recovers the Raft groups.
 async fn fence_and_go_on(
     cluster: &Cluster,
     groups: Vec<GroupId>,
@@ -104,8 +109,8 @@ async fn fence_and_go_on(
     Ok(go_on_with(cluster, groups, lost, &others, Some(deadline)).await)
 }
 
-/// Has groups go on until `deadline`, or without one only tells which could; the metadata first: without
-/// them nothing else does.
+/// Recovers the Raft groups by `deadline`, or only checks them if there is no deadline. The
+/// metadata Raft group goes first, because the others depend on it.
 async fn go_on_with(
     cluster: &Cluster,
     groups: Vec<GroupId>,
@@ -120,7 +125,8 @@ async fn go_on_with(
         let stuck = all.iter().any(|told: &RecoveredGroup| !told.refusal.is_empty());
         let each = groups.into_iter().map(|group| async move {
             if stuck {
-                let refusal = "the metadata do not go on".to_owned();
+                let refusal =
+                    "skipped because the metadata Raft group cannot be recovered".to_owned();
                 return RecoveredGroup { refusal, ..described(cluster, group) };
             }
             go_on(cluster, group, lost, others, deadline).await
@@ -130,16 +136,16 @@ async fn go_on_with(
     all
 }
 
-/// The nodes that are lost.
+/// The nodes that the request declares lost. A dry run defaults to all unreachable brokers.
 fn lost(cluster: &Cluster, request: &UnsafeRecoverRequest) -> Result<BTreeSet<NodeId>, Error> {
     let (machine, live) = (cluster.machine(), cluster.node.live());
     if request.lost_broker_ids.is_empty() {
         let silent = machine.brokers().map(|broker| broker.node());
         let silent: BTreeSet<_> = silent.filter(|node| !live.contains(node)).collect();
         return match (silent.is_empty(), request.validate_only) {
-            (true, _) => Err(invalid("all brokers answer this one: none is lost")),
+            (true, _) => Err(invalid("all brokers are reachable, so there is nothing to recover")),
             (false, true) => Ok(silent),
-            (false, false) => Err(invalid("no broker is named as lost")),
+            (false, false) => Err(invalid("the request must name the lost brokers")),
         };
     }
     let node = |id: &u32| {
@@ -153,7 +159,8 @@ fn lost(cluster: &Cluster, request: &UnsafeRecoverRequest) -> Result<BTreeSet<No
     request.lost_broker_ids.iter().map(node).collect()
 }
 
-/// The groups that are to go on: those that were asked for, or all that need it.
+/// The Raft groups to recover: those in the request, or else all local ones that lost their
+/// majority.
 fn groups(
     cluster: &Cluster,
     request: &UnsafeRecoverRequest,
@@ -163,7 +170,7 @@ fn groups(
     let machine = cluster.machine();
     let needs_it = |group: &GroupId| match node.members(*group).is_empty() {
         false => !node.has_majority(*group, lost),
-        // Out of service here: the metadata tell who votes.
+        // The local replica is out of service, so take the voters from the metadata.
         true => machine
             .partition(*group)
             .is_some_and(|partition| !partition.has_majority(|node| !lost.contains(node))),
@@ -177,7 +184,8 @@ fn groups(
     }
     if needs_it(&GroupId::METADATA) {
         return Err(invalid(
-            "the metadata have lost their majority as well: recover all groups in one go",
+            "the metadata Raft group has also lost its majority: recover everything at \
+             once, without naming partitions",
         ));
     }
     let find = |asked: &TopicPartition| {
@@ -189,15 +197,17 @@ fn groups(
         }
         match needs_it(&group) {
             true => Ok(group),
-            false => Err(invalid(format!("{name} keeps its majority without what is lost"))),
+            false => Err(invalid(format!(
+                "{name} needs no recovery: it keeps its majority without the lost brokers"
+            ))),
         }
     };
-    // Named twice it goes on once.
+    // The set removes duplicates, so each partition is recovered once.
     let found: Result<BTreeSet<GroupId>, Error> = request.partitions.iter().map(find).collect();
     Ok(found?.into_iter().collect())
 }
 
-/// Asks every broker that is left how far its replicas are.
+/// Asks every surviving broker for the log positions of its replicas.
 async fn survey(
     cluster: &Cluster,
     lost: &BTreeSet<NodeId>,
@@ -208,13 +218,13 @@ async fn survey(
     let others = live.into_iter().filter(|node| *node != cluster.me);
     let asked = others.map(|node| async move {
         let told = cluster.node.survey(node, lost, fence, groups).await;
-        let refused = |err| format!("broker {} does not agree: {err}", node.broker);
+        let refused = |err| format!("broker {} did not agree to the recovery: {err}", node.broker);
         told.map(|told| (node, told)).map_err(|err| invalid(refused(err)))
     });
     join_all(asked).await.into_iter().collect()
 }
 
-/// Has one group go on here, or tells whether it could.
+/// Recovers one Raft group on this broker, or only checks it if there is no deadline.
 async fn go_on(
     cluster: &Cluster,
     group: GroupId,
@@ -237,16 +247,16 @@ async fn go_on(
             report(cluster, group, at, deadline).await;
         }
         Ok(Err(err)) => told.refusal = err.to_string(),
-        Err(_) => told.refusal = "it was not done in time; ask again".to_owned(),
+        Err(_) => told.refusal = "the recovery timed out: run it again".to_owned(),
     }
     if !told.refusal.is_empty() {
-        warn!(%group, refusal = told.refusal, "a group does not go on");
+        warn!(%group, refusal = told.refusal, "unsafe recovery of a Raft group failed");
     }
     told
 }
 
-/// Tells the metadata who votes now: whoever believes the members of before would take replicas for whole
-/// that are not.
+/// Records the new voters in the metadata. With the old voters, brokers would treat outdated
+/// replicas as complete.
 async fn report(cluster: &Cluster, group: GroupId, at: LogPosition, deadline: Instant) {
     let machine = cluster.machine();
     let Some(partition) = machine.partition(group) else { return };
@@ -254,11 +264,11 @@ async fn report(cluster: &Cluster, group: GroupId, at: LogPosition, deadline: In
     let command =
         Command::ReportMembers { reports: vec![MembersReport { group, at, voters, revision }] };
     if let Err(err) = cluster.propose(&command, deadline).await {
-        warn!(%group, %err, "the metadata do not know yet who votes in a group that goes on");
+        warn!(%group, %err, "cannot record the voters of a recovered Raft group in the metadata");
     }
 }
 
-/// What is left of a group here.
+/// Describes this broker's replica of a Raft group.
 fn described(cluster: &Cluster, group: GroupId) -> RecoveredGroup {
     let here = cluster.node.standing(group).unwrap_or_default();
     let high_watermark = cluster.hosted.find(group).and_then(|replica| {
@@ -275,7 +285,7 @@ fn described(cluster: &Cluster, group: GroupId) -> RecoveredGroup {
     }
 }
 
-/// Why a group should not, or cannot, go on with what this broker holds.
+/// The reason, if any, why a Raft group must not be recovered from this broker's replica.
 fn obstacle(
     cluster: &Cluster,
     group: GroupId,
@@ -284,7 +294,7 @@ fn obstacle(
     others: &Others,
 ) -> Option<String> {
     if here.is_out {
-        return Some("the replica here is out of service, or not open yet".to_owned());
+        return Some("the replica on this broker is out of service or not open yet".to_owned());
     }
     let mut members = cluster.node.members(group).into_iter();
     let is_unheard =
@@ -292,25 +302,25 @@ fn obstacle(
     if let Some(node) = members.find(is_unheard) {
         let id = node.broker;
         return Some(format!(
-            "broker {id} has a replica and does not answer: start it, or name it as lost"
+            "broker {id} has a replica but is unreachable: start it, or declare it lost"
         ));
     }
     others.iter().find_map(|(node, held)| {
         let (held, id) = (held.get(&group)?, node.broker);
         if held.is_out {
             return Some(format!(
-                "the replica on broker {id} is out of service, or not open yet, and may hold more: ask \
-                 again; `partition raft` tells more"
+                "the replica on broker {id} is out of service or not open yet, and may \
+                 have more data: retry, or inspect it with `partition raft`"
             ));
         }
-        // Of equals the first: two that are asked at a time never both go on.
+        // Break ties by the lowest node id, so that two concurrent recoveries cannot both proceed.
         let is_ahead = (held.last, Reverse(*node)) > (here.last, Reverse(cluster.me));
-        let how = if held.last == here.last { "as much" } else { "more" };
-        is_ahead.then(|| format!("broker {id} holds {how}: recover it from there"))
+        let how = if held.last == here.last { "the same data and a lower id" } else { "more data" };
+        is_ahead.then(|| format!("broker {id} has {how}: recover from that broker"))
     })
 }
 
-/// Partitions all of whose replicas are lost.
+/// The partitions that have lost all their replicas.
 fn gone(machine: &Machine, lost: &BTreeSet<NodeId>) -> Vec<TopicPartition> {
     let is_lost = |id: &BrokerId| lost.iter().any(|node| node.broker == *id);
     let gone = machine.live_partitions();

@@ -1,5 +1,6 @@
-//! Whether a broker may be stopped. Each leader answers for the groups that it leads, from what it
-//! hears of its followers; a group that nobody answers for is a risk as well.
+//! `CanStop`: checks whether every Raft group keeps its majority if a broker stops. Each leader
+//! checks its own Raft groups from its followers' progress. A Raft group with no responding leader
+//! also counts as at risk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,21 +20,22 @@ use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::environment::ListenerName;
 use crate::limits;
 
-/// How long a replica may take until it has what was committed when the question came.
+/// How long a follower may take to replicate the entries that were committed when the request
+/// arrived.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// How often it is looked at until then.
+/// How often the followers' progress is checked during that time.
 const CHECK: Duration = Duration::from_millis(50);
 
-/// How long another broker may take to answer for its groups.
+/// How long another broker may take to check the Raft groups that it leads.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What is known of the groups that have a voter on the broker.
+/// The results for the Raft groups that have a voter on the broker to be stopped.
 #[derive(Debug, Default)]
 struct Found {
-    /// Groups whose leader has answered.
+    /// The Raft groups whose leader has responded.
     led: BTreeSet<GroupId>,
-    /// Groups that need the broker, and why.
+    /// The Raft groups that need the broker, with the reason.
     risks: BTreeMap<GroupId, String>,
 }
 
@@ -64,7 +66,7 @@ impl Api {
         }
         for group in with_replica_on(&cluster, broker) {
             if !found.led.contains(&group) {
-                found.risks.insert(group, "it has no leader that answers".to_owned());
+                found.risks.insert(group, "it has no reachable leader".to_owned());
             }
         }
         if let Err(error) = caught_up {
@@ -74,7 +76,7 @@ impl Api {
     }
 }
 
-/// Every group that has a replica on the broker, as far as the metadata tell.
+/// The Raft groups that have a replica on `broker`, according to the metadata.
 fn with_replica_on(cluster: &Cluster, broker: BrokerId) -> Vec<GroupId> {
     let status = cluster.metadata.raft_status();
     let votes = status.voters.iter().any(|voter| voter.broker == broker);
@@ -94,9 +96,11 @@ fn response(cluster: &Cluster, broker: BrokerId, found: &Found, most: usize) -> 
     };
     let (risks, groups) = (found.risks.len(), found.led.len());
     let summary = match risks {
-        0 => format!("broker {broker} can stop: {groups} groups keep their majority without it"),
-        1 => format!("broker {broker} is needed: 1 group has no majority without it"),
-        _ => format!("broker {broker} is needed: {risks} groups have no majority without it"),
+        0 => {
+            format!("broker {broker} can stop: {groups} Raft groups keep their majority without it")
+        }
+        1 => format!("broker {broker} is needed: 1 Raft group has no majority without it"),
+        _ => format!("broker {broker} is needed: {risks} Raft groups have no majority without it"),
     };
     CanStopResponse {
         can_stop: risks == 0,
@@ -107,7 +111,7 @@ fn response(cluster: &Cluster, broker: BrokerId, found: &Found, most: usize) -> 
     }
 }
 
-/// What another broker says of the groups that it leads; nothing when it does not answer.
+/// Asks `other` to check the Raft groups that it leads. Returns `None` if it does not respond.
 async fn led_there(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> Option<Found> {
     let address = cluster.address(other, ListenerName::Internal)?;
     let channel = cluster.others.waiting_channel(&address).ok()?;
@@ -117,7 +121,7 @@ async fn led_there(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> Opti
     let answer = match timeout(ANSWER_TIMEOUT, asked).await {
         Ok(Ok(answer)) => answer.into_inner(),
         Ok(Err(status)) => {
-            warn!(%other, err = status.message(), "a broker does not tell what it leads");
+            warn!(%other, err = status.message(), "cannot get the result of the stop check from a broker");
             return None;
         }
         Err(_) => return None,
@@ -137,13 +141,14 @@ async fn led_there(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> Opti
     })
 }
 
-/// What this broker knows of the groups that it leads.
+/// Checks the Raft groups that this broker leads.
 async fn led_here(cluster: &Arc<Cluster>, broker: BrokerId) -> Found {
     let (hosted, machine) = (cluster.hosted.all(), cluster.machine());
     let groups = hosted.iter().map(|replica| replica.group).chain([GroupId::METADATA]);
     let led = groups.filter_map(|group| {
         let status = status(cluster, group)?;
-        // One that is to have a replica and does not vote yet is not missed, which must be said all the same.
+        // Include Raft groups in which the broker is assigned a replica but does not vote yet.
+        // Otherwise the caller would report them as leaderless.
         let is_named =
             || machine.partition(group).is_some_and(|one| one.brokers().contains(&broker));
         let votes = status.voters.iter().any(|voter| voter.broker == broker) || is_named();
@@ -160,7 +165,12 @@ async fn led_here(cluster: &Arc<Cluster>, broker: BrokerId) -> Found {
         for (group, committed) in &open {
             let now = status(cluster, *group);
             let risk = now.map_or_else(
-                || Some("its replica here has stepped out".to_owned()),
+                || {
+                    Some(
+                        "its leader's replica was quarantined or removed during the check"
+                            .to_owned(),
+                    )
+                },
                 |now| risk(&now, cluster.me, broker, *committed, asked.elapsed(), &live),
             );
             if let Some(risk) = risk {
@@ -182,8 +192,9 @@ fn status(cluster: &Cluster, group: GroupId) -> Option<RaftStatus> {
     cluster.hosted.find(group)?.raft_status()
 }
 
-/// Why a group has no majority without `broker`, as its leader knows. Only replicas count that have
-/// answered it since the question came, `asked` ago: one that has just died had everything, too.
+/// The reason, if any, why a Raft group would lose its majority without `broker`. A follower counts
+/// only if it has responded since the request arrived, `asked` ago: one that just crashed still
+/// looks caught up.
 fn risk(
     status: &RaftStatus,
     me: NodeId,
@@ -202,10 +213,10 @@ fn risk(
         } else if !live.contains(voter) {
             missing.push(format!("broker {id} is down"));
         } else if !answers {
-            missing.push(format!("the replica on broker {id} does not answer"));
+            missing.push(format!("the replica on broker {id} does not respond"));
         } else if matched < committed {
             let entries = committed.0 - matched.0;
-            missing.push(format!("the replica on broker {id} lacks {entries} entries"));
+            missing.push(format!("the replica on broker {id} lags by {entries} entries"));
         } else {
             sound += 1;
         }
@@ -231,7 +242,7 @@ mod tests {
         NodeId::new(broker, 1)
     }
 
-    /// Led by 1, with 2 and 3 at these indexes, heard of just now.
+    /// Broker 1 leads. Brokers 2 and 3 have just responded and match up to these indexes.
     fn led_by_1(second: u64, third: u64) -> RaftStatus {
         let mut status = RaftStatus::default();
         status.voters = vec![node(1), node(2), node(3)];
@@ -257,8 +268,8 @@ mod tests {
         let down = needs(&status, 2, &[1, 2]).unwrap();
         assert!(down.contains("1 would be left") && down.contains("broker 3 is down"), "{down}");
         let behind = needs(&led_by_1(10, 7), 2, &[1, 2, 3]).unwrap();
-        assert!(behind.contains("broker 3 lacks 3 entries"), "{behind}");
-        // It stops what does not count anyway.
+        assert!(behind.contains("broker 3 lags by 3 entries"), "{behind}");
+        // Stopping a replica that is already down and lagging is safe.
         assert_eq!(needs(&led_by_1(10, 7), 3, &[1, 2]), None);
     }
 
@@ -267,7 +278,7 @@ mod tests {
         let mut status = led_by_1(10, 10);
         status.silent.insert(node(3), ASKED);
         let silent = needs(&status, 2, &[1, 2, 3]).unwrap();
-        assert!(silent.contains("on broker 3 does not answer"), "{silent}");
+        assert!(silent.contains("on broker 3 does not respond"), "{silent}");
     }
 
     #[test]

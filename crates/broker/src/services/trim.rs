@@ -30,7 +30,12 @@ impl Api {
             let cluster = &cluster;
             async move {
                 let trimmed = timeout_at(deadline, self.trimmed(cluster, item)).await;
-                let late = || Error::new(ErrorCode::RequestTimedOut, "the log start is not known");
+                let late = || {
+                    Error::new(
+                        ErrorCode::RequestTimedOut,
+                        "the trim timed out and may or may not have taken effect",
+                    )
+                };
                 let trimmed = trimmed.unwrap_or_else(|_| Err(late().with_maybe_written(true)));
                 let start = trimmed.map(Offset::to_wire);
                 let result = Some(start.map_or_else(Trimmed::Error, Trimmed::LogStart));
@@ -41,7 +46,7 @@ impl Api {
         Ok(TrimPartitionsResponse { results })
     }
 
-    /// The log start after it, which may be higher: it never goes back.
+    /// Returns the new log start. It never moves back, so it may be above the requested offset.
     async fn trimmed(&self, cluster: &Cluster, item: &TrimPartitionsItem) -> Result<Offset, Error> {
         self.allow(Operation::Delete, Resource::Topic(&item.topic))?;
         let group = cluster.find_fresh(&item.topic, item.partition, "").await?;
@@ -52,12 +57,15 @@ impl Api {
         let before = partition.now().progress;
         let to = match item.before_offset {
             ALL => before.high_watermark,
-            offset => Offset::from_wire(offset)
-                .ok_or_else(|| invalid(format!("before_offset is {offset}, below {ALL}")))?,
+            offset => Offset::from_wire(offset).ok_or_else(|| {
+                invalid(format!(
+                    "before_offset is {offset}, but must be an offset, or {ALL} for all records"
+                ))
+            })?,
         };
         if to > before.high_watermark {
             let message = format!(
-                "{name}/{number} ends at offset {}, nothing before {to} can be deleted",
+                "cannot trim to offset {to}: {name}/{number} ends at offset {}",
                 before.high_watermark
             );
             return Err(Error::new(ErrorCode::OffsetOutOfRange, message));

@@ -1,4 +1,4 @@
-//! An ordered map of bytes: the seam in front of sled.
+//! An ordered map of bytes. The trait lets simulations replace sled with an in-memory map.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,41 +15,42 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 
 /// An ordered map of bytes.
 pub trait Map: Send + Sync + fmt::Debug {
-    /// The value under `key`.
+    /// Returns the value of `key`.
     ///
     /// # Errors
-    /// The map is damaged or its disk failed.
+    /// Fails if the map is corrupt or the disk fails.
     fn find(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
 
-    /// Up to `count` pairs behind `after` whose keys begin with `prefix`, in order.
+    /// Returns up to `count` pairs, in key order, whose keys start with `prefix` and sort after
+    /// `after`.
     ///
     /// # Errors
-    /// The map is damaged or its disk failed.
+    /// Fails if the map is corrupt or the disk fails.
     fn page(&self, prefix: &[u8], after: &[u8], count: usize) -> io::Result<Vec<Pair>>;
 
-    /// Makes all the changes, or none.
+    /// Applies the changes atomically.
     ///
     /// # Errors
-    /// The map is damaged or its disk failed.
+    /// Fails if the map is corrupt or the disk fails.
     fn apply(&self, changes: Vec<Put>) -> io::Result<()>;
 }
 
-/// Opens maps.
+/// Opens the [`Map`] that is stored in a directory.
 pub trait OpenMap: Send + Sync + fmt::Debug + 'static {
-    /// Opens the map in `dir`, or makes an empty one.
+    /// Opens the map in `dir`, or creates an empty one.
     ///
     /// # Errors
-    /// It is damaged: [`OpenMap::set_aside`] makes room.
+    /// Fails if the map is corrupt. Call [`OpenMap::set_aside`] and open it again.
     fn open(&self, dir: &Path) -> io::Result<Arc<dyn Map>>;
 
-    /// Moves what is in `dir` out of the way. Only the last such is kept, for a person to look at.
+    /// Moves `dir` aside for later inspection, replacing any copy that was set aside before.
     ///
     /// # Errors
-    /// The disk failed.
+    /// Fails if the disk fails.
     fn set_aside(&self, dir: &Path) -> io::Result<()>;
 }
 
-/// A map in memory: for simulations, and for a broker whose disk keeps none.
+/// An in-memory map, used in simulations and while the map on disk is unavailable.
 #[derive(Debug, Default)]
 pub struct MemoryMap(RwLock<BTreeMap<Vec<u8>, Vec<u8>>>);
 
@@ -60,7 +61,7 @@ impl Map for MemoryMap {
 
     fn page(&self, prefix: &[u8], after: &[u8], count: usize) -> io::Result<Vec<Pair>> {
         let from = Bound::Excluded(after.max(prefix).to_vec());
-        // A prefix is no key of ours, so excluding it loses nothing.
+        // No key equals a bare prefix, so the exclusive bound skips nothing.
         let map = self.0.read().unwrap_or_else(PoisonError::into_inner);
         Ok(map
             .range((from, Bound::Unbounded))

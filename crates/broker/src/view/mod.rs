@@ -1,13 +1,14 @@
-//! The view that every describe and list call reads: the metadata, written behind to a [`Map`].
+//! The metadata view: a copy of the cluster metadata in a [`Map`], which describe and list calls
+//! read. A background task updates it after each metadata change.
 //!
 //! ```text
-//! meta               format u32 | term u64 | index u64: what is in the map, as of which entry
+//! meta               format u32 | term u64 | index u64: the last log entry in the map
 //! cluster            the cluster's id, as text
-//! broker/<id u32>    tidelog.v1.Broker, without what only the answering broker knows
+//! broker/<id u32>    tidelog.v1.Broker, without the fields that the responding broker fills in
 //! topic/<name>       tidelog.v1.TopicDescription, likewise, with all its configs
 //! ```
-//! All of it can be made again from the metadata machine, and is whenever it does not fit: the map
-//! does not open, or is of another entry than the machine is at when the broker starts.
+//! The view is derived from the metadata state machine. It is rebuilt if the map cannot be opened
+//! or read, or if at startup it reflects a different log entry than the state machine does.
 
 mod map;
 mod rows;
@@ -38,23 +39,23 @@ const CLUSTER: &[u8] = b"cluster";
 const BROKERS: &[u8] = b"broker/";
 const TOPICS: &[u8] = b"topic/";
 
-/// Most changes written at a time.
+/// The maximum number of changes in one write to the map.
 const CHANGES_PER_WRITE: usize = 1_000;
 
-/// The view. Clones share it.
+/// A handle to the metadata view. Clones share the same view.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     map: Arc<RwLock<Arc<dyn Map>>>,
     env: Environment,
     applied: watch::Receiver<Option<LogPosition>>,
-    /// What the view is of.
+    /// The metadata state machine that the view copies.
     machine: watch::Receiver<Arc<Machine>>,
-    /// Told when the map cannot be read.
+    /// Notifies the writer that the map cannot be read.
     damaged: Arc<Notify>,
 }
 
 impl View {
-    /// Opens the view and keeps it up with `machine` until that ends.
+    /// Opens the view and spawns a task that updates it until `machine` closes.
     pub(crate) async fn open(
         env: Environment,
         dir: PathBuf,
@@ -64,7 +65,7 @@ impl View {
         let at = dir.clone();
         let map = env.blocking(move || open_or_rebuild(&*maps, &at)).await?;
         let map = map.unwrap_or_else(|err| {
-            warn!(%err, "view does not open, it is kept in memory until it does");
+            warn!(%err, "cannot open the metadata view; keeping it in memory for now");
             Arc::new(MemoryMap::default())
         });
         let map = Arc::new(RwLock::new(map));
@@ -76,26 +77,26 @@ impl View {
         Ok(view)
     }
 
-    /// Waits until the entry at `index` shows.
+    /// Waits until the view includes the log entry at `index`.
     pub(crate) async fn reach(&self, index: LogIndex) {
         let shows = |applied: &Option<LogPosition>| applied.is_some_and(|at| at.index >= index);
-        // The writer ends with the broker; nobody is left to be answered then.
+        // The writer stops only when the broker does, and then no response is needed.
         let _ = self.applied.clone().wait_for(shows).await;
     }
 
-    /// The cluster's id; `None` before it has formed.
+    /// The cluster's id, or `None` before the cluster is bootstrapped.
     pub(crate) async fn cluster(&self) -> io::Result<Option<String>> {
         let found = self.read(|map| map.find(CLUSTER)).await?;
         found.map(|id| String::from_utf8(id).map_err(damaged)).transpose()
     }
 
-    /// The brokers, by id.
+    /// All brokers, ordered by id.
     pub(crate) async fn brokers(&self) -> io::Result<Vec<v1::Broker>> {
         let page = self.read(|map| map.page(BROKERS, b"", usize::MAX)).await?;
         page.iter().map(|(_, row)| v1::Broker::decode(&row[..]).map_err(damaged)).collect()
     }
 
-    /// The topics of these names.
+    /// Looks up topics by name. An unknown name yields `None`.
     pub(crate) async fn topics(
         &self,
         names: Vec<String>,
@@ -107,7 +108,7 @@ impl View {
         found.into_iter().map(|row| row.map(|row| decode_topic(&row)).transpose()).collect()
     }
 
-    /// Up to `count` topics behind the name `after`, in the order of their names.
+    /// Up to `count` topics whose names sort after `after`, in name order.
     pub(crate) async fn page(
         &self,
         after: String,
@@ -117,7 +118,7 @@ impl View {
         self.read(page).await?.iter().map(|(_, row)| decode_topic(row)).collect()
     }
 
-    /// Reads the map; when that fails, what should be in it.
+    /// Reads the map. If that fails, triggers a rebuild and serves the read from the state machine.
     async fn read<T: Send + 'static>(
         &self,
         read: impl Fn(&dyn Map) -> io::Result<T> + Clone + Send + 'static,
@@ -127,7 +128,7 @@ impl View {
         match self.env.blocking(move || from_map(&*map)).await.and_then(|found| found) {
             Ok(found) => Ok(found),
             Err(err) => {
-                warn!(%err, "view cannot be read, it is made anew");
+                warn!(%err, "cannot read the metadata view; rebuilding it");
                 self.damaged.notify_one();
                 let machine = Arc::clone(&self.machine.borrow());
                 self.env.blocking(move || read(&in_memory(&machine)?)).await?
@@ -136,7 +137,7 @@ impl View {
     }
 }
 
-/// All rows of a machine.
+/// Builds an in-memory map with all the rows of a state machine.
 fn in_memory(machine: &Arc<Machine>) -> io::Result<MemoryMap> {
     let map = MemoryMap::default();
     map.apply(rows::changes(&Arc::default(), machine))?;
@@ -155,14 +156,14 @@ fn open_or_rebuild(maps: &dyn OpenMap, dir: &std::path::Path) -> io::Result<Arc<
     match maps.open(dir) {
         Ok(map) => Ok(map),
         Err(err) => {
-            warn!(%err, "view does not open, it is moved aside and made anew");
+            warn!(%err, "cannot open the metadata view; moving it aside and rebuilding it");
             maps.set_aside(dir)?;
             maps.open(dir)
         }
     }
 }
 
-/// The entry that the map is of; `None` when it is empty or not of this format.
+/// The last log entry in the map, or `None` if the map is empty or has another format.
 fn entry_of(map: &dyn Map) -> io::Result<Option<LogPosition>> {
     let Some(meta) = map.find(META)? else { return Ok(None) };
     let Ok(meta) = <[u8; 20]>::try_from(&meta[..]) else { return Ok(None) };
@@ -179,16 +180,16 @@ fn meta(applied: LogPosition) -> Vec<u8> {
     meta
 }
 
-/// Pause before another try to write what could not be written: the disk may have been full.
+/// The delay before retrying a failed write, for example on a full disk.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// Writes the machine behind.
+/// The background task that copies state machine changes to the map.
 struct Writer {
     view: View,
     dir: PathBuf,
-    /// What the map holds.
+    /// The state that the map currently reflects.
     written: Arc<Machine>,
-    /// Whether the map could not be read, and another one must take its place.
+    /// Whether a read failed, so that the map must be replaced.
     is_damaged: bool,
     sender: watch::Sender<Option<LogPosition>>,
 }
@@ -206,7 +207,7 @@ impl Writer {
             if let Err(err) = written {
                 self.written = Arc::default();
                 if !failed_before {
-                    warn!(%err, "view was not written, it is kept in memory until it can be");
+                    warn!(%err, "cannot write the metadata view; keeping it in memory for now");
                     continue;
                 }
             }
@@ -233,19 +234,19 @@ impl Writer {
                 let rest = changes.split_off(CHANGES_PER_WRITE);
                 to.apply(std::mem::replace(&mut changes, rest))?;
             }
-            // With the last part: a map that was cut short in between is not of any entry.
+            // Write the log position last, so that an interrupted update never looks complete.
             changes.extend(after.applied().map(|applied| (META.to_vec(), Some(meta(applied)))));
             to.apply(changes)
         };
         self.view.env.blocking(write).await??;
-        // It was this one already, or in memory.
+        // The previous map is either this one or in memory, so dropping it does not block.
         drop(self.show(map, &next));
         self.written = next;
         Ok(())
     }
 
-    /// The map to write to: the one that is shown, when it is of the machine's very entry, or an empty one, which is not
-    /// shown before it is whole.
+    /// Returns the map to write to. That is the current map if it is at the state machine's log
+    /// entry. Otherwise it is a new empty map, which readers do not see until it is complete.
     async fn begin(&mut self, machine: &Arc<Machine>) -> io::Result<Arc<dyn Map>> {
         let map = self.shown();
         let held = self.view.env.blocking(move || entry_of(&*map)).await.and_then(|held| held);
@@ -255,15 +256,16 @@ impl Writer {
             return Ok(self.shown());
         }
         if !matches!(held, Ok(None)) {
-            info!(?held, applied = ?machine.applied(), "view is of another entry, it is made anew");
+            info!(?held, applied = ?machine.applied(), "the metadata view is out of date or corrupt; rebuilding it");
         }
-        // The disk may be full for long. It takes the place of the map on disk, which must be closed before it is moved.
+        // Serve reads from memory meanwhile: the disk may stay full for a long time, and the map on
+        // disk must be closed before it is moved.
         let rows = Arc::clone(machine);
         let rows = self.view.env.blocking(move || in_memory(&rows)).await??;
         let old = self.show(Arc::new(rows), machine);
         let (maps, dir) = (Arc::clone(&self.view.env.maps), self.dir.clone());
         let fresh = move || {
-            // That writes what it still has, and takes as long as the disk does.
+            // Dropping the map flushes it, so do that on the blocking thread.
             drop(old);
             maps.set_aside(&dir)?;
             maps.open(&dir)
@@ -275,12 +277,12 @@ impl Writer {
         Arc::clone(&self.view.map.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Shows a map that is of this machine; gives the one before.
+    /// Makes `map`, which reflects `machine`, visible to readers. Returns the previous map.
     fn show(&self, map: Arc<dyn Map>, machine: &Machine) -> Arc<dyn Map> {
         let mut shown = self.view.map.write().unwrap_or_else(PoisonError::into_inner);
         let old = std::mem::replace(&mut *shown, map);
         drop(shown);
-        // The view may lag behind nobody.
+        // Wake the callers of `reach` only now that readers see the new map.
         self.sender.send_replace(machine.applied());
         old
     }

@@ -1,4 +1,4 @@
-//! The metadata machine as rows of the view.
+//! Converts the metadata state machine into rows of the view.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ fn broker_key(broker: &Broker) -> Vec<u8> {
     [BROKERS, &broker.id.0.to_be_bytes()].concat()
 }
 
-/// What turns the rows of `before` into those of `after`.
+/// The changes that turn the rows of `before` into those of `after`.
 pub(super) fn changes(before: &Arc<Machine>, after: &Arc<Machine>) -> Vec<Put> {
     let mut changes = Vec::new();
     if before.cluster() != after.cluster() {
@@ -30,11 +30,11 @@ pub(super) fn changes(before: &Arc<Machine>, after: &Arc<Machine>) -> Vec<Put> {
     for broker in before.brokers().filter(|broker| after.broker(broker.id).is_none()) {
         changes.push((broker_key(broker), None));
     }
-    // The cluster's configs show in every topic.
+    // Every topic's row includes the cluster defaults, so a change to them rewrites all topics.
     let configs = |machine: &Machine| machine.describe_configs(ConfigScope::Cluster);
     let all = configs(before) != configs(after);
     let same = |topic: &&Topic| !all && before.topic_by_name(topic.name.as_str()) == Some(*topic);
-    // The cluster's own topics hold nothing that a client could read.
+    // Hide internal topics, which clients cannot read.
     let public = |topic: &&Topic| !topic.id.is_internal();
     for topic in after.live_topics().filter(public).filter(|topic| !same(topic)) {
         let row = describe_topic(after, topic).encode_to_vec();
@@ -67,7 +67,7 @@ fn describe_broker(broker: &Broker) -> v1::Broker {
     }
 }
 
-/// Brokers of the target that do not vote yet; one that came back with an empty disk is among them.
+/// The assigned brokers that are not voters yet, including any that restarted with an empty disk.
 fn joining(machine: &Machine, partition: &tidelog_state::metadata::Partition) -> Vec<u32> {
     let target = machine.target_nodes(partition).into_iter();
     target.filter(|node| !partition.voters.contains(node)).map(|node| node.broker.0).collect()

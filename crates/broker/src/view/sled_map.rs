@@ -1,7 +1,7 @@
-//! sled as a [`Map`]; no other file names it.
+//! Implements [`Map`] with sled. No other file uses sled directly.
 //!
-//! Nothing in it is the only copy of anything: sled 0.34 does not flush to the device and has failed
-//! to open after an abrupt stop, so whatever is wrong with it, it is moved aside and written anew.
+//! sled 0.34 does not flush to the device and has failed to open after a crash. It therefore holds
+//! only derived data, and after any failure it is moved aside and rebuilt.
 
 use std::fs;
 use std::io;
@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use super::map::{Map, OpenMap, Pair, Put};
 
-/// Memory for pages. The view is small, and its hot part is a fraction of it.
+/// The size of sled's page cache. The view is small, and only a fraction of it is read often.
 const CACHE_BYTES: u64 = 4 << 20;
 
-/// Pause between sled's own writes. A crash loses that much, which is rebuilt.
+/// The interval between sled's flushes. Changes lost in a crash are rebuilt from the metadata.
 const FLUSH_EVERY_MS: u64 = 1_000;
 
 /// Opens sled databases.
@@ -31,10 +31,11 @@ impl OpenMap for SledMaps {
             .mode(sled::Mode::LowSpace)
             .cache_capacity(CACHE_BYTES)
             .flush_every_ms(Some(FLUSH_EVERY_MS));
-        // It has panicked on files that it could not read (sled#1533).
+        // sled can panic on files that it cannot read (sled#1533).
         let open = std::panic::AssertUnwindSafe(move || config.open());
         let opened = std::panic::catch_unwind(open);
-        let opened = opened.map_err(|_| io::Error::other("sled panicked while it opened"))?;
+        let opened =
+            opened.map_err(|_| io::Error::other("sled panicked while opening the database"))?;
         Ok(Arc::new(SledMap(opened?)))
     }
 

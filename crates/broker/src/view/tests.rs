@@ -1,4 +1,4 @@
-//! The view follows the machine, and comes back after any loss.
+//! Tests that the view follows the state machine and is rebuilt after loss or corruption.
 
 use tidelog_log::disk::OsDisk;
 use tidelog_log::flusher::InlineFlusher;
@@ -82,11 +82,11 @@ async fn check(maps: Arc<dyn OpenMap>, prepare: impl Fn(&std::path::Path)) {
     }
     assert_eq!(names(&view).await, ["payments"]);
     drop((sender, view));
-    // The writer holds the map until it has seen the end.
+    // Let the writer notice the closed channel and drop the map.
     tokio::task::yield_now().await;
 
     prepare(&at);
-    // Behind what was written, then at it, then one entry further.
+    // Reopen with a state machine that is behind the map, ahead of it, and at the same entry.
     for length in [2, 3, 4, 4] {
         let (sender, receiver) = watch::channel(machine(&script[..length]));
         let view = View::open(environment(Arc::clone(&maps)), at.clone(), receiver).await.unwrap();
@@ -139,7 +139,7 @@ async fn a_damaged_view_loses_nothing() {
     check(Arc::new(SledMaps), overwrite).await;
 }
 
-/// Maps on a disk that has no room as long as this is set.
+/// Opens maps whose writes fail with a full disk while the flag is set.
 #[derive(Debug, Default)]
 struct Full(Arc<AtomicBool>);
 
@@ -196,7 +196,7 @@ async fn a_full_disk_hides_nothing_and_is_written_to_as_soon_as_it_has_room() {
     assert_eq!(names(&view).await, all);
 }
 
-/// A map some of whose rows cannot be read.
+/// A map whose range reads fail.
 #[derive(Debug)]
 struct Rotten(MemoryMap);
 
@@ -214,7 +214,7 @@ impl Map for Rotten {
     }
 }
 
-/// The first map that it opens is damaged.
+/// Opens a corrupt map the first time, and healthy maps afterwards.
 #[derive(Debug, Default)]
 struct FirstRotten(AtomicBool);
 
@@ -247,6 +247,6 @@ async fn damage_that_only_a_reader_meets_is_answered_for_and_mended() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), is_whole).await.expect("it is made anew");
+    tokio::time::timeout(Duration::from_secs(10), is_whole).await.expect("the view is rebuilt");
     assert_eq!(names(&view).await, ["payments"]);
 }

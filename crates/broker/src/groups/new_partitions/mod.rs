@@ -111,7 +111,7 @@ pub(super) async fn store(
         let stored = timeout(STORE_TIMEOUT, led.coordinator.propose(&command)).await;
         let outcome = stored.unwrap_or(Err(CommandError::Unknown))?;
         if matches!(outcome, Outcome::Committed(results) if results.iter().any(Result::is_err)) {
-            // A member joined first, so the commit was refused. The caller's retry uses a seek.
+            // A member joined first, so the commit was rejected. The caller's retry uses a seek.
             return Err(CommandError::Unknown);
         }
         for starts in chunk.chunk_by(|a, b| a.topic == b.topic) {

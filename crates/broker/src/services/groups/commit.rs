@@ -1,4 +1,5 @@
-//! Commits, and seeks of whole groups: both set offsets, within what a partition holds.
+//! `CommitOffsets` and `SeekGroup` (an offset reset). Both store a consumer group's offsets, after
+//! checking them against each partition's high watermark.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,7 @@ use crate::access::Operation;
 use crate::groups::{Led, new_partitions};
 use crate::limits;
 
-/// Partitions whose ends are looked up at a time.
+/// The maximum number of concurrent high watermark lookups.
 const AT_A_TIME: usize = 32;
 
 impl Call for CommitOffsetsRequest {
@@ -70,7 +71,7 @@ impl Call for CommitOffsetsRequest {
         let result = |result| CommitOffsetsResult {
             result: Some(match result {
                 Ok(Set::Committed(committed)) => Kept::Committed(committed),
-                Ok(Set::Sought(_)) => unreachable!("a commit is answered with commits"),
+                Ok(Set::Sought(_)) => unreachable!("a commit returns committed offsets"),
                 Err(error) => Kept::Error(error),
             }),
         };
@@ -121,7 +122,8 @@ impl Call for SeekGroupRequest {
         group: &GroupName,
     ) -> Result<SeekGroupResponse, Error> {
         at_most(self.targets.len(), limits::GROUP_OFFSETS_MAX, "offsets")?;
-        let token = self.seek_id.parse::<TopicId>().map_err(|_| invalid("seek_id is no UUID"))?;
+        let token =
+            self.seek_id.parse::<TopicId>().map_err(|_| invalid("seek_id must be a UUID"))?;
         let mut checked = check_all(api, led, self.targets.iter().map(Target::of_seek)).await;
         wait_for_all(&mut checked);
         let started = start_other_new_partitions(api, led, group, &checked).await;
@@ -136,7 +138,7 @@ impl Call for SeekGroupRequest {
         let result = |result| SeekGroupResult {
             result: Some(match result {
                 Ok(Set::Sought(before)) => Sought::Before(before),
-                Ok(Set::Committed(_)) => unreachable!("a seek is answered with what was before"),
+                Ok(Set::Committed(_)) => unreachable!("a seek returns the previous offsets"),
                 Err(error) => Sought::Error(error),
             }),
         };
@@ -186,13 +188,13 @@ fn log_seek(group: &GroupName, targets: &[SeekTarget], results: &[Result<Set, Er
     }
 }
 
-/// What became of an offset.
+/// The result of storing one offset: the committed offset, or the offset before a reset.
 enum Set {
     Committed(CommittedOffset),
     Sought(CommittedOffset),
 }
 
-/// An offset that a request names.
+/// One offset of a commit or seek request.
 struct Target<'a> {
     topic: &'a str,
     topic_id: &'a str,
@@ -219,12 +221,12 @@ impl<'a> Target<'a> {
         Self { topic, topic_id: "", partition, offset, leader_epoch: None, metadata: "" }
     }
 
-    /// The change, if the partition exists and holds so much.
+    /// Checks that the partition exists and that the offset is not beyond its high watermark.
     async fn check(self, api: &Api, led: &Led) -> Result<OffsetChange, Error> {
         let at = led.cluster.find_fresh(self.topic, self.partition, self.topic_id).await?;
         let out_of_range = |message| Error::new(ErrorCode::OffsetOutOfRange, message);
         let offset = Offset::from_wire(self.offset).ok_or_else(|| {
-            out_of_range(format!("offset is {}, the first one is 0", self.offset))
+            out_of_range(format!("offset is {}, but must not be negative", self.offset))
         })?;
         if self.metadata.len() > OFFSET_METADATA_BYTES_MAX {
             let bytes = self.metadata.len();
@@ -233,7 +235,8 @@ impl<'a> Target<'a> {
             );
             return Err(Error::new(ErrorCode::InvalidCommitOffsetSize, message));
         }
-        // A replica here knows a lower bound of the end, which is enough most of the time.
+        // A local replica gives a lower bound of the high watermark, which usually avoids asking
+        // the leader.
         let here = led.cluster.hosted.find(at);
         let known =
             here.and_then(|replica| Some(replica.partition()?.progress().borrow().high_watermark));
@@ -241,7 +244,7 @@ impl<'a> Target<'a> {
             let end = high_watermark(api, &led.cluster, self.topic, at).await?;
             if offset > end {
                 let message = format!(
-                    "offset {offset} lies beyond the end {end} of {}/{}",
+                    "offset {offset} is beyond the end offset {end} of {}/{}",
                     self.topic, self.partition
                 );
                 return Err(out_of_range(message));
@@ -271,8 +274,8 @@ async fn check_all<'a>(
     checked
 }
 
-/// Refuses all for now when one cannot be checked yet. A seek is carried out once: what it left out, another try of it
-/// could not make up for.
+/// Fails every offset with a retriable error if any offset could not be checked yet. A seek id is
+/// applied only once, so a retry could not add the partitions that the first attempt left out.
 fn wait_for_all(checked: &mut [Checked]) {
     let late = checked.iter().find_map(|it| it.as_ref().err().filter(|error| error.retriable));
     if let Some(late) = late.cloned() {
@@ -280,7 +283,7 @@ fn wait_for_all(checked: &mut [Checked]) {
     }
 }
 
-/// Proposes all offsets that are valid together, and answers each target in order.
+/// Proposes all valid offsets in one command, and returns one result per target, in order.
 async fn set(
     led: &Led,
     checked: Vec<Checked>,
@@ -304,7 +307,7 @@ async fn set(
         Outcome::Sought(before) if before.len() != count => {
             let other = || {
                 let message =
-                    "seek_id has served for other partitions, which were sought: take another one";
+                    "seek_id was already used to reset other partitions: use a new seek_id";
                 Error { maybe_written: true, ..invalid(message) }
             };
             (0..count).map(|_| Err(other())).collect()
@@ -314,23 +317,24 @@ async fn set(
             let before = before.iter().map(|before| before.as_ref().map_or_else(none, spell_out));
             before.map(|before| Ok(Set::Sought(before))).collect()
         }
-        Outcome::Done => unreachable!("offsets are answered one by one"),
+        Outcome::Done => unreachable!("commits and seeks return one result per offset"),
     }
     .into_iter();
     let answer = |change: Checked| match change {
-        Ok(_) => done.next().expect("each valid offset is answered"),
+        Ok(_) => done.next().expect("each valid offset has a result"),
         Err(error) => Err(error),
     };
     Ok(checked.into_iter().map(answer).collect())
 }
 
-/// One command names each partition once: which of two offsets should hold is not for us to say.
+/// Rejects repeated partitions, because it is ambiguous which of two offsets should win.
 fn refuse_repeats(checked: &mut [Checked]) {
     let mut seen = BTreeSet::new();
     for change in checked {
         let Ok(OffsetChange { topic, name, partition, .. }) = change else { continue };
         if !seen.insert((*topic, *partition)) {
-            *change = Err(invalid(format!("{name}/{partition} is named twice")));
+            *change =
+                Err(invalid(format!("partition {name}/{partition} is named twice in the request")));
         }
     }
 }

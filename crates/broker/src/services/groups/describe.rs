@@ -1,4 +1,4 @@
-//! Listing, describing and deleting groups.
+//! Lists, describes and deletes consumer groups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,13 +28,14 @@ use crate::environment::ListenerName;
 use crate::groups::{Led, coordinators, new_partitions};
 use crate::limits;
 
-/// How long another broker may take to list what it leads.
+/// How long another broker may take to list the groups that it coordinates.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Pause before a coordinator without a leader is looked for again.
+/// The delay before retrying when a coordinator has no reachable leader.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// All groups of the cluster; for another broker, those of the coordinators that are led here.
+/// Lists all consumer groups. If the caller is another broker, lists only the groups whose
+/// coordinators this broker leads.
 pub(super) async fn list(api: &Api) -> Result<ListGroupsResponse, Error> {
     api.allow(Operation::Describe, Resource::Cluster)?;
     let cluster = api.core.cluster()?;
@@ -73,7 +74,7 @@ async fn list_once(cluster: &Arc<Cluster>) -> Result<BTreeMap<String, GroupListi
         let leader = cluster.leader_of(id).map(|(leader, _)| leader);
         let leader = leader.filter(|leader| *leader != cluster.me);
         let unavailable = || {
-            let message = format!("coordinator {number} has no leader");
+            let message = format!("group coordinator {number} has no leader");
             Error::new(ErrorCode::CoordinatorNotAvailable, message)
         };
         elsewhere.entry(leader.ok_or_else(unavailable)?.broker).or_default().push(number);
@@ -85,14 +86,14 @@ async fn list_once(cluster: &Arc<Cluster>) -> Result<BTreeMap<String, GroupListi
     Ok(groups)
 }
 
-/// The groups of the coordinators `wanted`, which `broker` leads as far as is known here.
+/// Asks `broker` for its groups. Fails unless it leads all the coordinators in `wanted`.
 async fn list_there(
     cluster: &Cluster,
     broker: BrokerId,
     wanted: Vec<u32>,
 ) -> Result<Vec<GroupListing>, Error> {
     let unavailable = |reason: String| {
-        let message = format!("broker {broker}, which leads coordinators: {reason}");
+        let message = format!("cannot list the groups that broker {broker} coordinates: {reason}");
         Error::new(ErrorCode::CoordinatorNotAvailable, message)
     };
     let address = cluster.address(broker, ListenerName::Internal);
@@ -101,7 +102,7 @@ async fn list_there(
     let mut client =
         GroupServiceClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
     let listed = timeout(LIST_TIMEOUT, client.list_groups(ListGroupsRequest {})).await;
-    let listed = listed.map_err(|_| unavailable("no answer in time".to_owned()))?;
+    let listed = listed.map_err(|_| unavailable("the request timed out".to_owned()))?;
     let listed = listed.map_err(|status| unavailable(status.message().to_owned()))?;
     let ListGroupsResponse { groups, led } = listed.into_inner();
     match wanted.into_iter().find(|number| !led.contains(number)) {
@@ -145,7 +146,8 @@ impl Call for DescribeGroupRequest {
         let confirmed = led.coordinator.linearize().await;
         confirmed.map_err(|err| command_error(led, group, err))?;
         let known = led.coordinator.group(group.as_str()).ok_or_else(|| no_group(group))?;
-        // The caller may have reached another broker, so the address is the clients'.
+        // The call may have been forwarded, so name the client listener instead of the one that
+        // received it.
         let coordinator = led.cluster.hint(led.coordinator.id(), ListenerName::Client);
         Ok(DescribeGroupResponse {
             group_id: group.to_string(),

@@ -1,4 +1,5 @@
-//! Heartbeats: joining, acknowledging, and waiting for news; and leaving.
+//! `Heartbeat` and `LeaveGroup`. As in KIP-848, a member uses heartbeats to join, to acknowledge
+//! revoked partitions and to receive its assignment.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,19 +27,19 @@ use crate::access::Operation;
 use crate::groups::{Led, check_pattern, new_partitions, not_coordinator, resolve};
 use crate::limits;
 
-/// Silence after which a membership ends, where the member names none.
+/// The session timeout of a member that does not set one.
 const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
-/// How long giving up may take, where the member names nothing.
+/// How long a member may take to release revoked partitions, unless it sets its own timeout.
 const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
-/// How long the metadata may take to catch up before a new leader looks at the topics.
+/// How long a new coordinator leader waits for current metadata before it resolves topics.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a new subscription waits for the latest metadata. It fits into the shortest heartbeat.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Bounds of both.
+/// The bounds of the session timeout and the rebalance timeout.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
 
@@ -48,7 +49,7 @@ impl Call for HeartbeatRequest {
     const OPERATION: Operation = Operation::Read;
 
     fn without_coordinators(&self) -> Option<Result<HeartbeatResponse, Error>> {
-        // Only who joins makes a group.
+        // Only a join creates a group, so other heartbeats do not create the coordinators.
         self.subscription.is_none().then(|| {
             // The error quotes the member id, so reject control characters first.
             let member = member_id(&self.member_id)?;
@@ -95,7 +96,7 @@ impl Call for HeartbeatRequest {
     }
 }
 
-/// Waits until the member has to hear of something, or for `wait`.
+/// Responds when the member's assignment revision differs from `revision`, or after `wait`.
 async fn news(
     api: &Api,
     led: &Led,
@@ -110,7 +111,8 @@ async fn news(
     let mut until = None;
     loop {
         changes.borrow_and_update();
-        // The group is let go before the wait: whoever holds it while it changes holds a copy of it.
+        // Drop the group before waiting: applying a command copies the group if a reader still
+        // holds it.
         let deadline = {
             let known = led.coordinator.group(group.as_str());
             let found =
@@ -118,7 +120,8 @@ async fn news(
             let Some((known, found)) = found else {
                 return Err(no_member(group, member, known.as_deref()));
             };
-            // A long wait must leave room for the next sign of life.
+            // Respond early enough for the member to send its next heartbeat within the session
+            // timeout.
             let wait = wait.min(found.session_timeout / 2);
             let deadline = *until.get_or_insert_with(|| Instant::now() + wait);
             if found.revision != revision || Instant::now() >= deadline || *stopping.borrow() {
@@ -133,11 +136,12 @@ async fn news(
                 changed.map_err(|_| not_coordinator(&led.cluster, group))?;
             }
             lost = leadership.wait_for(lost) => {
-                // An error says that the replica is gone: that is no leader either.
+                // A closed channel means that the replica was removed, so this broker no longer
+                // leads either.
                 drop(lost);
                 return Err(not_coordinator(&led.cluster, group));
             }
-            // An error says that the broker is gone, which the next round answers.
+            // The next iteration responds at once if the broker is stopping.
             _ = stopping.changed() => {}
             () = sleep_until(deadline) => {}
         }
@@ -167,7 +171,7 @@ fn answer(group: &Group, member: &Member) -> HeartbeatResponse {
     }
 }
 
-/// A committed offset on the wire.
+/// Converts a committed offset to its protobuf message.
 pub(super) fn spell_out(committed: &Committed) -> CommittedOffset {
     CommittedOffset {
         offset: committed.offset.to_wire(),
@@ -177,21 +181,24 @@ pub(super) fn spell_out(committed: &Committed) -> CommittedOffset {
     }
 }
 
-/// What somebody is told who is no member: whoever was replaced must not come back and replace in turn.
+/// The error for an unknown member. A static member that was replaced is fenced, so that it does
+/// not rejoin and replace its successor.
 fn no_member(group: &GroupName, member: &MemberId, known: Option<&Group>) -> Error {
     if known.is_some_and(|known| known.successor(member.as_str()).is_some()) {
-        let message = format!("another member has taken the instance of member {member} over");
+        let message =
+            format!("member {member} is fenced: another member joined with the same instance id");
         return Error::new(ErrorCode::FencedInstanceId, message);
     }
     unknown_member(group.as_str(), member.as_str())
 }
 
 fn unknown_member(group: &str, member: &str) -> Error {
-    let message = format!("group {group} has no member {member}: it was expired, or never joined");
+    let message =
+        format!("group {group} has no member {member}: its session expired, or it never joined");
     Error::new(ErrorCode::UnknownMemberId, message)
 }
 
-/// Makes the member one of the group, as it wants to be; a member that is so already is left alone.
+/// Adds the member to the group or updates its subscription. Does nothing if neither has changed.
 async fn join(
     api: &Api,
     led: &Led,
@@ -214,7 +221,7 @@ async fn join(
     }
     let was_member = known.is_some();
     let is_subscribed = before.is_some_and(|before| covers(&before, &join.subscription));
-    // A new leader may know less of the topics than the groups do.
+    // A new leader's metadata may be older than the topics that its groups already know.
     let (id, term) = (led.coordinator.id(), led.leadership.term);
     if !api.core.sessions.has_caught_up(id, term) {
         led.cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await?;
@@ -277,7 +284,7 @@ fn log_join(group: &GroupName, member: &MemberId, wanted: &Wanted, was_member: b
 fn read(member: &MemberId, wanted: &Wanted) -> Result<Join, Error> {
     at_most(wanted.topics.len(), limits::SUBSCRIBED_TOPICS_MAX, "topics")?;
     if wanted.topics.is_empty() && wanted.topic_pattern.is_empty() {
-        return Err(invalid("a subscription names topics or a pattern"));
+        return Err(invalid("a subscription must have at least one topic or a topic pattern"));
     }
     let name = |name: &String| {
         let refused = |err: tidelog_types::InvalidTopicName| {
@@ -315,14 +322,15 @@ fn timeout(ms: u32, default: Duration, what: &str) -> Result<Duration, Error> {
         return Ok(timeout);
     }
     let (least, most) = (TIMEOUT_MIN.as_millis(), TIMEOUT_MAX.as_millis());
-    let message = format!("{what} timeout is {ms} ms, {least} to {most} are allowed");
+    let message = format!("{what} timeout is {ms} ms, but must be from {least} to {most} ms");
     Err(Error::new(ErrorCode::InvalidSessionTimeout, message))
 }
 
-/// Frees what was asked back and is not held any more. What changes nothing is not logged.
+/// Releases the revoked partitions that the member no longer lists as owned. Proposes nothing if
+/// there are none.
 ///
-/// Only a member that has acted on the newest of its assignment says something about it: one that is
-/// late may have been given back meanwhile what it lists as given up.
+/// Ignores a member that is behind the latest assignment revision: a partition that it reports as
+/// released may have been assigned to it again since.
 async fn acknowledge<'a>(
     led: &Led,
     group: &GroupName,
@@ -331,7 +339,7 @@ async fn acknowledge<'a>(
     held: impl Iterator<Item = (&'a str, u32)>,
 ) -> Result<(), Error> {
     let Some(known) = led.coordinator.group(group.as_str()) else { return Ok(()) };
-    // A member that is not there is told so by what follows.
+    // The caller reports an unknown member when it builds the response.
     let Some(found) = known.member(member.as_str()) else { return Ok(()) };
     let held: BTreeSet<(&str, u32)> = held.collect();
     let holds = |(topic, partition): &(TopicId, PartitionId)| {

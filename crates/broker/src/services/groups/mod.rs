@@ -1,4 +1,5 @@
-//! `GroupService`: every broker takes every call and passes it on to the leader of the coordinator.
+//! `GroupService`: any broker accepts a consumer group call and forwards it to the leader of the
+//! group's coordinator.
 
 mod commit;
 mod describe;
@@ -72,31 +73,31 @@ routed! {
     delete_offsets(DeleteOffsetsRequest) -> DeleteOffsetsResponse;
 }
 
-/// A place among the calls of this service.
+/// Takes a permit for a group call, or rejects the call if too many are in progress.
 fn enter(api: &Api) -> Result<Place, Error> {
     let calls = &api.core.counters.group_calls;
     calls.enter(limits::GROUP_CALLS_MAX as u64).ok_or_else(|| {
-        let message = "too many calls of the group service at a time";
+        let message = "too many concurrent consumer group calls: retry later";
         Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
     })
 }
 
-/// The group that a request names.
+/// Validates the group id of a request.
 fn group_name(id: &str) -> Result<GroupName, Error> {
     let refused = |err: InvalidGroupText| Error::new(ErrorCode::InvalidGroupId, err.to_string());
     GroupName::new(id).map_err(refused)
 }
 
-/// The member that a request names.
+/// Validates the member id of a request.
 fn member_id(id: &str) -> Result<MemberId, Error> {
     MemberId::new(id).map_err(|err| invalid(err.to_string()))
 }
 
-/// The wire's error for a command that had no effect, as far as is known.
+/// Converts a failed coordinator command into a protocol error.
 fn command_error(led: &Led, group: &GroupName, err: CommandError) -> Error {
     match err {
         CommandError::Refused(refusal) => Error::new(refusal.code, refusal.message),
-        // Both may be sent again, and to whoever leads next.
+        // In both remaining cases, the command can safely be retried on the next leader.
         CommandError::NotLeader { .. } => not_coordinator(&led.cluster, group),
         _ => not_coordinator(&led.cluster, group).with_maybe_written(true),
     }

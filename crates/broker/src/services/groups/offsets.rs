@@ -1,4 +1,4 @@
-//! Reading and forgetting committed offsets.
+//! Fetches and deletes committed offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::access::Operation;
 use crate::groups::Led;
 use crate::limits;
 
-/// How long the metadata may take to catch up.
+/// How long to wait for this broker's metadata to catch up with the controller.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Call for FetchOffsetsRequest {
@@ -52,7 +52,8 @@ impl Call for FetchOffsetsRequest {
         led: &Led,
         group: &GroupName,
     ) -> Result<FetchOffsetsResponse, Error> {
-        // What was committed before the call is seen by it, whoever led then.
+        // Confirm leadership, so that the response includes all earlier commits, even those of a
+        // previous leader.
         let confirmed = led.coordinator.linearize().await;
         confirmed.map_err(|err| command_error(led, group, err))?;
         let known = led.coordinator.group(group.as_str());
@@ -89,8 +90,8 @@ fn group_offset(
     GroupOffset { topic: asked.topic.clone(), partition: asked.partition, committed }
 }
 
-/// Where the partitions are. What is not known here is asked of the leader of the metadata group, once:
-/// a topic that this broker has not heard of yet must not look as if it did not exist.
+/// Resolves partitions to their Raft groups. If one is unknown, refreshes the metadata once, so
+/// that a newly created topic is not reported as missing.
 async fn places(led: &Led, asked: &[TopicPartition]) -> Result<Vec<Result<GroupId, Error>>, Error> {
     let find = |asked: &TopicPartition| led.cluster.find(&asked.topic, asked.partition, "");
     let found: Vec<_> = asked.iter().map(find).collect();
@@ -101,8 +102,8 @@ async fn places(led: &Led, asked: &[TopicPartition]) -> Result<Vec<Result<GroupI
     Ok(asked.iter().map(find).collect())
 }
 
-/// All offsets of a group, as far as their topics exist: the offsets of a topic that was deleted and
-/// created anew are not those of the new one.
+/// Returns the group's offsets in topics that still exist. A topic that was deleted and re-created
+/// does not inherit the old offsets.
 pub(super) async fn all(led: &Led, group: &Group) -> Result<Vec<GroupOffset>, Error> {
     let machine = led.cluster.machine();
     if group.offsets().any(|((topic, _), _)| machine.topic(*topic).is_none()) {
@@ -142,14 +143,18 @@ impl Call for DeleteOffsetsRequest {
             let at = at?;
             let name = known.topic_name(at.topic);
             if let Some(name) = name.filter(|name| known.subscribes(name)) {
-                let message = format!("a member of group {group} subscribes to topic {name}");
+                let message = format!(
+                    "cannot delete the offsets while a member of group {group} subscribes to \
+                 topic {name}"
+                );
                 return Err(Error::new(ErrorCode::GroupSubscribedToTopic, message));
             }
             forgotten.insert((at.topic, at.partition));
             Ok(())
         };
         let checked: Vec<_> = places(led, &self.partitions).await?.into_iter().map(check).collect();
-        // All together: one by one the last offset would take an empty group with it.
+        // Use one command: deleting the last offset also deletes an empty group, so later commands
+        // would fail.
         let done = if forgotten.is_empty() { Ok(()) } else { forget(led, group, forgotten).await };
         if done.is_ok() {
             log_deletion(group, &self.partitions, &checked);
@@ -179,7 +184,7 @@ fn log_deletion(group: &GroupName, asked: &[TopicPartition], checked: &[Result<(
     }
 }
 
-/// Forgets offsets, all or none.
+/// Deletes the offsets atomically.
 async fn forget(
     led: &Led,
     group: &GroupName,

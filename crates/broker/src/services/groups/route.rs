@@ -1,8 +1,9 @@
-//! The way of a call to the leader of its group's coordinator: carried out here, or passed on.
+//! Routes a consumer group call to the leader of its coordinator: handles it locally or forwards
+//! it.
 //!
-//! Every call may be carried out twice, so it is tried until it is answered or its time is over: an
-//! election on the way costs a pause and no error. A try whose answer was lost may have taken effect
-//! all the same, and whoever is refused after it is told so.
+//! All calls are idempotent, so the broker retries until it gets a response or the deadline passes.
+//! A coordinator election then causes a delay instead of an error. An attempt whose response was
+//! lost may still have taken effect, so any later error has `maybe_written` set.
 
 use std::future::Future;
 use std::time::Duration;
@@ -22,44 +23,45 @@ use crate::environment::ListenerName;
 use crate::groups::{Led, make_coordinators, not_coordinator};
 use crate::limits;
 
-/// Pause before the leader is looked for again.
+/// The delay before looking up the coordinator's leader again.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
-/// How long another broker may take to answer, on top of what the call may wait: one that is frozen
-/// must not use up the whole time.
+/// The timeout of one forwarded attempt, in addition to the call's own wait. It keeps a frozen
+/// broker from using up the whole deadline.
 const TRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A call that a group's coordinator answers.
+/// A request that a consumer group's coordinator handles.
 pub(super) trait Call: Clone + Send + Sync + 'static {
-    /// What it is answered.
+    /// The response to the request.
     type Answer: Send;
 
-    /// What is done to the group.
+    /// The operation that the caller must be authorized to perform on the group.
     const OPERATION: Operation;
 
-    /// What it is answered while there are no coordinators: that there is no such group, as a rule.
-    /// `None` makes them.
+    /// The response if the cluster has no coordinators yet. By default, the group is not found.
+    /// Returning `None` creates the coordinators instead.
     fn without_coordinators(&self) -> Option<Result<Self::Answer, Error>> {
         Some(group_name(self.group_id()).and_then(|group| Err(no_group(&group))))
     }
 
-    /// The group's id.
+    /// The id of the consumer group.
     fn group_id(&self) -> &str;
 
-    /// How long the coordinator may wait before it answers.
+    /// How long the coordinator may hold the call before it responds.
     fn wait(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Done before the call is passed on, once.
+    /// Validates or completes the request. Runs once, before the first attempt.
     fn prepare(&mut self, _api: &Api) -> Result<(), Error> {
         Ok(())
     }
 
-    /// Marks what an answer refuses as possibly done: by an earlier try, whose answer was lost.
+    /// Sets `maybe_written` on the errors in a response, because an earlier attempt may have
+    /// succeeded and lost its response.
     fn cast_doubt(_answer: &mut Self::Answer) {}
 
-    /// Carries it out on the coordinator's leader.
+    /// Handles the call on the coordinator's leader.
     fn here(
         &self,
         api: &Api,
@@ -67,14 +69,14 @@ pub(super) trait Call: Clone + Send + Sync + 'static {
         group: &GroupName,
     ) -> impl Future<Output = Result<Self::Answer, Error>> + Send;
 
-    /// Passes it on.
+    /// Forwards the call to another broker.
     fn there(
         self,
         client: GroupServiceClient<Channel>,
     ) -> impl Future<Output = Result<Response<Self::Answer>, Status>> + Send;
 }
 
-/// Has a call answered, wherever its coordinator is led.
+/// Runs a call on the leader of its group's coordinator, retrying across leader changes.
 pub(super) async fn to_coordinator<C: Call>(api: &Api, mut call: C) -> Result<C::Answer, Error> {
     let group = group_name(call.group_id())?;
     api.allow(C::OPERATION, Resource::Group(group.as_str()))?;
@@ -108,7 +110,7 @@ pub(super) async fn to_coordinator<C: Call>(api: &Api, mut call: C) -> Result<C:
     }
 }
 
-/// Whether nothing was answered by a leader.
+/// Whether the error means that the call did not reach the coordinator's leader.
 fn is_elsewhere(error: &Error) -> bool {
     let code = error.error_code();
     matches!(code, Ok(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
@@ -130,7 +132,7 @@ async fn attempt<C: Call>(
         Some(coordinator) => coordinator,
         None => {
             if let Some(answer) = call.without_coordinators() {
-                // Another broker may have made them just now.
+                // Another broker may have just created the coordinators.
                 cluster.catch_up(deadline).await?;
                 if cluster.coordinator_of(group).is_none() {
                     return answer;
@@ -143,7 +145,8 @@ async fn attempt<C: Call>(
     let elsewhere = || not_coordinator(cluster, group);
     let lost = || elsewhere().with_maybe_written(true);
     if let Some(led) = cluster.led_coordinator(coordinator) {
-        // A leader that is cut off from its quorum learns of it late, and its proposals wait until then.
+        // A leader that is cut off from its quorum notices late, and its proposals block until
+        // then.
         let here = timeout_at(deadline + call.wait(), call.here(api, &led, group)).await;
         return here.unwrap_or_else(|_| Err(lost()));
     }

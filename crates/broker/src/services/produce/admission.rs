@@ -1,4 +1,4 @@
-//! Admission of produced batches: who may write, whether there is room, and whether the batch is valid.
+//! Admission of produced batches: checks leadership, reserves memory and validates the batch.
 //!
 //! A batch takes its share of the in-flight budget first, so batches that wait for validation count
 //! against the broker's memory limit. Uncompressed batches are validated on the spot. Compressed ones are
@@ -20,7 +20,7 @@ use crate::hosted::{Replica, Takes};
 use crate::limits;
 use crate::services::{Api, unfinished};
 
-/// A batch that has room at the partition's leader, but is not validated yet.
+/// A batch that has a memory reservation on the partition's leader, but is not validated yet.
 pub(super) struct Reserved {
     pub(super) cluster: Arc<Cluster>,
     pub(super) replica: Arc<Replica>,
@@ -35,7 +35,7 @@ pub(super) struct Reserved {
 
 impl Reserved {
     /// Checks that this broker leads `group` and accepts a batch of this size and codec, and reserves
-    /// room for it.
+    /// memory for it.
     pub(super) fn new(
         api: &Api,
         cluster: Arc<Cluster>,
@@ -53,10 +53,14 @@ impl Reserved {
         let codec = Info::read(&batch).map_or(Codec::None, |info| info.codec);
         require_feature_level(&cluster, codec)?;
         let core = &api.core;
-        let permit = Permit::take(&core.in_flight, &replica.share, batch.len()).ok_or_else(|| {
-            core.counters.produce_throttled.add(1);
-            exhausted("bytes in flight are used up (limits.in_flight_bytes, or the partition's share)")
-        })?;
+        let permit =
+            Permit::take(&core.in_flight, &replica.share, batch.len()).ok_or_else(|| {
+                core.counters.produce_throttled.add(1);
+                exhausted(
+                    "too many bytes in flight for the broker or this partition \
+             (limits.in_flight_bytes): retry later",
+                )
+            })?;
         Ok(Self { cluster, replica, term: leadership.term, permit, deadline, batch, codec, rules })
     }
 
@@ -121,7 +125,8 @@ impl Reserved {
     }
 }
 
-/// A batch may decompress to as much as compaction, or else a reader with default settings, can handle.
+/// Limits the decompressed size to what compaction can handle, or for other topics to what a
+/// consumer with default settings can handle.
 fn rules(Takes { batch_bytes_max, needs_keys }: Takes) -> Rules {
     let decompressed_bytes_max =
         if needs_keys { limits::KEYS_INFLATE_BYTES_MAX } else { limits::INFLATE_BYTES_MAX };

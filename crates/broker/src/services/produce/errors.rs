@@ -12,7 +12,7 @@ use crate::hosted::Replica;
 use crate::limits;
 use crate::services::{Api, topic_name};
 
-/// The pause that is asked for when the leader cannot write for a moment.
+/// The retry delay suggested to the producer when the leader is briefly unable to append.
 const LEADER_BUSY: Duration = Duration::from_millis(10);
 
 pub(super) fn invalid_batch(err: BatchError) -> Error {
@@ -66,7 +66,7 @@ pub(super) fn append_error(
     Error::new(code, message).with_maybe_written(code == ErrorCode::DuplicateSequence)
 }
 
-/// The wire's error for what a partition said.
+/// Converts a failed proposal into a protocol error.
 pub(in crate::services) fn propose_error(
     api: &Api,
     cluster: &Cluster,
@@ -87,12 +87,12 @@ pub(in crate::services) fn propose_error(
         ProposeError::StorageFull => {
             let (broker, floor) = (api.core.config.broker().0, api.core.config.storage.free_min);
             let message = format!(
-                "broker {broker} has no room on its disk, or less than storage.free_min = {floor}, and takes \
-                 no records until it has more"
+                "the disk of broker {broker} is full or has less free space than \
+                 storage.free_min = {floor}: writes are rejected until space is freed"
             );
             Error::new(ErrorCode::StorageFull, message).with_retry_after(limits::RETRY_AFTER)
         }
-        // Another one leads soon.
+        // Another replica will take over leadership soon, so the producer should retry.
         ProposeError::DiskHangs => Error::new(ErrorCode::LeaderNotAvailable, err.to_string())
             .with_retry_after(limits::RETRY_AFTER),
         ProposeError::Unknown => Error::new(

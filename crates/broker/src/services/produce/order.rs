@@ -16,12 +16,13 @@ use super::admission::Reserved;
 use crate::limits;
 use crate::services::{Api, unfinished};
 
-/// The batches of one stream that have room but are not queued at their partitions yet.
+/// The batches of one stream that have a memory reservation but are not queued at their partitions
+/// yet.
 #[derive(Default)]
 pub(super) struct Validations {
     /// Never aborted: a batch could overtake an aborted predecessor.
     tasks: FuturesUnordered<JoinHandle<()>>,
-    /// Closes when the newest task has queued or refused its batch.
+    /// Closes when the newest task has queued or rejected its batch.
     newest_done: Option<oneshot::Receiver<()>>,
 }
 

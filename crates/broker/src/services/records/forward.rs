@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// What a forwarded call gets on top of its deadline, so that the leader's own answer arrives.
+/// Extra time after a forwarded call's deadline, so that the leader's own timeout error can arrive.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// One attempt to write to a partition through its leader.
@@ -81,10 +81,12 @@ async fn within<T>(
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Error> {
     let ended = timeout_at(deadline + GRACE, call).await;
-    // A connection that broke may have carried the records over.
-    ended.map_err(|_| outcome_unknown("the leader did not answer in time"))?.map_err(|status| {
-        Error::from_status(&status).unwrap_or_else(|| outcome_unknown(status.message()))
-    })
+    // The leader may have received the records before the connection broke.
+    ended
+        .map_err(|_| outcome_unknown("timed out waiting for the partition's leader to respond"))?
+        .map_err(|status| {
+            Error::from_status(&status).unwrap_or_else(|| outcome_unknown(status.message()))
+        })
 }
 
 fn outcome_unknown(message: &str) -> Error {

@@ -1,4 +1,5 @@
-//! What a subscription knows of a partition that it holds: what was sent, and what is done.
+//! Tracks, for each partition that a subscription owns, which records were sent, acknowledged and
+//! committed.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -7,24 +8,24 @@ use tidelog_proto::v1::{AssignedPartition, FetchRecordsResponse, FetchedRecord};
 
 use super::puller::{Puller, Room};
 
-/// A partition that the subscription holds.
+/// A partition that is assigned to the subscription.
 #[derive(Debug)]
 pub(super) struct Held {
-    /// Under which grant.
+    /// The epoch in which the partition was assigned.
     pub(super) granted: u32,
-    /// Of which topic.
+    /// The topic's id, which distinguishes a re-created topic of the same name.
     pub(super) topic_id: String,
     pub(super) puller: Puller,
-    /// Whether a piece was asked for and has not come.
+    /// Whether a chunk has been requested and has not arrived yet.
     asked: bool,
-    /// `None` while its first position is looked for.
+    /// `None` while the start offset is being looked up.
     progress: Option<Progress>,
-    /// The room of every piece that is not sent whole, with the offset behind it.
+    /// The end offset and memory reservation of each chunk that is not completely sent.
     rooms: VecDeque<(i64, Room)>,
 }
 
 impl Held {
-    /// A partition that goes on at what is committed, or begins where `puller` will tell.
+    /// Resumes at the committed offset. If there is none, `puller` reports the start offset later.
     pub(super) fn new(assigned: &AssignedPartition, puller: Puller) -> Self {
         let committed = assigned.committed.as_ref();
         Self {
@@ -37,18 +38,18 @@ impl Held {
         }
     }
 
-    /// Whether this is what is assigned; the same partition under another grant is not.
+    /// Whether `assigned` is this same assignment, with the same topic id and assignment epoch.
     pub(super) fn is(&self, assigned: &AssignedPartition) -> bool {
         (self.granted, &self.topic_id) == (assigned.granted_epoch, &assigned.topic_id)
     }
 
-    /// It begins at `start`. Nothing is read before that is committed: the next holder must not begin
-    /// later than this one did.
+    /// Sets the start offset. Reading waits until it is committed, so that the partition's next
+    /// owner cannot start later and skip records.
     pub(super) fn begin(&mut self, start: i64) {
         self.progress.get_or_insert_with(|| Progress::new(start, false));
     }
 
-    /// Takes what was read, with the room that it takes until it is sent.
+    /// Buffers a chunk, and keeps its memory reservation until its records are sent.
     pub(super) fn arrive(&mut self, read: FetchRecordsResponse, room: Room) {
         self.asked = false;
         if let Some(progress) = &mut self.progress {
@@ -58,8 +59,8 @@ impl Held {
         self.give_back();
     }
 
-    /// At most `records_max` records to send now, and no more than `bytes_max` unless it is one; with
-    /// their bytes.
+    /// Takes up to `records_max` records and `bytes_max` bytes to send, and returns them with their
+    /// size. The first record may exceed `bytes_max`.
     pub(super) fn send(
         &mut self,
         records_max: usize,
@@ -70,7 +71,7 @@ impl Held {
         sent.unwrap_or_default()
     }
 
-    /// Gives back the room of what is sent.
+    /// Releases the reservations of chunks that are completely sent.
     fn give_back(&mut self) {
         let Some(progress) = &self.progress else { return };
         let (sent_end, all) = (progress.sent_end, progress.pending.is_empty());
@@ -79,7 +80,7 @@ impl Held {
         }
     }
 
-    /// Whether there is something to send.
+    /// Whether buffered records are ready to be sent.
     pub(super) fn can_send(&self) -> bool {
         let ready = |progress: &Progress| progress.has_begun() && !progress.pending.is_empty();
         self.progress.as_ref().is_some_and(ready)
@@ -90,7 +91,7 @@ impl Held {
         self.progress.as_ref().map_or(0, |progress| progress.pending_bytes)
     }
 
-    /// Asks for the next piece, unless one is on its way.
+    /// Requests the next chunk, unless a request is already in flight.
     pub(super) fn read_ahead(&mut self) {
         let begun = self.progress.as_ref().is_some_and(Progress::has_begun);
         if begun && !self.asked {
@@ -99,17 +100,17 @@ impl Held {
         }
     }
 
-    /// Whether its first position is still being looked up.
+    /// Whether the start offset is still being looked up.
     pub(super) fn is_starting(&self) -> bool {
         self.progress.is_none()
     }
 
-    /// Whether its first position is not committed yet.
+    /// Whether the start offset is known but not committed yet.
     pub(super) fn waits_for_commit(&self) -> bool {
         self.progress.as_ref().is_some_and(|progress| !progress.has_begun())
     }
 
-    /// Notes that records are done; tells how many were outstanding.
+    /// Marks records as acknowledged, and returns how many of them were outstanding.
     pub(super) fn acknowledge(&mut self, offsets: &[i64]) -> usize {
         self.progress.as_mut().map_or(0, |progress| progress.acknowledge(offsets))
     }
@@ -119,13 +120,14 @@ impl Held {
         self.progress.as_ref().map_or(0, |progress| progress.outstanding.len())
     }
 
-    /// The first offset that is not done, when that is not committed yet.
+    /// The offset to commit, if any: the first unacknowledged offset, when it is above the
+    /// committed one.
     pub(super) fn due(&self) -> Option<i64> {
         self.progress.as_ref()?.due()
     }
 
-    /// Notes what holds after a commit of what was done under grant `granted`: an earlier one says
-    /// nothing of this one.
+    /// Records a successful commit. Ignores it if `granted` is the epoch of an earlier assignment
+    /// of this partition.
     pub(super) fn commit(&mut self, granted: u32, offset: i64) {
         if let Some(progress) = self.progress.as_mut().filter(|_| self.granted == granted) {
             progress.committed = progress.committed.max(offset);
@@ -133,27 +135,27 @@ impl Held {
     }
 }
 
-/// How far a partition is.
+/// The delivery progress of one partition.
 ///
 /// Invariants:
 /// - `outstanding` holds offsets below `sent_end`, `pending` records at or above it.
-/// - `committed` only rises.
+/// - `committed` never decreases.
 #[derive(Debug)]
 struct Progress {
     start: i64,
-    /// Read and not sent yet, with the offset behind them.
+    /// Records that were read but not sent yet. `pending_end` is the offset after them.
     pending: VecDeque<FetchedRecord>,
     pending_bytes: usize,
     pending_end: i64,
-    /// The offset behind what was sent: compaction and control records may leave holes.
+    /// The offset after the sent records. It skips gaps left by compaction and control records.
     sent_end: i64,
-    /// Sent and not acknowledged.
+    /// The offsets of records that were sent but not acknowledged.
     outstanding: BTreeSet<i64>,
     committed: i64,
 }
 
 impl Progress {
-    /// A partition that begins at `start`, which is committed or not.
+    /// Starts at `start`. `committed` says whether that offset is already committed.
     fn new(start: i64, committed: bool) -> Self {
         Self {
             start,
@@ -162,29 +164,29 @@ impl Progress {
             pending_end: start,
             sent_end: start,
             outstanding: BTreeSet::new(),
-            // One below: a start that is not committed yet is due.
+            // Use `start - 1` so that `due` reports an uncommitted start offset.
             committed: if committed { start } else { start - 1 },
         }
     }
 
-    /// Takes what was read.
+    /// Buffers the records of a chunk.
     fn arrive(&mut self, read: FetchRecordsResponse) {
         self.pending_bytes += read.records.iter().map(Message::encoded_len).sum::<usize>();
         self.pending.extend(read.records);
         self.pending_end = read.next_offset;
         if self.pending.is_empty() {
-            // Nothing is left of what was there, up to here.
+            // The range held no records, for example after compaction, so skip it.
             self.sent_end = self.sent_end.max(self.pending_end);
         }
     }
 
-    /// Whether the first position is committed.
+    /// Whether the start offset is committed.
     fn has_begun(&self) -> bool {
         self.committed >= self.start
     }
 
-    /// At most `records_max` records to send now, and no more than `bytes_max` unless it is one; with
-    /// their bytes.
+    /// Takes up to `records_max` records and `bytes_max` bytes to send, and returns them with their
+    /// size. The first record may exceed `bytes_max`.
     fn send(&mut self, records_max: usize, bytes_max: usize) -> (Vec<FetchedRecord>, usize) {
         let (mut records, mut bytes) = (Vec::new(), 0);
         while records.len() < records_max
@@ -204,12 +206,13 @@ impl Progress {
         (records, bytes)
     }
 
-    /// Notes that records are done; tells how many were outstanding.
+    /// Marks records as acknowledged, and returns how many of them were outstanding.
     fn acknowledge(&mut self, offsets: &[i64]) -> usize {
         offsets.iter().filter(|offset| self.outstanding.remove(offset)).count()
     }
 
-    /// The first offset that is not done, when that is not committed yet.
+    /// The offset to commit, if any: the first unacknowledged offset, when it is above the
+    /// committed one.
     fn due(&self) -> Option<i64> {
         let done = self.outstanding.first().copied().unwrap_or(self.sent_end);
         (done > self.committed).then_some(done)
@@ -239,8 +242,8 @@ mod tests {
         assert_eq!(progress.due(), None, "nothing was sent");
         assert_eq!(progress.send(4, MANY).0.len(), 4);
         assert_eq!(progress.due(), None, "nothing is acknowledged");
-        assert_eq!(progress.acknowledge(&[11, 12, 13, 15, 11]), 3, "what was not sent is ignored");
-        assert_eq!(progress.due(), None, "10 is not done");
+        assert_eq!(progress.acknowledge(&[11, 12, 13, 15, 11]), 3, "unsent offsets are ignored");
+        assert_eq!(progress.due(), None, "10 is not acknowledged");
         assert_eq!(progress.acknowledge(&[10]), 1);
         assert_eq!(progress.due(), Some(14));
         progress.committed = 14;

@@ -1,4 +1,4 @@
-//! The membership of a subscription: heartbeats, commits, and the farewell.
+//! A subscription's group membership: sends heartbeats, commits offsets and leaves the group.
 
 use std::collections::BTreeSet;
 
@@ -12,36 +12,36 @@ use tidelog_proto::v1::{
 use super::super::super::Api;
 use super::super::route::to_coordinator;
 
-/// How long the coordinator may wait before it answers a heartbeat, at most.
+/// The longest time that the coordinator may hold a heartbeat before it responds.
 const WAIT_MS_MAX: u32 = 3_000;
 
-/// The same as a part of the session timeout: two signs of life may be lost.
+/// Heartbeats per session timeout. With three, the session survives two lost heartbeats.
 const WAITS_PER_SESSION: u32 = 3;
 
-/// A partition, by name.
+/// A topic name and partition number.
 pub(super) type Name = (String, u32);
 
-/// A partition's first offset that is not done.
+/// An offset to commit: the first unacknowledged offset of a partition.
 #[derive(Debug)]
 pub(super) struct Due {
     pub(super) name: Name,
-    /// Nothing is committed for a topic of another id.
+    /// The commit is rejected if the topic was re-created with another id.
     pub(super) topic_id: String,
-    /// Under which grant it was done.
+    /// The epoch in which the partition was assigned.
     pub(super) granted: u32,
     pub(super) offset: i64,
 }
 
-/// What holds after a commit, or `None` where it was refused.
+/// The committed offset of each partition after a commit, or `None` if its commit was rejected.
 pub(super) type Kept = Vec<(Due, Option<i64>)>;
 
-/// A commit on its way.
+/// A commit in flight.
 pub(super) type Commit = BoxFuture<'static, Result<Kept, Error>>;
 
-/// A sign of life on its way.
+/// A heartbeat in flight.
 pub(super) type Heartbeat = BoxFuture<'static, Result<HeartbeatResponse, Error>>;
 
-/// Who the subscription is in its group.
+/// The subscription's identity and state as a member of its consumer group.
 #[derive(Debug)]
 pub(super) struct Membership {
     api: Api,
@@ -50,7 +50,7 @@ pub(super) struct Membership {
     subscription: Subscription,
     revision: u64,
     epoch: u32,
-    /// As in force; 0 before the first response, which does not wait.
+    /// The timeout that the coordinator confirmed. 0 until the first response, which is immediate.
     session_timeout_ms: u32,
 }
 
@@ -59,8 +59,8 @@ impl Membership {
         Self { api, group, member, subscription, revision: 0, epoch: 0, session_timeout_ms: 0 }
     }
 
-    /// The next sign of life. With `holdings`, which is all that is held, it acknowledges what was given
-    /// up.
+    /// Builds the next heartbeat. `holdings` lists all owned partitions, so omitting a revoked
+    /// partition acknowledges its revocation.
     pub(super) fn heartbeat(&self, holdings: Option<&BTreeSet<Name>>) -> Heartbeat {
         let partition = |(topic, partition): &Name| TopicPartition {
             topic: topic.clone(),
@@ -70,7 +70,7 @@ impl Membership {
         let request = HeartbeatRequest {
             group_id: self.group.clone(),
             member_id: self.member.clone(),
-            // Only the first one joins: whoever was expired must not come back unnoticed.
+            // Only the first heartbeat joins, so that an expired member cannot rejoin unnoticed.
             subscription: (self.revision == 0).then(|| self.subscription.clone()),
             revision: self.revision,
             holdings: listed.map(|partitions| Holdings { partitions }),
@@ -80,15 +80,15 @@ impl Membership {
         Box::pin(async move { to_coordinator(&api, request).await })
     }
 
-    /// Takes over what a heartbeat has told.
+    /// Updates the membership from a heartbeat response.
     pub(super) fn heard(&mut self, response: &HeartbeatResponse) {
         self.revision = response.revision;
         self.epoch = response.member_epoch;
         self.session_timeout_ms = response.session_timeout_ms;
     }
 
-    /// Commits, under the epoch as it is now. Gives what holds for each, or `None` where the commit was
-    /// refused: the next heartbeat tells why.
+    /// Commits offsets in the current member epoch. A rejected offset yields `None`, and the next
+    /// heartbeat delivers the assignment change that caused the rejection.
     pub(super) fn commit(&self, dues: Vec<Due>) -> Commit {
         let commit = |due: &Due| OffsetCommit {
             topic: due.name.0.clone(),
@@ -122,7 +122,7 @@ impl Membership {
     }
 }
 
-/// How long the coordinator may wait before it answers, where silence ends the membership so soon.
+/// How long the coordinator may hold a heartbeat, given the session timeout.
 fn wait_ms(session_timeout_ms: u32) -> u32 {
     match session_timeout_ms {
         0 => WAIT_MS_MAX,

@@ -1,12 +1,12 @@
-//! Subscriptions: the broker is the member of the group, for a client that has nothing but stubs.
+//! `Subscribe`: the broker acts as the consumer group member, so a client needs only gRPC stubs.
 //!
 //! ```text
-//! heartbeats ─> assignment ─> pullers ─> pieces ─> session ─> records ─> client
+//! heartbeats ─> assignment ─> pullers ─> chunks ─> session ─> records ─> client
 //!                                                     ^                    │
 //!                                commits <────────────┴─── acks, credit ───┘
 //! ```
-//! One task owns everything of a subscription. It is a client of the group's coordinator and of the
-//! partitions' leaders like any other, so any broker can run it.
+//! One task owns all the state of a subscription. It is an ordinary client of the group's
+//! coordinator and of the partition leaders, so any broker can run it.
 
 mod held;
 mod membership;
@@ -31,13 +31,13 @@ use crate::counters::Place;
 use crate::limits;
 use session::Session;
 
-/// Responses that wait for HTTP/2.
+/// The maximum number of responses queued for HTTP/2.
 const RESPONSES_MAX: usize = 1;
 
-/// A response, and the bytes that it takes until HTTP/2 has passed it on.
+/// A response and its memory reservation, which is held until HTTP/2 has sent the response.
 type Sent = (Result<SubscribeResponse, Status>, Option<Loan>);
 
-/// Opens a subscription: its first request must say what to receive.
+/// Opens a subscription. The first request must name the group and the topics.
 pub(super) async fn open(
     api: Api,
     mut requests: Streaming<SubscribeRequest>,
@@ -45,32 +45,32 @@ pub(super) async fn open(
 ) -> Result<impl Stream<Item = Result<SubscribeResponse, Status>> + Send + 'static, Status> {
     let first = timeout(limits::SUBSCRIBE_OPEN_TIMEOUT, requests.next()).await;
     let first = first.map_err(|_| {
-        let message = "the first request of a subscription did not come in time";
+        let message = "timed out waiting for the first request of the subscription";
         Error::new(ErrorCode::RequestTimedOut, message)
     })?;
     let Some(Asked::Open(open)) = first.transpose()?.and_then(|first| first.request) else {
-        return Err(invalid("the first request of a subscription must open it").into());
+        return Err(invalid("the first request of a subscription must be an `open` request").into());
     };
     let start = check(&api, &open)?;
     let subscriptions = &api.core.counters.subscriptions;
     let one_of = subscriptions.enter(limits::SUBSCRIPTIONS_MAX as u64).ok_or_else(|| {
-        let message = "the broker has as many subscriptions as it may have";
+        let message = "too many subscriptions on this broker: retry later or use another broker";
         Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
     })?;
     let (responses, stream) = mpsc::channel(RESPONSES_MAX);
     let (joined, join) = oneshot::channel();
     let session = Session::new(api, open, start, responses.clone());
-    // Spawned before it joins: whoever gives the call up must not leave a member behind.
+    // Join inside the spawned task, so that a cancelled call still leaves the group.
     tokio::spawn(async move {
         let _places = (place, one_of);
         if let Err(error) = session.run(requests, joined).await {
-            // Nobody may be listening any more.
+            // The client may have disconnected.
             let _ = responses.send((Err(error.into()), None)).await;
         }
     });
     let ended = |_| Error::new(ErrorCode::BrokerNotAvailable, "the subscription has ended");
     join.await.map_err(ended)??;
-    // The loan of a response goes when HTTP/2 asks for the next one: by then it has passed it on.
+    // Release a response's reservation when HTTP/2 asks for the next one: it has been sent by then.
     Ok(unfold((stream, None), |(mut stream, loan): (mpsc::Receiver<Sent>, Option<Loan>)| async {
         drop(loan);
         let (response, loan) = stream.recv().await?;
@@ -78,12 +78,12 @@ pub(super) async fn open(
     }))
 }
 
-/// The start, once the request is found to make sense.
+/// Validates and authorizes the request, and returns its start policy.
 fn check(api: &Api, open: &SubscribeOpen) -> Result<Spec, Error> {
     let group = group_name(&open.group_id)?;
     api.allow(Operation::Read, Resource::Group(group.as_str()))?;
     let Some(subscription) = &open.subscription else {
-        return Err(invalid("subscription is missing: topics, or a pattern"));
+        return Err(invalid("subscription is missing: set topics or a topic pattern"));
     };
     for topic in &subscription.topics {
         api.allow(Operation::Read, Resource::Topic(topic))?;
@@ -94,6 +94,6 @@ fn check(api: &Api, open: &SubscribeOpen) -> Result<Spec, Error> {
             Ok(Spec::Bound(bound))
         }
         Some(Spec::TimeMs(time)) => Ok(Spec::TimeMs(time)),
-        _ => Err(invalid("start is missing: an end of the log, or a time")),
+        _ => Err(invalid("start is missing: set a bound (earliest or latest) or a time")),
     }
 }

@@ -1,5 +1,5 @@
-//! Reads one partition for a subscription, a piece at a time: the next one is read once it is asked
-//! for, so a slow client holds up its own partitions and nothing else.
+//! Reads one partition for a subscription, one chunk at a time. The next chunk is read only when
+//! the session requests it, so a slow client delays only its own partitions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,69 +19,70 @@ use super::membership::Name;
 use crate::budget::Loan;
 use crate::limits;
 
-/// Records of one piece.
+/// The maximum number of records in a chunk.
 const RECORDS_MAX: u32 = 500;
 
 /// How long a read waits for the next record.
 const WAIT_MS: u32 = 2_000;
 
-/// Pause after a read that may succeed later.
+/// The delay before retrying a failed read.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// The same where the topic is gone: the group's coordinator takes the partition away before long.
+/// The retry delay if the topic was deleted. The coordinator will soon revoke the partition.
 const GONE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// What was read of a partition.
+/// The result of one read, which a puller sends to its session.
 #[derive(Debug)]
 pub(super) struct Piece {
     /// The topic and partition.
     pub(super) partition: Name,
-    /// The number of the puller that read it.
+    /// The id of the puller that read the chunk.
     pub(super) by: u64,
-    /// What, or why there will be nothing.
+    /// The data, or the error that stopped the puller.
     pub(super) read: Result<Read, Error>,
 }
 
-/// A piece of a partition.
+/// The content of a chunk.
 #[derive(Debug)]
 pub(super) enum Read {
-    /// The first position, where none was committed.
+    /// The start offset of a partition that has no committed offset.
     Begins(i64),
-    /// Records, and the room that they take until they are sent.
+    /// Records, and their memory reservation until they are sent.
     Records(FetchRecordsResponse, Room),
 }
 
-/// The room of a piece: one of the few places of its subscription, and bytes.
+/// The resources that a chunk holds: memory, and one of its subscription's chunk permits.
 #[derive(Debug)]
 pub(super) struct Room {
     loan: Loan,
     _place: OwnedSemaphorePermit,
 }
 
-/// What is read, and for whom.
+/// The partition that a puller reads, and where it starts.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) api: Api,
     pub(super) partition: Name,
-    /// A topic of another id under the same name is another topic.
+    /// The topic's id, which distinguishes a re-created topic of the same name.
     pub(super) topic_id: String,
     pub(super) start: Spec,
-    /// Places of the subscription's pieces.
+    /// Limits how many chunks the subscription buffers.
     pub(super) places: Arc<Semaphore>,
 }
 
-/// A partition that is being read; ends when it is dropped.
+/// A handle to the task that reads a partition. Dropping it aborts the task.
 #[derive(Debug)]
 pub(super) struct Puller {
-    /// No other puller has it: a partition may come back under the same grant, and begin elsewhere.
+    /// A unique id. The assignment epoch is not enough: a partition can return in the same epoch
+    /// and restart at another offset.
     pub(super) number: u64,
-    /// A permit for each piece that is wanted.
+    /// Holds one permit for each requested chunk.
     wanted: Arc<Semaphore>,
     task: JoinHandle<()>,
 }
 
 impl Puller {
-    /// Looks for the first position, where `source` has none, then reads whenever it is asked to.
+    /// Spawns a task that looks up the start offset if needed, and then reads chunks on request.
     pub(super) fn start(source: Source, pieces: mpsc::Sender<Piece>) -> Self {
         static STARTED: AtomicU64 = AtomicU64::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
@@ -90,19 +91,19 @@ impl Puller {
         Self { number, wanted, task }
     }
 
-    /// Asks for one more piece.
+    /// Requests one more chunk.
     pub(super) fn next(&self) {
         self.wanted.add_permits(1);
     }
 
-    /// One that gives nothing.
+    /// A puller that never reads.
     #[cfg(test)]
     pub(super) fn idle() -> Self {
         let wanted = Arc::new(Semaphore::new(0));
         Self { number: 0, wanted, task: tokio::spawn(std::future::pending()) }
     }
 
-    /// How many pieces were asked for.
+    /// How many chunks were requested.
     #[cfg(test)]
     pub(super) fn wanted(&self) -> usize {
         self.wanted.available_permits()
@@ -123,7 +124,7 @@ impl Source {
             _ => {
                 let first = self.first_position().await;
                 let Ok(offset) = first.clone() else {
-                    // Whether anybody listens makes no difference to the end.
+                    // The task ends whether or not the session receives the error.
                     let _ = pieces.send(piece(first.map(Read::Begins))).await;
                     return;
                 };
@@ -134,7 +135,7 @@ impl Source {
             }
         };
         loop {
-            // It is never closed; an error would mean the end all the same.
+            // The semaphore is never closed.
             let Ok(permit) = wanted.acquire().await else { return };
             permit.forget();
             let read = self.records_from(next).await;
@@ -149,7 +150,7 @@ impl Source {
         }
     }
 
-    /// Where the subscription begins: nothing is committed for this partition.
+    /// Resolves the start policy for a partition that has no committed offset.
     async fn first_position(&self) -> Result<i64, Error> {
         let (topic, partition) = &self.partition;
         loop {
@@ -165,7 +166,7 @@ impl Source {
         }
     }
 
-    /// Waits for records at `next` or behind it, however long.
+    /// Waits, without a timeout, for records at or after `next`.
     async fn records_from(&self, next: i64) -> Result<(FetchRecordsResponse, Room), Error> {
         loop {
             let read = self.read(next, limits::SUBSCRIBE_PIECE_BYTES_MAX, WAIT_MS).await?;
@@ -175,7 +176,7 @@ impl Source {
             if let Some(room) = self.room_at_once(read.encoded_len()) {
                 return Ok((read, room));
             }
-            // What finds no room goes, and is read again once there is some: who waits holds nothing.
+            // Drop the records and read them again later, so that a waiting puller holds no memory.
             drop(read);
             let mut room = self.room().await?;
             let read = self.read(next, room.loan.bytes(), 0).await?;
@@ -186,14 +187,14 @@ impl Source {
         }
     }
 
-    /// Room for `bytes`, if there is.
+    /// Reserves a chunk permit and `bytes` of memory, if both are available now.
     fn room_at_once(&self, bytes: usize) -> Option<Room> {
         let place = Arc::clone(&self.places).try_acquire_owned().ok()?;
         let loan = self.loan(bytes);
         (loan.bytes() >= bytes).then_some(Room { loan, _place: place })
     }
 
-    /// Waits for a place; gives as many bytes as there are for it.
+    /// Waits for a chunk permit, then reserves as much memory as is available for one chunk.
     async fn room(&self) -> Result<Room, Error> {
         let place = Arc::clone(&self.places).acquire_owned().await;
         let place = place
@@ -206,7 +207,7 @@ impl Source {
         budget.take_some(bytes, limits::SUBSCRIBE_PIECE_BYTES_LEAST)
     }
 
-    /// Reads once; what can be tried again is.
+    /// Reads one chunk, retrying after retriable errors.
     async fn read(
         &self,
         next: i64,
@@ -227,7 +228,10 @@ impl Source {
                 Ok(read) if read.next_offset >= next => return Ok(read),
                 Ok(read) => {
                     let answered = read.next_offset;
-                    let message = format!("{topic}/{partition} answered {answered} for {next}");
+                    let message = format!(
+                        "a fetch of {topic}/{partition} at offset {next} returned the lower \
+                     next offset {answered}"
+                    );
                     return Err(Error::new(ErrorCode::UnknownServerError, message));
                 }
                 Err(error) => match pause_after(&error) {
@@ -239,10 +243,10 @@ impl Source {
     }
 }
 
-/// How long to wait before another try; `None` when there is no point in one.
+/// The delay before a retry, or `None` if the error is permanent.
 fn pause_after(error: &Error) -> Option<Duration> {
     match error.error_code() {
-        // No reason to end a stream that holds other topics too.
+        // Don't end the stream for a deleted topic: it may be subscribed to other topics too.
         Ok(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
             Some(GONE_AGAIN_AFTER)
         }
@@ -250,7 +254,7 @@ fn pause_after(error: &Error) -> Option<Duration> {
     }
 }
 
-/// The error, with where it happened.
+/// Adds the partition and offset to the error's message.
 fn located(mut error: Error, (topic, partition): &Name, next: i64) -> Error {
     error.message = format!("read {topic}/{partition} at offset {next}: {}", error.message);
     error

@@ -1,7 +1,8 @@
-//! One subscription: holds partitions, sends records as far as credit allows, commits what is done.
+//! The task of one subscription: follows the assignment, sends records as credit allows, and
+//! commits acknowledged offsets.
 //!
-//! Nothing here waits for the client or for a leader: a client that is slow, or a partition without a
-//! leader, must not keep the next sign of life from being sent.
+//! The event loop never blocks on the client or on a leader. A slow client or a leaderless
+//! partition must not delay the next heartbeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,26 +29,29 @@ use super::membership::{Commit, Due, Heartbeat, Kept, Membership, Name};
 use super::puller::{Piece, Puller, Read, Source};
 use crate::limits;
 
-/// Pause between two commits.
+/// The interval between commits.
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
 
-/// Pause after a commit that did not let a partition begin, or go; it doubles up to `COMMIT_EVERY`.
+/// The initial retry delay for a commit that a starting or revoked partition is waiting for. It
+/// doubles up to `COMMIT_INTERVAL`.
 const COMMIT_AGAIN: Duration = Duration::from_millis(50);
 
-/// How long the last commits of a partition may take before it is given up, or of the stream.
+/// The timeout for the final commit of a revoked partition or a closing stream, and for leaving the
+/// group.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// How long a stream that ends waits for first positions that are still being looked up.
+/// How long a closing stream waits for start offsets that are still being looked up.
 const LAST_LOOKUP: Duration = Duration::from_secs(1);
 
-/// Pieces that wait for the session; each puller has one at most.
+/// The capacity of the channel from the pullers to the session. Each puller queues at most one
+/// chunk.
 const PIECES_MAX: usize = 16;
 
-/// Records of one response.
+/// The maximum number of records in a response.
 const RESPONSE_RECORDS_MAX: usize = 500;
 
-/// A partition that is no longer assigned, while what is done of it is committed. Until then it counts
-/// as held, so that nobody else begins before that.
+/// A revoked partition whose acknowledged offsets are being committed. Heartbeats still list it as
+/// owned, so that the next owner does not start before the commit.
 #[derive(Debug)]
 struct Leaving {
     held: Held,
@@ -61,16 +65,16 @@ pub(super) struct Session {
     start: Spec,
     held: BTreeMap<Name, Held>,
     leaving: BTreeMap<Name, Leaving>,
-    /// Where the next partition to send from is looked for: none is starved by the others.
+    /// The partition that sent last. Partitions send round-robin, so that none is starved.
     turn: Option<Name>,
     credit: u32,
     outstanding: usize,
-    /// The newest of what the client has to hear besides records; who it is goes first.
+    /// Queued responses other than records: the member id first, then the latest assignment.
     news: Vec<News>,
     responses: mpsc::Sender<Sent>,
     pieces: mpsc::Receiver<Piece>,
     pieces_to: mpsc::Sender<Piece>,
-    /// Places of pieces that are read and not sent.
+    /// Limits how many chunks are read but not sent.
     places: Arc<Semaphore>,
     commit: Option<Commit>,
     commit_due: Instant,
@@ -79,14 +83,14 @@ pub(super) struct Session {
     stopping: watch::Receiver<bool>,
 }
 
-/// Why the loop comes round.
+/// An event that wakes the session's loop.
 enum Event {
     Heartbeat(Result<HeartbeatResponse, Error>),
     Asked(Option<Result<SubscribeRequest, Status>>),
     Piece(Piece),
     Committed(Result<Kept, Error>),
     CommitDue,
-    /// A partition took too long to commit what was done of it.
+    /// The final commit of a revoked partition timed out.
     Overdue,
     Room,
     Gone,
@@ -94,7 +98,7 @@ enum Event {
 }
 
 impl Session {
-    /// A subscription that has not joined yet.
+    /// Creates a subscription that has not joined its group yet.
     pub(super) fn new(
         api: Api,
         open: SubscribeOpen,
@@ -128,14 +132,14 @@ impl Session {
         }
     }
 
-    /// Joins the group, tells `joined`, and runs until the client is gone, the broker stops or something
-    /// fails; then commits and leaves.
+    /// Joins the group and reports the result to `joined`. Then runs until the client disconnects,
+    /// the broker stops or an error occurs, and finally commits and leaves the group.
     pub(super) async fn run(
         mut self,
         requests: Streaming<SubscribeRequest>,
         joined: oneshot::Sender<Result<(), Error>>,
     ) -> Result<(), Error> {
-        // Where nobody waits for the outcome any more, nobody takes responses either: `serve` sees that.
+        // If `joined` has no receiver, the response channel is closed too, and `serve` returns.
         let ended = match (&mut self.heartbeat).await {
             Ok(first) => {
                 self.follow(&first);
@@ -148,7 +152,7 @@ impl Session {
                 if refused {
                     return Ok(());
                 }
-                // It may have joined all the same, so it leaves.
+                // The join may have succeeded despite the error, so leave the group below.
                 Ok(())
             }
         };
@@ -160,12 +164,16 @@ impl Session {
         {
             self.note(done);
         }
-        // A time of its own: commits that hang must not keep the others waiting for the partitions.
+        // Leaving has its own timeout, so that a stuck commit does not delay the rebalance.
         match timeout(FAREWELL, self.membership.leave()).await {
             Ok(Ok(())) => {}
-            // The session timeout does it.
-            Ok(Err(err)) => debug!(%err, member = self.membership.member, "did not leave"),
-            Err(_) => debug!(member = self.membership.member, "did not leave in time"),
+            // The session timeout will remove the member instead.
+            Ok(Err(err)) => {
+                debug!(%err, member = self.membership.member, "subscription failed to leave its group")
+            }
+            Err(_) => {
+                debug!(member = self.membership.member, "subscription timed out leaving its group")
+            }
         }
         ended
     }
@@ -224,7 +232,7 @@ impl Session {
         tokio::select! {
             biased;
             () = responses.closed() => Event::Gone,
-            // An error says that the broker is gone.
+            // A closed channel also means that the broker is stopping.
             _ = stopping.wait_for(|stopping| *stopping) => Event::Stopping,
             response = heartbeat => Event::Heartbeat(response),
             asked = requests.next() => Event::Asked(asked),
@@ -233,13 +241,13 @@ impl Session {
             () = sleep_until(overdue.unwrap_or_else(Instant::now)), if overdue.is_some() => {
                 Event::Overdue
             }
-            // The permit is given back: what is sent is decided anew.
+            // Drop the permit: `send` reserves again when it has chosen what to send.
             _ = responses.reserve(), if full => Event::Room,
             Some(piece) = pieces.recv(), if !full => Event::Piece(piece),
         }
     }
 
-    /// Follows the assignment: gives up, takes up, and sends the next heartbeat.
+    /// Applies an assignment: revokes and starts partitions, then sends the next heartbeat.
     fn follow(&mut self, response: &HeartbeatResponse) {
         self.membership.heard(response);
         let name = |assigned: &AssignedPartition| (assigned.topic.clone(), assigned.partition);
@@ -251,15 +259,17 @@ impl Session {
         let until = Instant::now() + FAREWELL;
         let known = std::mem::take(&mut self.held);
         let known = known.into_iter().map(|(name, held)| (name, Leaving { held, until }));
-        // What was leaving may come back before it has gone.
+        // A revoked partition may be assigned again before it has been released.
         for (name, was) in known.chain(std::mem::take(&mut self.leaving)).collect::<Vec<_>>() {
             match wanted.get(&name) {
                 Some(assigned) if was.held.is(assigned) => {
                     self.held.insert(name, was.held);
                 }
-                // Under another grant; what was done under this one cannot be committed any more.
+                // The partition has a new assignment epoch, so progress in the old one cannot be
+                // committed.
                 Some(_) => {}
-                // It was sought before it was asked back.
+                // The offset was reset before the revocation, so the old progress must not be
+                // committed.
                 None if revoking.get(&name).is_some_and(|grant| *grant != was.held.granted) => {}
                 None => {
                     self.leaving.insert(name, was);
@@ -285,14 +295,14 @@ impl Session {
         self.beat();
     }
 
-    /// Sends a sign of life; what is leaving is still held.
+    /// Sends a heartbeat, which lists partitions that are being revoked as still owned.
     fn beat(&mut self) {
         let held: BTreeSet<Name> = self.held.keys().chain(self.leaving.keys()).cloned().collect();
         self.heartbeat = self.membership.heartbeat(Some(&held));
     }
 
-    /// Lets partitions go of which all that is done is committed, or whose time is over: what is not
-    /// committed comes again, to whoever holds the partition next. The coordinator hears at once.
+    /// Releases revoked partitions whose final commit has finished or timed out, and tells the
+    /// coordinator at once. The next owner receives any uncommitted records again.
     fn release(&mut self) {
         let (before, now) = (self.leaving.len(), Instant::now());
         self.leaving.retain(|_, leaving| leaving.held.due().is_some() && now < leaving.until);
@@ -314,13 +324,13 @@ impl Session {
         self.held.insert(name, Held::new(assigned, puller));
     }
 
-    /// A partition that is held or leaving.
+    /// Finds a partition that is assigned or being revoked.
     fn find(&mut self, name: &Name) -> Option<&mut Held> {
         let leaving = self.leaving.get_mut(name).map(|leaving| &mut leaving.held);
         self.held.get_mut(name).or(leaving)
     }
 
-    // The client.
+    // Requests from the client and responses to it.
 
     fn take(&mut self, request: SubscribeRequest) -> Result<(), Error> {
         match request.request {
@@ -337,18 +347,21 @@ impl Session {
                     let held = Some(held).filter(counts);
                     self.outstanding -= held.map_or(0, |held| held.acknowledge(&offsets));
                 } else if let Some(held) = self.find(&name).filter(counts) {
-                    // What is done before the partition goes need not come again.
+                    // Records acknowledged before the partition is released need not be
+                    // redelivered.
                     held.acknowledge(&offsets);
                 }
                 Ok(())
             }
-            Some(Asked::Open(_)) => Err(invalid("a subscription is opened once")),
-            None => Err(invalid("a request of a subscription grants credit or acknowledges")),
+            Some(Asked::Open(_)) => Err(invalid("the subscription is already open")),
+            None => {
+                Err(invalid("the request is empty: it must grant credit or acknowledge records"))
+            }
         }
     }
 
-    /// Sends what credit and HTTP/2 allow, one response of each partition in turn. Tells whether more
-    /// could be sent if HTTP/2 had room.
+    /// Sends as much as credit and HTTP/2 allow, one response per partition in turn. Returns
+    /// whether more is waiting for HTTP/2 to accept it.
     fn send(&mut self) -> bool {
         loop {
             let Ok(permit) = self.responses.try_reserve() else {
@@ -374,7 +387,7 @@ impl Session {
         }
     }
 
-    /// The next partition that has something to send, and how many records it may send.
+    /// The next partition with buffered records, and how many records it may send.
     fn next_to_send(&self) -> Option<(Name, usize)> {
         let most = self.may_send();
         if most == 0 {
@@ -388,14 +401,14 @@ impl Session {
         after.or_else(|| self.held.iter().find(has)).map(|(name, _)| (name.clone(), most))
     }
 
-    /// How many records the next response may have.
+    /// The maximum number of records in the next response.
     fn may_send(&self) -> usize {
         let room = (limits::SUBSCRIBE_CREDIT_MAX as usize).saturating_sub(self.outstanding);
         (self.credit as usize).min(room).min(RESPONSE_RECORDS_MAX)
     }
 
-    /// Has more read while that can be sent and less than a piece waits: one is read while another is
-    /// sent.
+    /// Requests more chunks if the client has credit and less than one chunk is buffered, so that
+    /// reading overlaps with sending.
     fn read_ahead(&mut self) {
         let pending: usize = self.held.values().map(Held::pending_bytes).sum();
         if self.may_send() > 0 && pending < limits::SUBSCRIBE_PIECE_BYTES_MAX {
@@ -404,13 +417,13 @@ impl Session {
     }
 
     fn arrive(&mut self, piece: Piece) -> Result<(), Error> {
-        // What was read before the partition was given up is nobody's any more.
+        // Discard chunks from the puller of an earlier assignment.
         let is_of = |held: &&mut Held| held.puller.number == piece.by;
         if self.find(&piece.partition).filter(is_of).is_none() {
             return Ok(());
         }
         if piece.read.is_err() && self.leaving.remove(&piece.partition).is_some() {
-            // No reason to end: it is about to go anyway.
+            // Don't fail the stream for a partition that is being revoked anyway.
             self.beat();
             return Ok(());
         }
@@ -449,7 +462,7 @@ impl Session {
                     }
                 }
             }
-            // The next one says it again.
+            // The next commit includes these offsets again.
             Err(err) => debug!(%err, member = self.membership.member, "commit failed"),
         }
         let leaves = |leaving: &Leaving| leaving.held.due().is_some();
