@@ -13,17 +13,17 @@ use tidelog_types::{GroupId, GroupName, MemberId, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
-use super::{Led, coordinators, new_partitions};
+use super::{LocalCoordinator, coordinators, new_partitions};
 use crate::cluster::Cluster;
 use crate::core::Core;
 
 /// How often all groups are checked. A shorter interval costs more CPU. A longer one delays member
 /// expiry and the assignment of new topics.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A tick that takes longer than this means that the process was paused or starved, and may have
 /// unread heartbeats.
-const STOOD_STILL: Duration = Duration::from_millis(900);
+const STALL_THRESHOLD: Duration = Duration::from_millis(900);
 
 /// The timeout of a proposal. The next check proposes the command again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of concurrent proposals per coordinator.
-const AT_A_TIME: usize = 64;
+const CONCURRENCY_MAX: usize = 64;
 
 /// Maintains the consumer groups of all coordinators that this broker leads, until the broker
 /// stops.
@@ -41,22 +41,22 @@ pub(crate) async fn keep(core: Arc<Core>, cluster: Arc<Cluster>) {
     if cluster.machine_changes().wait_for(|machine| coordinators(machine) > 0).await.is_err() {
         return;
     }
-    let mut resolved: BTreeMap<GroupId, Seen> = BTreeMap::new();
+    let mut resolved: BTreeMap<GroupId, Resolved> = BTreeMap::new();
     loop {
         let slept = Instant::now();
-        cluster.node.cadence().tick(LOOK_EVERY).await;
-        if slept.elapsed() > STOOD_STILL {
-            core.sessions.begin_anew();
+        cluster.node.cadence().tick(CHECK_INTERVAL).await;
+        if slept.elapsed() > STALL_THRESHOLD {
+            core.sessions.reset_timeouts();
         }
         let led = cluster.led_coordinators();
         let is_led = |id: &GroupId| led.iter().any(|led| led.coordinator.id() == *id);
-        core.sessions.keep(is_led);
+        core.sessions.retain_coordinators(is_led);
         resolved.retain(|id, _| is_led(id));
-        let looks = led.iter().map(|led| {
+        let checks = led.iter().map(|led| {
             let seen = resolved.get(&led.coordinator.id()).cloned();
-            async { (led.coordinator.id(), look(&core, led, seen).await) }
+            async { (led.coordinator.id(), check_groups(&core, led, seen).await) }
         });
-        for (id, seen) in join_all(looks).await {
+        for (id, seen) in join_all(checks).await {
             match seen {
                 Some(seen) => drop(resolved.insert(id, seen)),
                 None => drop(resolved.remove(&id)),
@@ -67,7 +67,7 @@ pub(crate) async fn keep(core: Arc<Core>, cluster: Arc<Cluster>) {
 
 /// The state for which a coordinator's subscriptions were last resolved.
 #[derive(Clone)]
-struct Seen {
+struct Resolved {
     machine: Arc<Machine>,
     /// The coordinator's change counter. A member that joined since may have added topics.
     changes: u64,
@@ -75,11 +75,15 @@ struct Seen {
 
 /// Checks the groups of one coordinator. Returns the state that they are now up to date with, or
 /// `None` if the next check must resolve their topics again.
-async fn look(core: &Core, led: &Led, seen: Option<Seen>) -> Option<Seen> {
+async fn check_groups(
+    core: &Core,
+    led: &LocalCoordinator,
+    seen: Option<Resolved>,
+) -> Option<Resolved> {
     let (id, term) = (led.coordinator.id(), led.leadership.term);
     let new = core.sessions.lead(id, term);
     let changes = *led.coordinator.changes().borrow();
-    let mut commands = overdue(core, id, &led.coordinator.groups());
+    let mut commands = expire_commands(core, id, &led.coordinator.groups());
 
     // This broker's metadata may be older than the groups' state, for example after a restart.
     // Catch up first, or topics that it does not know yet would look deleted.
@@ -89,13 +93,13 @@ async fn look(core: &Core, led: &Led, seen: Option<Seen>) -> Option<Seen> {
             propose_all(&led.coordinator, &commands).await;
             return None;
         }
-        core.sessions.catch_up(id, term);
+        core.sessions.mark_caught_up(id, term);
     }
-    // Catching up may have taken a while. Read the groups before the metadata, so that they never know
-    // a topic that the metadata lacks.
+    // Catching up may have taken a while. Read the groups before the metadata, so that they never
+    // know a topic that the metadata lacks.
     let groups = led.coordinator.groups();
     let machine = led.cluster.machine();
-    let same = |seen: Seen| Arc::ptr_eq(&seen.machine, &machine) && seen.changes == changes;
+    let same = |seen: Resolved| Arc::ptr_eq(&seen.machine, &machine) && seen.changes == changes;
     let follow = !seen.is_some_and(same);
     let mut starts = Vec::new();
     for (name, group) in groups.into_iter().filter(|_| follow) {
@@ -115,12 +119,12 @@ async fn look(core: &Core, led: &Led, seen: Option<Seen>) -> Option<Seen> {
     });
     store_starts(led, &starts).await;
     let all = propose_all(&led.coordinator, &commands).await && starts.is_empty();
-    (all || !follow).then_some(Seen { machine, changes })
+    (all || !follow).then_some(Resolved { machine, changes })
 }
 
 /// Stores the start offsets of new partitions. The next check retries after a failure.
-async fn store_starts(led: &Led, starts: &[(GroupName, Vec<OffsetChange>)]) {
-    for groups in starts.chunks(AT_A_TIME) {
+async fn store_starts(led: &LocalCoordinator, starts: &[(GroupName, Vec<OffsetChange>)]) {
+    for groups in starts.chunks(CONCURRENCY_MAX) {
         let stores = groups.iter().map(|(name, starts)| async move {
             if let Err(err) = new_partitions::store(led, name, starts.clone()).await {
                 debug!(group = %name, %err, "start offsets of new partitions were not stored");
@@ -133,7 +137,7 @@ async fn store_starts(led: &Led, starts: &[(GroupName, Vec<OffsetChange>)]) {
 /// Proposes the commands, and returns whether none of them needs a retry.
 async fn propose_all(coordinator: &Coordinator, commands: &[Command]) -> bool {
     let mut all = true;
-    for commands in commands.chunks(AT_A_TIME) {
+    for commands in commands.chunks(CONCURRENCY_MAX) {
         let proposed = commands.iter().map(|command| propose(coordinator, command));
         all &= join_all(proposed).await.into_iter().all(|done| done);
     }
@@ -141,7 +145,7 @@ async fn propose_all(coordinator: &Coordinator, commands: &[Command]) -> bool {
 }
 
 /// The commands that expire members whose session or rebalance timeout has passed.
-fn overdue(core: &Core, id: GroupId, groups: &[(GroupName, Arc<Group>)]) -> Vec<Command> {
+fn expire_commands(core: &Core, id: GroupId, groups: &[(GroupName, Arc<Group>)]) -> Vec<Command> {
     let slow = |group: &GroupName, name: &MemberId, member: &Member| {
         let revoking = core.sessions.revoking(id, group, name, member.revoking_since);
         revoking > member.rebalance_timeout
@@ -183,8 +187,8 @@ async fn propose(coordinator: &Coordinator, command: &Command) -> bool {
     match timeout(PROPOSE_TIMEOUT, coordinator.propose(command)).await {
         Ok(Ok(_)) => true,
         // The group changed in the meantime. The next check sees its new state.
-        Ok(Err(CommandError::Refused(refusal))) => {
-            debug!(coordinator = %coordinator.id(), err = refusal.message, "the coordinator rejected a group maintenance command");
+        Ok(Err(CommandError::Refused(rejection))) => {
+            debug!(coordinator = %coordinator.id(), err = rejection.message, "the coordinator rejected a group maintenance command");
             true
         }
         Ok(Err(_)) | Err(_) => false,

@@ -23,17 +23,17 @@ use crate::limits;
 use crate::services::{Api, list_offsets};
 
 /// The interval between measurements.
-const MEASURE_EVERY: Duration = Duration::from_secs(5);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long measuring continues after a scrape. It exceeds Prometheus' default scrape interval of
 /// one minute.
-const LOOKED_WITHIN: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The timeout of one `ListOffsets` call to a partition leader.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of append time lookups per call. Each may read from disk.
-const AGES_AT_A_TIME: usize = 500;
+const AGE_LOOKUPS_MAX: usize = 500;
 
 /// A consumer group's lag in one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,20 +95,20 @@ pub(crate) struct Measured {
 /// The latest lag measurement, and the time of the last scrape.
 #[derive(Debug)]
 pub(crate) struct Lags {
-    looked: watch::Sender<Option<Instant>>,
+    scraped: watch::Sender<Option<Instant>>,
     measured: Mutex<Arc<Measured>>,
 }
 
 impl Default for Lags {
     fn default() -> Self {
-        Self { looked: watch::Sender::new(None), measured: Mutex::default() }
+        Self { scraped: watch::Sender::new(None), measured: Mutex::default() }
     }
 }
 
 impl Lags {
     /// Returns the latest measurement, and keeps measuring active for `IDLE_TIMEOUT`.
     pub(crate) fn look(&self) -> Arc<Measured> {
-        self.looked.send_replace(Some(Instant::now()));
+        self.scraped.send_replace(Some(Instant::now()));
         Arc::clone(&self.measured.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -116,51 +116,53 @@ impl Lags {
         *self.measured.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(measured);
     }
 
-    fn wanted(looked: Option<Instant>) -> bool {
-        looked.is_some_and(|looked| looked.elapsed() < LOOKED_WITHIN)
+    fn wanted(scraped: Option<Instant>) -> bool {
+        scraped.is_some_and(|scraped| scraped.elapsed() < IDLE_TIMEOUT)
     }
 }
 
 /// Measures lag periodically while the metrics are being scraped, until the broker stops.
 pub(crate) async fn measure(core: Arc<Core>, cluster: Arc<Cluster>) {
-    let mut looked = core.lags.looked.subscribe();
-    let mut times = Times::default();
+    let mut scraped = core.lags.scraped.subscribe();
+    let mut times = AppendTimes::default();
     loop {
-        if !Lags::wanted(*looked.borrow()) {
+        if !Lags::wanted(*scraped.borrow()) {
             // Clear the measurement: stale lag is more misleading than none.
             core.lags.set(Measured::default());
-            times = Times::default();
+            times = AppendTimes::default();
             // The sender lives as long as the core.
-            let _ = looked.wait_for(|looked| Lags::wanted(*looked)).await;
+            let _ = scraped.wait_for(|scraped| Lags::wanted(*scraped)).await;
         }
-        core.lags.set(look(&core, &cluster, &mut times).await);
-        sleep(MEASURE_EVERY).await;
+        core.lags.set(measure_once(&core, &cluster, &mut times).await);
+        sleep(MEASURE_INTERVAL).await;
     }
 }
 
 /// Caches the append time of each group's next record per partition, so that it is looked up only
 /// once.
-type Times = HashMap<(GroupName, GroupId), (Offset, Timestamp)>;
+type AppendTimes = HashMap<(GroupName, GroupId), (Offset, Timestamp)>;
 
 /// A consumer group's position in a partition for which it has committed an offset.
-struct Place {
+struct Position {
     group: GroupName,
     topic: String,
     partition: GroupId,
     committed: Offset,
     /// The range from log start to high watermark. `None` if the leader did not respond.
-    held: Option<Range<Offset>>,
+    retained: Option<Range<Offset>>,
     /// When the record at `committed` was appended, if that is known.
     appended: Option<Timestamp>,
 }
 
-impl Place {
+impl Position {
     fn is_overrun(&self) -> bool {
-        self.held.as_ref().is_some_and(|held| self.committed < held.start)
+        self.retained.as_ref().is_some_and(|retained| self.committed < retained.start)
     }
 
     fn records(&self) -> Option<u64> {
-        self.held.as_ref().map(|held| held.end.0.saturating_sub(self.committed.max(held.start).0))
+        self.retained
+            .as_ref()
+            .map(|retained| retained.end.0.saturating_sub(self.committed.max(retained.start).0))
     }
 
     /// Whether the append time of the group's next record must still be looked up.
@@ -177,32 +179,39 @@ impl Place {
     }
 }
 
-async fn look(core: &Arc<Core>, cluster: &Arc<Cluster>, times: &mut Times) -> Measured {
-    let (places, mut unknown) = places(cluster, times).await;
-    let mut by_leader: BTreeMap<NodeId, Vec<Place>> = BTreeMap::new();
-    for place in places {
-        match cluster.leader_of(place.partition) {
-            Some((leader, _)) => by_leader.entry(leader).or_default().push(place),
+async fn measure_once(
+    core: &Arc<Core>,
+    cluster: &Arc<Cluster>,
+    times: &mut AppendTimes,
+) -> Measured {
+    let (positions, mut unknown) = committed_positions(cluster, times).await;
+    let mut by_leader: BTreeMap<NodeId, Vec<Position>> = BTreeMap::new();
+    for position in positions {
+        match cluster.leader_of(position.partition) {
+            Some((leader, _)) => by_leader.entry(leader).or_default().push(position),
             None => unknown += 1,
         }
     }
-    let asked = by_leader.into_iter().map(|(leader, mut places)| async move {
-        ask_ends(core, cluster, leader, &mut places).await;
-        ask_ages(core, cluster, leader, &mut places).await;
-        places
+    let asked = by_leader.into_iter().map(|(leader, mut positions)| async move {
+        fetch_bounds(core, cluster, leader, &mut positions).await;
+        fetch_append_times(core, cluster, leader, &mut positions).await;
+        positions
     });
     let mut lags: BTreeMap<_, Lag> = BTreeMap::new();
     times.clear();
-    for place in futures_util::future::join_all(asked).await.into_iter().flatten() {
-        let Some(records) = place.records() else {
+    for position in futures_util::future::join_all(asked).await.into_iter().flatten() {
+        let Some(records) = position.records() else {
             unknown += 1;
             continue;
         };
-        if let Some(appended) = place.appended {
-            times.insert((place.group.clone(), place.partition), (place.committed, appended));
+        if let Some(appended) = position.appended {
+            times.insert(
+                (position.group.clone(), position.partition),
+                (position.committed, appended),
+            );
         }
-        let (is_overrun, appended) = (place.is_overrun(), place.appended);
-        let lag = lags.entry((place.group, place.topic)).or_default();
+        let (is_overrun, appended) = (position.is_overrun(), position.appended);
+        let lag = lags.entry((position.group, position.topic)).or_default();
         lag.add(records, appended);
         lag.overrun += u64::from(is_overrun);
     }
@@ -211,13 +220,16 @@ async fn look(core: &Arc<Core>, cluster: &Arc<Cluster>, times: &mut Times) -> Me
 
 /// Returns the positions of all groups that this broker coordinates, up to `LAG_PARTITIONS_MAX`,
 /// and the number of positions left out.
-async fn places(cluster: &Arc<Cluster>, times: &Times) -> (Vec<Place>, usize) {
+async fn committed_positions(
+    cluster: &Arc<Cluster>,
+    times: &AppendTimes,
+) -> (Vec<Position>, usize) {
     let machine = cluster.machine();
-    let (mut places, mut beyond) = (Vec::new(), 0);
+    let (mut positions, mut beyond) = (Vec::new(), 0);
     for led in cluster.led_coordinators() {
         for (name, group) in led.coordinator.groups() {
             let offsets = group.offsets();
-            if places.len() >= limits::LAG_PARTITIONS_MAX {
+            if positions.len() >= limits::LAG_PARTITIONS_MAX {
                 beyond += offsets.len();
                 continue;
             }
@@ -226,12 +238,12 @@ async fn places(cluster: &Arc<Cluster>, times: &Times) -> (Vec<Place>, usize) {
                 let Some(known) = machine.topic(*topic) else { continue };
                 let partition = GroupId::new(*topic, *number);
                 let asked = times.get(&(name.clone(), partition));
-                places.push(Place {
+                positions.push(Position {
                     group: name.clone(),
                     topic: known.name.to_string(),
                     partition,
                     committed: committed.offset,
-                    held: None,
+                    retained: None,
                     appended: asked
                         .and_then(|(at, time)| (*at == committed.offset).then_some(*time)),
                 });
@@ -240,36 +252,49 @@ async fn places(cluster: &Arc<Cluster>, times: &Times) -> (Vec<Place>, usize) {
         // Yield, so that this loop does not delay heartbeats on the same thread.
         tokio::task::yield_now().await;
     }
-    beyond += places.len().saturating_sub(limits::LAG_PARTITIONS_MAX);
-    places.truncate(limits::LAG_PARTITIONS_MAX);
-    (places, beyond)
+    beyond += positions.len().saturating_sub(limits::LAG_PARTITIONS_MAX);
+    positions.truncate(limits::LAG_PARTITIONS_MAX);
+    (positions, beyond)
 }
 
 /// Asks a leader for each partition's log start and high watermark, which needs no disk read.
-async fn ask_ends(core: &Arc<Core>, cluster: &Arc<Cluster>, leader: NodeId, places: &mut [Place]) {
-    for places in places.chunks_mut(limits::LIST_OFFSETS_ITEMS_MAX / 4) {
+async fn fetch_bounds(
+    core: &Arc<Core>,
+    cluster: &Arc<Cluster>,
+    leader: NodeId,
+    positions: &mut [Position],
+) {
+    for positions in positions.chunks_mut(limits::LIST_OFFSETS_ITEMS_MAX / 4) {
         let bounds = [OffsetBound::Earliest, OffsetBound::Latest];
-        let items = places
-            .iter()
-            .flat_map(|place| bounds.iter().map(|bound| place.item(Spec::Bound((*bound).into()))));
+        let items = positions.iter().flat_map(|position| {
+            bounds.iter().map(|bound| position.item(Spec::Bound((*bound).into())))
+        });
         let mut found = list(core, cluster, leader, items.collect()).await.into_iter();
         let mut next = || found.next().flatten().and_then(|at| Offset::from_wire(at.offset));
-        for place in places {
+        for position in positions {
             let (start, end) = (next(), next());
-            place.held = start.zip(end).map(|(start, end)| start..end);
+            position.retained = start.zip(end).map(|(start, end)| start..end);
         }
     }
 }
 
 /// Asks a leader for the append time of each group's next record.
-async fn ask_ages(core: &Arc<Core>, cluster: &Arc<Cluster>, leader: NodeId, places: &mut [Place]) {
-    let mut lacking: Vec<_> = places.iter_mut().filter(|place| place.lacks_age()).collect();
-    for places in lacking.chunks_mut(AGES_AT_A_TIME) {
-        let items = places.iter().map(|place| place.item(Spec::Offset(place.committed.to_wire())));
+async fn fetch_append_times(
+    core: &Arc<Core>,
+    cluster: &Arc<Cluster>,
+    leader: NodeId,
+    positions: &mut [Position],
+) {
+    let mut lacking: Vec<_> =
+        positions.iter_mut().filter(|position| position.lacks_age()).collect();
+    for positions in lacking.chunks_mut(AGE_LOOKUPS_MAX) {
+        let items = positions
+            .iter()
+            .map(|position| position.item(Spec::Offset(position.committed.to_wire())));
         let found = list(core, cluster, leader, items.collect()).await;
-        for (place, found) in places.iter_mut().zip(found) {
+        for (position, found) in positions.iter_mut().zip(found) {
             let appended = found.map(|found| found.time_ms).filter(|time| *time >= 0);
-            place.appended = appended.map(Timestamp);
+            position.appended = appended.map(Timestamp);
         }
     }
 }
@@ -286,8 +311,8 @@ pub(super) async fn list(
     }
     let count = items.len();
     let request = ListOffsetsRequest { items, unconfirmed: true };
-    let answer = timeout(ASK_TIMEOUT, call(core, cluster, leader, request)).await;
-    let results = answer.ok().flatten().filter(|results| results.len() == count);
+    let response = timeout(REQUEST_TIMEOUT, call(core, cluster, leader, request)).await;
+    let results = response.ok().flatten().filter(|results| results.len() == count);
     let Some(results) = results else { return vec![None; count] };
     let found = |result: ListOffsetsResult| match result.result {
         Some(Listed::Found(found)) => Some(found),
@@ -304,12 +329,12 @@ async fn call(
 ) -> Option<Vec<ListOffsetsResult>> {
     if leader == cluster.me {
         let api = Api::new(Arc::clone(core), ListenerName::Internal);
-        return list_offsets(&api, request).await.ok().map(|answer| answer.results);
+        return list_offsets(&api, request).await.ok().map(|response| response.results);
     }
     let address = cluster.address(leader.broker, ListenerName::Internal)?;
     let channel = cluster.others.channel(&address).ok()?;
-    let answer = LogServiceClient::new(channel).list_offsets(request).await.ok()?;
-    Some(answer.into_inner().results)
+    let response = LogServiceClient::new(channel).list_offsets(request).await.ok()?;
+    Some(response.into_inner().results)
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ use crate::services::by_key;
 
 /// A coordinator that this broker leads and is ready to serve.
 #[derive(Clone, Debug)]
-pub(crate) struct Led {
+pub(crate) struct LocalCoordinator {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) coordinator: Coordinator,
     pub(crate) leadership: Leadership,
@@ -44,16 +44,16 @@ impl Cluster {
     }
 
     /// The coordinator, if this broker leads it.
-    pub(crate) fn led_coordinator(self: &Arc<Self>, id: GroupId) -> Option<Led> {
+    pub(crate) fn led_coordinator(self: &Arc<Self>, id: GroupId) -> Option<LocalCoordinator> {
         let replica = self.hosted.find(id)?;
         let leadership = replica.leadership()?;
         let coordinator = replica.coordinator()?.clone();
         let serves = leadership.role == Role::Leader && leadership.ready;
-        serves.then(|| Led { cluster: Arc::clone(self), coordinator, leadership })
+        serves.then(|| LocalCoordinator { cluster: Arc::clone(self), coordinator, leadership })
     }
 
     /// All coordinators that this broker leads.
-    pub(crate) fn led_coordinators(self: &Arc<Self>) -> Vec<Led> {
+    pub(crate) fn led_coordinators(self: &Arc<Self>) -> Vec<LocalCoordinator> {
         let numbers = 0..coordinators(&self.machine()) as u32;
         let id = |number| GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(number));
         numbers.filter_map(|number| self.led_coordinator(id(number))).collect()
@@ -66,7 +66,7 @@ pub(crate) fn coordinators(machine: &Machine) -> usize {
 }
 
 /// Creates the coordinators if they do not exist yet.
-pub(crate) async fn make_coordinators(
+pub(crate) async fn create_coordinators(
     core: &Core,
     cluster: &Cluster,
     deadline: Instant,

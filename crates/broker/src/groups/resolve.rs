@@ -47,17 +47,17 @@ pub(crate) fn resolve<'a>(
 
 /// Rejects a pattern that is too long or is not a valid regular expression.
 pub(crate) fn check_pattern(pattern: &str) -> Result<(), Error> {
-    let refused = |message| Err(Error::new(ErrorCode::InvalidRegularExpression, message));
+    let rejected = |message| Err(Error::new(ErrorCode::InvalidRegularExpression, message));
     if pattern.len() > limits::TOPIC_PATTERN_BYTES_MAX {
-        let most = limits::TOPIC_PATTERN_BYTES_MAX;
-        return refused(format!(
-            "topic pattern has {} bytes, at most {most} are allowed",
+        let max = limits::TOPIC_PATTERN_BYTES_MAX;
+        return rejected(format!(
+            "topic pattern has {} bytes, at most {max} are allowed",
             pattern.len()
         ));
     }
     match compile(pattern) {
         Ok(_) => Ok(()),
-        Err(err) => refused(format!("topic pattern is not a valid regular expression: {err}")),
+        Err(err) => rejected(format!("topic pattern is not a valid regular expression: {err}")),
     }
 }
 
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_for_whole_names() {
+    fn a_pattern_matches_whole_names() {
         let matches = |pattern: &str, name: &str| compile(pattern).unwrap().is_match(name);
         assert!(matches("orders|stock", "orders"));
         assert!(!matches("orders|stock", "orders-2"));
@@ -81,11 +81,11 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_parse_or_is_too_large_is_refused() {
+    fn invalid_and_oversized_patterns_are_rejected() {
         for pattern in ["(", "a)|(b", "[z-a]", &"x".repeat(limits::TOPIC_PATTERN_BYTES_MAX + 1)] {
-            let refused = check_pattern(pattern).unwrap_err();
+            let rejected = check_pattern(pattern).unwrap_err();
             assert_eq!(
-                refused.error_code(),
+                rejected.error_code(),
                 Ok(ErrorCode::InvalidRegularExpression),
                 "{pattern:.9}"
             );

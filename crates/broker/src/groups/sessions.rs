@@ -22,8 +22,8 @@ struct Session {
     caught_up: bool,
     /// Whether all members have been checked once in this term. If so, an unseen member has just
     /// joined.
-    looked: bool,
-    heard: BTreeMap<(GroupName, MemberId), Instant>,
+    checked: bool,
+    heartbeats: BTreeMap<(GroupName, MemberId), Instant>,
     /// The members that must release partitions. The timestamp from the log identifies the
     /// revocation, and the instant is when this leader first saw it.
     revoking: BTreeMap<(GroupName, MemberId), (Timestamp, Instant)>,
@@ -46,8 +46,8 @@ impl Sessions {
             term,
             since: Instant::now(),
             caught_up: false,
-            looked: false,
-            heard: BTreeMap::new(),
+            checked: false,
+            heartbeats: BTreeMap::new(),
             revoking: BTreeMap::new(),
         };
         sessions.insert(coordinator, session);
@@ -55,7 +55,7 @@ impl Sessions {
     }
 
     /// Records that the metadata has caught up in `term`.
-    pub(crate) fn catch_up(&self, coordinator: GroupId, term: Term) {
+    pub(crate) fn mark_caught_up(&self, coordinator: GroupId, term: Term) {
         let mut sessions = self.lock();
         if let Some(session) = sessions.get_mut(&coordinator).filter(|held| held.term == term) {
             session.caught_up = true;
@@ -70,22 +70,22 @@ impl Sessions {
 
     /// Restarts every member's timeouts. Called after the process was paused, when heartbeats may
     /// be waiting to be read.
-    pub(crate) fn begin_anew(&self) {
+    pub(crate) fn reset_timeouts(&self) {
         for session in self.lock().values_mut() {
             session.since = Instant::now();
-            session.looked = false;
-            session.heard.clear();
+            session.checked = false;
+            session.heartbeats.clear();
             session.revoking.clear();
         }
     }
 
     /// Drops the state of coordinators that this broker no longer leads.
-    pub(crate) fn keep(&self, led: impl Fn(&GroupId) -> bool) {
+    pub(crate) fn retain_coordinators(&self, led: impl Fn(&GroupId) -> bool) {
         self.lock().retain(|coordinator, _| led(coordinator));
     }
 
     /// Records a heartbeat from a member.
-    pub(crate) fn hear(
+    pub(crate) fn record_heartbeat(
         &self,
         coordinator: GroupId,
         term: Term,
@@ -94,7 +94,7 @@ impl Sessions {
     ) {
         self.lead(coordinator, term);
         if let Some(session) = self.lock().get_mut(&coordinator) {
-            session.heard.insert((group.clone(), member.clone()), Instant::now());
+            session.heartbeats.insert((group.clone(), member.clone()), Instant::now());
         }
     }
 
@@ -109,9 +109,9 @@ impl Sessions {
     ) -> Duration {
         let mut sessions = self.lock();
         let Some(session) = sessions.get_mut(&coordinator) else { return Duration::ZERO };
-        let first = if session.looked { Instant::now() } else { session.since };
-        let heard = session.heard.entry((group.clone(), member.clone()));
-        heard.or_insert(first).elapsed()
+        let first = if session.checked { Instant::now() } else { session.since };
+        let heartbeats = session.heartbeats.entry((group.clone(), member.clone()));
+        heartbeats.or_insert(first).elapsed()
     }
 
     /// How long this leader has seen the revocation that began at log time `since`. It uses the
@@ -146,8 +146,8 @@ impl Sessions {
         here: impl Fn(&GroupName, &MemberId) -> bool,
     ) {
         if let Some(session) = self.lock().get_mut(&coordinator) {
-            session.looked = true;
-            session.heard.retain(|(group, member), _| here(group, member));
+            session.checked = true;
+            session.heartbeats.retain(|(group, member), _| here(group, member));
             session.revoking.retain(|(group, member), _| here(group, member));
         }
     }
@@ -161,11 +161,11 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_leadership_gives_every_member_a_whole_session() {
+    async fn a_new_term_gives_every_member_a_full_session_timeout() {
         let sessions = Sessions::default();
         let coordinator = GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(3));
         let (group, member) = (GroupName::new("g").unwrap(), MemberId::new("m").unwrap());
-        sessions.hear(coordinator, Term(1), &group, &member);
+        sessions.record_heartbeat(coordinator, Term(1), &group, &member);
         tokio::time::advance(SECOND).await;
         assert_eq!(sessions.silence(coordinator, &group, &member), SECOND);
         assert!(!sessions.lead(coordinator, Term(1)));
@@ -175,12 +175,12 @@ mod tests {
         assert_eq!(sessions.silence(coordinator, &group, &member), Duration::ZERO);
         tokio::time::advance(SECOND).await;
         assert_eq!(sessions.silence(coordinator, &group, &member), SECOND);
-        sessions.hear(coordinator, Term(2), &group, &member);
+        sessions.record_heartbeat(coordinator, Term(2), &group, &member);
         assert_eq!(sessions.silence(coordinator, &group, &member), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_gives_partitions_up_has_its_time_under_each_leadership_whatever_clocks_say() {
+    async fn the_rebalance_timeout_restarts_in_each_term_and_ignores_log_time() {
         let sessions = Sessions::default();
         let coordinator = GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(3));
         let (group, member) = (GroupName::new("g").unwrap(), MemberId::new("m").unwrap());
@@ -203,7 +203,7 @@ mod tests {
 
     /// The member's heartbeat arrives before its join is applied, and a check runs in between.
     #[tokio::test(start_paused = true)]
-    async fn a_member_that_is_joining_is_not_taken_for_one_that_is_gone() {
+    async fn a_joining_member_is_not_expired() {
         let sessions = Sessions::default();
         let coordinator = GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(3));
         let (group, member) = (GroupName::new("g").unwrap(), MemberId::new("m").unwrap());
@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(sessions.silence(coordinator, &group, &old), Duration::ZERO);
         sessions.retain(coordinator, |_, known| *known == old);
         tokio::time::advance(SECOND * 20).await;
-        sessions.hear(coordinator, Term(1), &group, &member);
+        sessions.record_heartbeat(coordinator, Term(1), &group, &member);
         sessions.retain(coordinator, |_, known| *known == old);
         assert_eq!(sessions.silence(coordinator, &group, &member), Duration::ZERO);
         tokio::time::advance(SECOND).await;

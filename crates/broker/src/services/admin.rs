@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tidelog_proto::v1::admin_service_server::AdminService;
-use tidelog_proto::v1::describe_partition_raft_result::Result as Inside;
+use tidelog_proto::v1::describe_partition_raft_result::Result as RaftResult;
 use tidelog_proto::v1::transfer_leader_result::Result as Moved;
 use tidelog_proto::v1::{
     AlterConfigsRequest, AlterConfigsResponse, CanStopRequest, CanStopResponse,
@@ -39,47 +39,47 @@ impl AdminService for Api {
         &self,
         request: Request<CreateTopicsRequest>,
     ) -> Result<Response<CreateTopicsResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.topics_created(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_create_topics(request.into_inner()).await?))
     }
 
     async fn create_partitions(
         &self,
         request: Request<CreatePartitionsRequest>,
     ) -> Result<Response<CreatePartitionsResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.partitions_created(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_create_partitions(request.into_inner()).await?))
     }
 
     async fn delete_topics(
         &self,
         request: Request<DeleteTopicsRequest>,
     ) -> Result<Response<DeleteTopicsResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.topics_deleted(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_delete_topics(request.into_inner()).await?))
     }
 
     async fn alter_configs(
         &self,
         request: Request<AlterConfigsRequest>,
     ) -> Result<Response<AlterConfigsResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.configs_altered(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_alter_configs(request.into_inner()).await?))
     }
 
     async fn transfer_leader(
         &self,
         request: Request<TransferLeaderRequest>,
     ) -> Result<Response<TransferLeaderResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.leaders_transferred(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_transfer_leader(request.into_inner()).await?))
     }
 
     async fn cluster_health(
         &self,
         _request: Request<ClusterHealthRequest>,
     ) -> Result<Response<ClusterHealthResponse>, Status> {
-        let _place = self.enter()?;
+        let _permit = self.enter()?;
         self.allow(Operation::Describe, Resource::Cluster)?;
         Ok(Response::new(self.health().await))
     }
@@ -88,8 +88,8 @@ impl AdminService for Api {
         &self,
         request: Request<DescribePartitionRaftRequest>,
     ) -> Result<Response<DescribePartitionRaftResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.insides(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_describe_partition_raft(request.into_inner()).await?))
     }
 
     async fn scrub_partition(
@@ -98,83 +98,83 @@ impl AdminService for Api {
     ) -> Result<Response<ScrubPartitionResponse>, Status> {
         // A scrub can take days, so scrubs have their own limit instead of the admin call limit.
         let calls = &self.core.counters.scrub_calls;
-        let _place = calls.enter(limits::SCRUB_CALLS_MAX as u64).ok_or_else(|| {
+        let _permit = calls.enter(limits::SCRUB_CALLS_MAX as u64).ok_or_else(|| {
             let message = "too many scrubs are running on this broker: retry when one has finished";
             Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
         })?;
-        Ok(Response::new(self.scrubbed(request.into_inner()).await?))
+        Ok(Response::new(self.handle_scrub_partition(request.into_inner()).await?))
     }
 
     async fn unsafe_recover(
         &self,
         request: Request<UnsafeRecoverRequest>,
     ) -> Result<Response<UnsafeRecoverResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.unsafely_recovered(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_unsafe_recover(request.into_inner()).await?))
     }
 
     async fn trim_partitions(
         &self,
         request: Request<TrimPartitionsRequest>,
     ) -> Result<Response<TrimPartitionsResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.partitions_trimmed(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_trim_partitions(request.into_inner()).await?))
     }
 
     async fn move_partitions(
         &self,
         request: Request<MovePartitionsRequest>,
     ) -> Result<Response<MovePartitionsResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.partitions_moved(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_move_partitions(request.into_inner()).await?))
     }
 
     async fn rebalance_partitions(
         &self,
         request: Request<RebalancePartitionsRequest>,
     ) -> Result<Response<RebalancePartitionsResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.partitions_rebalanced(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_rebalance_partitions(request.into_inner()).await?))
     }
 
     async fn drain_broker(
         &self,
         request: Request<DrainBrokerRequest>,
     ) -> Result<Response<DrainBrokerResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.broker_drained(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_drain_broker(request.into_inner()).await?))
     }
 
     async fn remove_broker(
         &self,
         request: Request<RemoveBrokerRequest>,
     ) -> Result<Response<RemoveBrokerResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.broker_removed(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_remove_broker(request.into_inner()).await?))
     }
 
     async fn finalize_upgrade(
         &self,
         request: Request<FinalizeUpgradeRequest>,
     ) -> Result<Response<FinalizeUpgradeResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.upgrade_finalized(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_finalize_upgrade(request.into_inner()).await?))
     }
 
     async fn describe_replicas(
         &self,
         _request: Request<DescribeReplicasRequest>,
     ) -> Result<Response<DescribeReplicasResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.replicas_described()?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_describe_replicas()?))
     }
 
     async fn can_stop(
         &self,
         request: Request<CanStopRequest>,
     ) -> Result<Response<CanStopResponse>, Status> {
-        let _place = self.enter()?;
-        Ok(Response::new(self.can_stop_told(request.into_inner()).await?))
+        let _permit = self.enter()?;
+        Ok(Response::new(self.handle_can_stop(request.into_inner()).await?))
     }
 
     async fn describe_configuration(
@@ -190,7 +190,7 @@ impl AdminService for Api {
         &self,
         request: Request<SetLogLevelRequest>,
     ) -> Result<Response<SetLogLevelResponse>, Status> {
-        Ok(Response::new(self.log_level_set(&request.into_inner().filter)?))
+        Ok(Response::new(self.handle_set_log_level(&request.into_inner().filter)?))
     }
 }
 
@@ -204,33 +204,33 @@ impl Api {
         })
     }
 
-    async fn leaders_transferred(
+    async fn handle_transfer_leader(
         &self,
         request: TransferLeaderRequest,
     ) -> Result<TransferLeaderResponse, Error> {
         at_most(request.items.len(), limits::ADMIN_PARTITIONS_MAX, "partitions")?;
         let default = limits::ADMIN_TIMEOUT_DEFAULT;
-        let most = limits::TRANSFER_TIMEOUT_MAX;
-        let deadline = Instant::now() + time(request.timeout_ms, default, most, "timeout_ms")?;
+        let max = limits::TRANSFER_TIMEOUT_MAX;
+        let deadline = Instant::now() + time(request.timeout_ms, default, max, "timeout_ms")?;
         let cluster = self.core.cluster()?;
         let mut results = Vec::with_capacity(request.items.len());
         // Transfer one partition at a time, to avoid a burst of simultaneous elections.
         for item in &request.items {
-            let moved = timeout_at(deadline, self.leader_transferred(&cluster, item)).await;
-            let late = || {
+            let moved = timeout_at(deadline, self.transfer_one_leader(&cluster, item)).await;
+            let timed_out = || {
                 Error::new(
                     ErrorCode::RequestTimedOut,
                     "timed out waiting for the new leader to be elected",
                 )
             };
-            let moved = moved.unwrap_or_else(|_| Err(late().with_maybe_written(false)));
+            let moved = moved.unwrap_or_else(|_| Err(timed_out().with_maybe_written(false)));
             let result = Some(moved.map_or_else(Moved::Error, Moved::Leader));
             results.push(TransferLeaderResult { result });
         }
         Ok(TransferLeaderResponse { results })
     }
 
-    async fn leader_transferred(
+    async fn transfer_one_leader(
         &self,
         cluster: &Cluster,
         item: &TransferLeaderItem,
@@ -263,7 +263,7 @@ impl Api {
         Ok(LeaderHint::new(leader, address, now.term.to_leader_epoch()))
     }
 
-    async fn insides(
+    async fn handle_describe_partition_raft(
         &self,
         request: DescribePartitionRaftRequest,
     ) -> Result<DescribePartitionRaftResponse, Error> {
@@ -271,20 +271,20 @@ impl Api {
         let cluster = self.core.cluster()?;
         let mut results = Vec::with_capacity(request.partitions.len());
         for partition in &request.partitions {
-            let inside = self.inside(&cluster, partition).await;
-            let result = Some(inside.map_or_else(Inside::Error, Inside::Raft));
+            let raft_state = self.describe_raft(&cluster, partition).await;
+            let result = Some(raft_state.map_or_else(RaftResult::Error, RaftResult::Raft));
             results.push(DescribePartitionRaftResult { result });
         }
         Ok(DescribePartitionRaftResponse { results })
     }
 
-    async fn inside(
+    async fn describe_raft(
         &self,
         cluster: &Cluster,
-        asked: &TopicPartition,
+        requested: &TopicPartition,
     ) -> Result<PartitionRaft, Error> {
-        self.allow(Operation::Describe, Resource::Topic(&asked.topic))?;
-        let group = cluster.find_fresh(&asked.topic, asked.partition, "").await?;
+        self.allow(Operation::Describe, Resource::Topic(&requested.topic))?;
+        let group = cluster.find_fresh(&requested.topic, requested.partition, "").await?;
         let replica = cluster.hosted.find(group);
         let replica = replica.ok_or_else(|| cluster.not_leader(group, self.listener))?;
         let partition = match &replica.state {
@@ -318,16 +318,16 @@ impl Api {
         })
     }
 
-    async fn scrubbed(
+    async fn handle_scrub_partition(
         &self,
         request: ScrubPartitionRequest,
     ) -> Result<ScrubPartitionResponse, Error> {
-        let asked = request
+        let requested = request
             .partition
             .ok_or_else(|| invalid("the request must name a partition".to_owned()))?;
-        self.allow(Operation::Alter, Resource::Topic(&asked.topic))?;
+        self.allow(Operation::Alter, Resource::Topic(&requested.topic))?;
         let cluster = self.core.cluster()?;
-        let group = cluster.find_fresh(&asked.topic, asked.partition, "").await?;
+        let group = cluster.find_fresh(&requested.topic, requested.partition, "").await?;
         let replica = cluster.hosted.find(group);
         let replica = replica.ok_or_else(|| cluster.not_leader(group, self.listener))?;
         let out = |reason| Error::new(ErrorCode::ReplicaQuarantined, reason);
@@ -340,7 +340,7 @@ impl Api {
             out("the replica was quarantined or removed during the scrub".to_owned())
         })?;
         let damaged = report.mended.len() + report.stepped_out.len() + report.left.len();
-        let (topic, partition) = (asked.topic, asked.partition);
+        let (topic, partition) = (requested.topic, requested.partition);
         info!(topic, partition, bytes = report.bytes, damaged, "scrubbed a replica on request");
         Ok(ScrubPartitionResponse {
             bytes: report.bytes,
@@ -350,12 +350,12 @@ impl Api {
         })
     }
 
-    fn log_level_set(&self, filter: &str) -> Result<SetLogLevelResponse, Error> {
+    fn handle_set_log_level(&self, filter: &str) -> Result<SetLogLevelResponse, Error> {
         self.allow(Operation::Alter, Resource::Cluster)?;
         if filter.len() > limits::LOG_FILTER_BYTES_MAX {
-            let most = limits::LOG_FILTER_BYTES_MAX;
+            let max = limits::LOG_FILTER_BYTES_MAX;
             return Err(invalid(format!(
-                "log filter has {} bytes, at most {most} are allowed",
+                "log filter has {} bytes, at most {max} are allowed",
                 filter.len()
             )));
         }

@@ -16,7 +16,7 @@ use crate::access::{Operation, Resource};
 use crate::cluster::{Cluster, unexpected};
 
 impl Api {
-    pub(super) async fn broker_drained(
+    pub(super) async fn handle_drain_broker(
         &self,
         request: DrainBrokerRequest,
     ) -> Result<DrainBrokerResponse, Error> {
@@ -25,7 +25,7 @@ impl Api {
         let cluster = self.core.cluster()?;
         let (broker, draining) = (BrokerId(request.broker_id), !request.cancel);
         if draining {
-            narrow_coordinators(&cluster, broker, deadline).await?;
+            shrink_coordinators(&cluster, broker, deadline).await?;
         }
         let command = Command::DrainBroker { broker, draining };
         match cluster.propose(&command, deadline).await? {
@@ -40,7 +40,7 @@ impl Api {
         }
     }
 
-    pub(super) async fn broker_removed(
+    pub(super) async fn handle_remove_broker(
         &self,
         request: RemoveBrokerRequest,
     ) -> Result<RemoveBrokerResponse, Error> {
@@ -68,7 +68,7 @@ impl Api {
         Ok(RemoveBrokerResponse {})
     }
 
-    pub(super) fn replicas_described(&self) -> Result<DescribeReplicasResponse, Error> {
+    pub(super) fn handle_describe_replicas(&self) -> Result<DescribeReplicasResponse, Error> {
         self.allow(Operation::Describe, Resource::Cluster)?;
         let cluster = self.core.cluster()?;
         let hosted = cluster.hosted.all().into_iter().map(|replica| HostedReplica {
@@ -85,7 +85,7 @@ impl Api {
 /// Reduces the replication factor of the group coordinators to the number of brokers that remain
 /// without `broker`, if only the coordinators block its drain. Operators cannot reassign these
 /// internal partitions themselves.
-async fn narrow_coordinators(
+async fn shrink_coordinators(
     cluster: &Cluster,
     broker: BrokerId,
     deadline: Instant,

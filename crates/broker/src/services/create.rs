@@ -19,7 +19,7 @@ use crate::cluster::{Cluster, rejected, unexpected};
 use crate::limits;
 
 impl Api {
-    pub(super) async fn topics_created(
+    pub(super) async fn handle_create_topics(
         &self,
         request: CreateTopicsRequest,
     ) -> Result<CreateTopicsResponse, Error> {
@@ -28,7 +28,7 @@ impl Api {
         let cluster = self.core.cluster()?;
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
-            let created = self.topic_created(&cluster, topic, request.validate_only, deadline);
+            let created = self.create_topic(&cluster, topic, request.validate_only, deadline);
             let result = created.await.map_or_else(Created::Error, Created::Created);
             results.push(CreateTopicsResult { result: Some(result) });
         }
@@ -36,7 +36,7 @@ impl Api {
         Ok(CreateTopicsResponse { results })
     }
 
-    async fn topic_created(
+    async fn create_topic(
         &self,
         cluster: &Cluster,
         new: NewTopic,
@@ -49,7 +49,7 @@ impl Api {
         // so `dead_brokers` is accurate and new replicas avoid only brokers that are really down.
         cluster.catch_up(deadline).await?;
         let configs = format_changes(&config_changes(new.configs.clone()));
-        let command = self.creation(cluster, new)?;
+        let command = self.create_command(cluster, new)?;
         cluster.machine().admit(&command).map_err(rejected)?;
         if validate_only {
             let outcome = self.rehearse(&cluster.machine(), &command)?;
@@ -61,7 +61,7 @@ impl Api {
         Ok(topic)
     }
 
-    fn creation(&self, cluster: &Cluster, new: NewTopic) -> Result<Command, Error> {
+    fn create_command(&self, cluster: &Cluster, new: NewTopic) -> Result<Command, Error> {
         let config = |config: ConfigValue| match config.value {
             Some(value) => Ok((config.name, value)),
             None => Err(invalid(format!("config {} of a new topic has no value", config.name))),
@@ -83,7 +83,7 @@ impl Api {
         outcome.map_err(rejected)
     }
 
-    pub(super) async fn partitions_created(
+    pub(super) async fn handle_create_partitions(
         &self,
         request: CreatePartitionsRequest,
     ) -> Result<CreatePartitionsResponse, Error> {
@@ -92,13 +92,13 @@ impl Api {
         let cluster = self.core.cluster()?;
         let mut results = Vec::with_capacity(request.topics.len());
         for new in &request.topics {
-            let added = self.partitions_added(&cluster, new, request.validate_only, deadline);
+            let added = self.add_partitions(&cluster, new, request.validate_only, deadline);
             results.push(CreatePartitionsResult { error: added.await.err() });
         }
         Ok(CreatePartitionsResponse { results })
     }
 
-    async fn partitions_added(
+    async fn add_partitions(
         &self,
         cluster: &Cluster,
         new: &NewPartitions,
@@ -122,7 +122,7 @@ impl Api {
         Ok(())
     }
 
-    pub(super) async fn topics_deleted(
+    pub(super) async fn handle_delete_topics(
         &self,
         request: DeleteTopicsRequest,
     ) -> Result<DeleteTopicsResponse, Error> {
@@ -131,13 +131,13 @@ impl Api {
         let cluster = self.core.cluster()?;
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
-            let error = self.topic_deleted(&cluster, topic, deadline).await.err();
+            let error = self.delete_topic(&cluster, topic, deadline).await.err();
             results.push(DeleteTopicsResult { error });
         }
         Ok(DeleteTopicsResponse { results })
     }
 
-    async fn topic_deleted(
+    async fn delete_topic(
         &self,
         cluster: &Cluster,
         name: &str,
@@ -158,7 +158,7 @@ impl Api {
         Ok(())
     }
 
-    pub(super) async fn configs_altered(
+    pub(super) async fn handle_alter_configs(
         &self,
         request: AlterConfigsRequest,
     ) -> Result<AlterConfigsResponse, Error> {
@@ -167,23 +167,24 @@ impl Api {
         let cluster = self.core.cluster()?;
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
-            let altered = self.config_altered(&cluster, topic, request.validate_only, deadline);
+            let altered =
+                self.alter_topic_configs(&cluster, topic, request.validate_only, deadline);
             results.push(AlterConfigsResult { error: altered.await.err() });
         }
         Ok(AlterConfigsResponse { results })
     }
 
-    async fn config_altered(
+    async fn alter_topic_configs(
         &self,
         cluster: &Cluster,
-        wanted: TopicConfigs,
+        requested: TopicConfigs,
         validate_only: bool,
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.allow(Operation::Alter, Resource::Topic(&wanted.topic))?;
+        self.allow(Operation::Alter, Resource::Topic(&requested.topic))?;
         cluster.catch_up(deadline).await?;
-        let topic = cluster.find_fresh(&wanted.topic, 0, "").await?.topic;
-        let changes = config_changes(wanted.configs);
+        let topic = cluster.find_fresh(&requested.topic, 0, "").await?.topic;
+        let changes = config_changes(requested.configs);
         let configs = format_changes(&changes);
         let command = Command::SetConfigs { scope: ConfigScope::Topic(topic), changes };
         cluster.machine().admit(&command).map_err(rejected)?;
@@ -191,7 +192,7 @@ impl Api {
             return self.rehearse(&cluster.machine(), &command).map(|_| ());
         }
         cluster.propose(&command, deadline).await?;
-        info!(topic = wanted.topic, configs, "changed topic configs");
+        info!(topic = requested.topic, configs, "changed topic configs");
         Ok(())
     }
 }

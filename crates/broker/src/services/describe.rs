@@ -37,7 +37,7 @@ pub(super) fn count_replicas(machine: &Machine, brokers: &mut [Broker]) {
 }
 
 /// Fills in the software version and supported feature levels of each broker.
-pub(super) fn tell_software(machine: &Machine, brokers: &mut [Broker]) {
+pub(super) fn complete_software(machine: &Machine, brokers: &mut [Broker]) {
     for broker in brokers {
         let known = machine.broker(BrokerId(broker.id));
         let software = known.and_then(|known| known.software.as_ref());

@@ -11,7 +11,7 @@ use crate::access::{Operation, Resource};
 use crate::cluster::unexpected;
 
 impl Api {
-    pub(super) async fn upgrade_finalized(
+    pub(super) async fn handle_finalize_upgrade(
         &self,
         request: FinalizeUpgradeRequest,
     ) -> Result<FinalizeUpgradeResponse, Error> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{BoxStream, Stream, StreamExt, unfold};
-use tidelog_proto::v1::fetch_request::Request as Asked;
+use tidelog_proto::v1::fetch_request::Request as ClientRequest;
 use tidelog_proto::v1::fetch_until::Until;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, FetchOpen, FetchRequest, FetchResponse, OffsetBound};
@@ -30,7 +30,7 @@ use crate::limits;
 
 /// The size that a response may reach even if the fetch memory budget or the client's credit is
 /// nearly exhausted.
-const RESPONSE_BYTES_LEAST: usize = 64 << 10;
+const RESPONSE_BYTES_MIN: usize = 64 << 10;
 
 /// The requests that the client sends on a fetch stream.
 type Requests = BoxStream<'static, Result<FetchRequest, Status>>;
@@ -60,7 +60,7 @@ struct Fetch {
     ended: bool,
     /// The memory reservation for the response that HTTP/2 is sending.
     loan: Option<Loan>,
-    _place: Place,
+    _permit: Place,
 }
 
 /// Opens a fetch stream. The first request must name the partition and the start position.
@@ -69,7 +69,7 @@ pub(crate) async fn open(
     mut requests: Requests,
 ) -> Result<impl Stream<Item = Result<FetchResponse, Status>> + Send + 'static, Status> {
     let first = requests.next().await.transpose()?;
-    let Some(Asked::Open(open)) = first.and_then(|first| first.request) else {
+    let Some(ClientRequest::Open(open)) = first.and_then(|first| first.request) else {
         return Err(invalid("the first request of a fetch stream must be an `open` request").into());
     };
     let core = Arc::clone(&api.core);
@@ -88,7 +88,7 @@ async fn prepare(api: Api, requests: Requests, open: FetchOpen) -> Result<Fetch,
     api.allow(Operation::Read, Resource::Topic(&open.topic))?;
     let cluster = api.core.cluster()?;
     let streams = &api.core.counters.fetch_streams;
-    let place = streams.enter(api.core.config.limits.fetch_streams.into()).ok_or_else(|| {
+    let permit = streams.enter(api.core.config.limits.fetch_streams.into()).ok_or_else(|| {
         let message =
             "too many fetch streams on this broker: retry later or raise limits.fetch_streams";
         Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
@@ -96,8 +96,8 @@ async fn prepare(api: Api, requests: Requests, open: FetchOpen) -> Result<Fetch,
     let wait =
         time(open.max_wait_ms, limits::FETCH_WAIT_DEFAULT, limits::FETCH_WAIT_MAX, "max_wait_ms")?;
     let bytes_min = size(open.min_bytes, 1, limits::FETCH_MIN_BYTES_MAX, "min_bytes")?;
-    let (default, most) = (limits::FETCH_RESPONSE_BYTES_DEFAULT, limits::FETCH_RESPONSE_BYTES_MAX);
-    let bytes_max = size(open.max_bytes, default, most, "max_bytes")?;
+    let (default, max) = (limits::FETCH_RESPONSE_BYTES_DEFAULT, limits::FETCH_RESPONSE_BYTES_MAX);
+    let bytes_max = size(open.max_bytes, default, max, "max_bytes")?;
 
     let group = cluster.find_fresh(&open.topic, open.partition, &open.topic_id).await?;
     let partition = serving(&api, &cluster, group, open.leader_epoch)?;
@@ -141,7 +141,7 @@ async fn prepare(api: Api, requests: Requests, open: FetchOpen) -> Result<Fetch,
         opening: Some(view),
         ended: false,
         loan: None,
-        _place: place,
+        _permit: permit,
     })
 }
 
@@ -176,8 +176,8 @@ pub(super) async fn fresh_view(
         // Records become visible before openraft learns that their entry was applied.
         Ok(partition.now())
     };
-    let late = |_| cluster.not_leader(group, api.listener);
-    timeout(limits::LINEARIZE_TIMEOUT, fresh).await.map_err(late)?
+    let timed_out = |_| cluster.not_leader(group, api.listener);
+    timeout(limits::LINEARIZE_TIMEOUT, fresh).await.map_err(timed_out)?
 }
 
 /// Resolves `spec` to an offset between the log start and the high watermark.
@@ -241,7 +241,7 @@ pub(super) async fn find_time(
     time: Timestamp,
 ) -> Result<Option<(Offset, Timestamp)>, Error> {
     let here = |now: &View| now.readable >= view.progress.high_watermark;
-    let late = || {
+    let timed_out = || {
         Error::new(
             ErrorCode::OffsetNotAvailable,
             "the leader has not written all committed records to its own disk yet: retry later",
@@ -251,7 +251,7 @@ pub(super) async fn find_time(
     let mut changes = partition.view();
     match timeout(limits::LINEARIZE_TIMEOUT, changes.wait_for(here)).await {
         Ok(Ok(_)) => {}
-        _ => return Err(late()),
+        _ => return Err(timed_out()),
     }
     partition.offset_at(time).await.map_err(|err| read_error(&err))
 }
@@ -271,7 +271,7 @@ pub(super) fn read_error(err: &ReadError) -> Error {
 
 /// The next action of a fetch stream.
 enum Step {
-    Answer(FetchResponse),
+    Respond(FetchResponse),
     /// Wait for a change, at most until this time.
     Wait(Instant),
 }
@@ -285,18 +285,18 @@ impl Fetch {
             return Ok(None);
         }
         let deadline = Instant::now() + self.wait;
-        let answer = loop {
+        let response = loop {
             match self.step(deadline).await {
-                Ok(Step::Answer(answer)) => break answer,
-                Ok(Step::Wait(until)) => self.wait_for_news(until).await?,
+                Ok(Step::Respond(response)) => break response,
+                Ok(Step::Wait(until)) => self.wait_for_change(until).await?,
                 Err(error) => {
                     self.ended = true;
                     return Err(error);
                 }
             }
         };
-        self.ended = answer.end_of_range;
-        Ok(Some(answer))
+        self.ended = response.end_of_range;
+        Ok(Some(response))
     }
 
     async fn step(&mut self, deadline: Instant) -> Result<Step, Error> {
@@ -305,11 +305,11 @@ impl Fetch {
             return Err(self.cluster.not_leader(self.group, self.api.listener));
         }
         if let Some(view) = self.opening.take() {
-            return Ok(Step::Answer(self.response(view, leadership, Vec::new())));
+            return Ok(Step::Respond(self.response(view, leadership, Vec::new())));
         }
         let view = *self.view.borrow_and_update();
         if self.at_end() {
-            return Ok(Step::Answer(self.response(view, leadership, Vec::new())));
+            return Ok(Step::Respond(self.response(view, leadership, Vec::new())));
         }
         let due = Instant::now() >= deadline;
         let held = self.partition.read_due(self.pause, self.next);
@@ -322,7 +322,7 @@ impl Fetch {
             if bytes >= self.bytes_min || is_full || due || reaches {
                 self.count(&read, bytes);
                 self.next = read.next;
-                return Ok(Step::Answer(self.response(view, leadership, read.batches)));
+                return Ok(Step::Respond(self.response(view, leadership, read.batches)));
             }
             self.loan = None;
         } else if self.next < view.progress.log_start {
@@ -333,7 +333,7 @@ impl Fetch {
             }));
         }
         if due {
-            return Ok(Step::Answer(self.response(view, leadership, Vec::new())));
+            return Ok(Step::Respond(self.response(view, leadership, Vec::new())));
         }
         Ok(Step::Wait(held.map_or(deadline, |held| held.min(deadline))))
     }
@@ -343,15 +343,15 @@ impl Fetch {
     }
 
     async fn read(&mut self) -> Result<Read, Error> {
-        let credit = usize::try_from(self.credit).unwrap_or_default().max(RESPONSE_BYTES_LEAST);
+        let credit = usize::try_from(self.credit).unwrap_or_default().max(RESPONSE_BYTES_MIN);
         let wanted = self.bytes_max.min(credit);
-        let mut loan = self.api.core.fetched.take_some(wanted, RESPONSE_BYTES_LEAST);
+        let mut loan = self.api.core.fetched.take_some(wanted, RESPONSE_BYTES_MIN);
         let began = Instant::now();
         let read = self.partition.read_giving_way(&mut self.pause, self.next, loan.bytes()).await;
         self.api.core.counters.fetch_read_times.record(began.elapsed());
         let mut read = read.map_err(|err| read_error(&err))?;
         if let Some(until) = self.until {
-            cut(&mut read, until);
+            truncate_read(&mut read, until);
         }
         loan.settle(read.bytes());
         self.loan = Some(loan);
@@ -385,7 +385,7 @@ impl Fetch {
     }
 
     /// Waits for credit, batches, a change of leadership or the deadline.
-    async fn wait_for_news(&mut self, deadline: Instant) -> Result<(), Error> {
+    async fn wait_for_change(&mut self, deadline: Instant) -> Result<(), Error> {
         let Self { requests, leadership, view, stopping, .. } = self;
         let asked = async {
             match requests {
@@ -411,15 +411,15 @@ impl Fetch {
     }
 
     fn grant(&mut self, request: &FetchRequest) -> Result<(), Error> {
-        let Some(Asked::Credit(credit)) = &request.request else {
+        let Some(ClientRequest::Credit(credit)) = &request.request else {
             self.ended = true;
             return Err(invalid(
                 "the fetch stream is already open: later requests may only grant credit",
             ));
         };
-        let most = limits::FETCH_CREDIT_BYTES_MAX as i64;
-        let bytes = i64::try_from(credit.bytes).unwrap_or(most);
-        self.credit = self.credit.saturating_add(bytes).min(most);
+        let max = limits::FETCH_CREDIT_BYTES_MAX as i64;
+        let bytes = i64::try_from(credit.bytes).unwrap_or(max);
+        self.credit = self.credit.saturating_add(bytes).min(max);
         Ok(())
     }
 }
@@ -433,7 +433,7 @@ fn gone(gone: bool, fetch: &mut Fetch) -> Result<(), Error> {
 }
 
 /// Drops the batches that begin at `until` or later.
-fn cut(read: &mut Read, until: Offset) {
+fn truncate_read(read: &mut Read, until: Offset) {
     let below = |batch: &bytes::Bytes| Info::read(batch).is_ok_and(|info| info.base_offset < until);
     let keep = read.batches.iter().take_while(|batch| below(batch)).count();
     if keep < read.batches.len() {

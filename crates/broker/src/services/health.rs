@@ -17,19 +17,19 @@ use crate::limits;
 const LAG_ENTRIES_MAX: u64 = 10_000;
 
 /// How many partitions are checked before yielding to other tasks.
-const PARTITIONS_AT_A_TIME: u32 = 256;
+const PARTITIONS_PER_YIELD: u32 = 256;
 
 /// One-way links that the summary names. The response lists all of them.
 const SUMMARY_LINKS_MAX: usize = 4;
 
 /// The partitions that have one kind of problem: the total, and the names of the first few.
 #[derive(Default)]
-struct Found {
+struct PartitionList {
     count: u32,
     named: Vec<TopicPartition>,
 }
 
-impl Found {
+impl PartitionList {
     fn add(&mut self, topic: &str, partition: u32) {
         self.count += 1;
         if self.named.len() < limits::HEALTH_NAMED_MAX {
@@ -68,11 +68,12 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
     let live = cluster.live_brokers();
     let dead: Vec<_> =
         machine.brokers().filter(|broker| !live.contains(&broker.id)).map(|b| b.id.0).collect();
-    let (mut partitions, mut leaderless, mut under) = (0, Found::default(), Found::default());
+    let (mut partitions, mut leaderless, mut under) =
+        (0, PartitionList::default(), PartitionList::default());
     for topic in machine.live_topics() {
         for (number, partition) in topic.partitions.iter().enumerate() {
             partitions += 1;
-            if partitions % PARTITIONS_AT_A_TIME == 0 {
+            if partitions % PARTITIONS_PER_YIELD == 0 {
                 yield_now().await;
             }
             let number = number as u32;

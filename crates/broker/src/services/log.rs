@@ -17,12 +17,12 @@ use super::produce::ProduceStream;
 use super::{Api, fetch, invalid, offsets, records};
 use crate::access::{Operation, Resource};
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl LogService for Api {
-    type ProduceStream = Answers<ProduceResponse>;
-    type FetchStream = Answers<FetchResponse>;
+    type ProduceStream = ResponseStream<ProduceResponse>;
+    type FetchStream = ResponseStream<FetchResponse>;
 
     async fn produce(
         &self,
@@ -66,10 +66,10 @@ impl LogService for Api {
         &self,
         request: Request<FetchRecordsRequest>,
     ) -> Result<Response<FetchRecordsResponse>, Status> {
-        let (answer, held) = records::fetch(self, request.into_inner()).await?;
-        let mut answer = Response::new(answer);
-        answer.extensions_mut().insert(held);
-        Ok(answer)
+        let (response, held) = records::fetch(self, request.into_inner()).await?;
+        let mut response = Response::new(response);
+        response.extensions_mut().insert(held);
+        Ok(response)
     }
 }
 

@@ -11,7 +11,7 @@ use tidelog_proto::v1::{
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::describe::{complete_brokers, complete_topic, count_replicas, tell_software};
+use super::describe::{complete_brokers, complete_software, complete_topic, count_replicas};
 use super::{Api, at_most, invalid, size, view_failed};
 use crate::access::{Operation, Resource};
 use crate::cluster::{CATCH_UP_TIMEOUT, unknown_topic};
@@ -24,26 +24,26 @@ impl MetadataService for Api {
         &self,
         _request: Request<DescribeClusterRequest>,
     ) -> Result<Response<DescribeClusterResponse>, Status> {
-        Ok(Response::new(self.cluster_described().await?))
+        Ok(Response::new(self.handle_describe_cluster().await?))
     }
 
     async fn describe_topics(
         &self,
         request: Request<DescribeTopicsRequest>,
     ) -> Result<Response<DescribeTopicsResponse>, Status> {
-        Ok(Response::new(self.topics_described(request.into_inner()).await?))
+        Ok(Response::new(self.handle_describe_topics(request.into_inner()).await?))
     }
 
     async fn list_topics(
         &self,
         request: Request<ListTopicsRequest>,
     ) -> Result<Response<ListTopicsResponse>, Status> {
-        Ok(Response::new(self.topics_listed(request.into_inner()).await?))
+        Ok(Response::new(self.handle_list_topics(request.into_inner()).await?))
     }
 }
 
 impl Api {
-    async fn cluster_described(&self) -> Result<DescribeClusterResponse, Error> {
+    async fn handle_describe_cluster(&self) -> Result<DescribeClusterResponse, Error> {
         self.allow(Operation::Describe, Resource::Cluster)?;
         let mut response = DescribeClusterResponse {
             broker_id: self.core.config.broker().0,
@@ -67,7 +67,7 @@ impl Api {
         complete_brokers(self, &cluster.live_brokers(), &mut brokers);
         let machine = cluster.machine();
         count_replicas(&machine, &mut brokers);
-        tell_software(&machine, &mut brokers);
+        complete_software(&machine, &mut brokers);
         response.feature_level = machine.feature_level().0;
         response.feature_level_common = machine.newest_common_level().0;
         response.cluster_id = id;
@@ -76,7 +76,7 @@ impl Api {
         Ok(response)
     }
 
-    async fn topics_described(
+    async fn handle_describe_topics(
         &self,
         request: DescribeTopicsRequest,
     ) -> Result<DescribeTopicsResponse, Error> {
@@ -93,15 +93,15 @@ impl Api {
             let found = cluster.view.topics(request.topics.clone()).await;
             found.map_err(|err| view_failed(&err))
         };
-        let (mut topics, mut doubt) = (found().await?, None);
+        let (mut topics, mut refresh_error) = (found().await?, None);
         if topics.iter().any(Option::is_none) {
             // Catch up with the controller before reporting that a topic does not exist.
             match cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await {
                 Ok(()) => topics = found().await?,
-                Err(error) => doubt = Some(error),
+                Err(error) => refresh_error = Some(error),
             }
         }
-        let missing = |name: &str| doubt.clone().unwrap_or_else(|| unknown_topic(name));
+        let missing = |name: &str| refresh_error.clone().unwrap_or_else(|| unknown_topic(name));
         let describe = |(name, found): (&String, Option<_>)| -> Result<_, Error> {
             self.allow(Operation::Describe, Resource::Topic(name))?;
             let mut topic = found.ok_or_else(|| missing(name))?;
@@ -121,10 +121,13 @@ impl Api {
         Ok(DescribeTopicsResponse { results, brokers })
     }
 
-    async fn topics_listed(&self, request: ListTopicsRequest) -> Result<ListTopicsResponse, Error> {
+    async fn handle_list_topics(
+        &self,
+        request: ListTopicsRequest,
+    ) -> Result<ListTopicsResponse, Error> {
         self.allow(Operation::Describe, Resource::Cluster)?;
-        let (default, most) = (limits::LIST_TOPICS_DEFAULT, limits::LIST_TOPICS_MAX);
-        let count = size(request.max_topics, default, most, "max_topics")?;
+        let (default, max) = (limits::LIST_TOPICS_DEFAULT, limits::LIST_TOPICS_MAX);
+        let count = size(request.max_topics, default, max, "max_topics")?;
         let cluster = self.core.cluster()?;
         // Read one extra topic to find out whether there is another page.
         let page = cluster.view.page(request.after, count + 1).await;

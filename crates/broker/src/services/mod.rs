@@ -80,7 +80,7 @@ fn invalid(message: impl Into<String>) -> Error {
 }
 
 /// The error for a request that names an unknown broker.
-fn no_broker(machine: &Machine, id: BrokerId) -> Error {
+fn unknown_broker(machine: &Machine, id: BrokerId) -> Error {
     let all: Vec<_> = machine.brokers().map(|broker| broker.id.to_string()).collect();
     invalid(format!("there is no broker {id}: the cluster has brokers {}", all.join(", ")))
 }
@@ -91,35 +91,35 @@ fn topic_name(machine: &Machine, group: GroupId) -> String {
 }
 
 /// Rejects a request that has more than `most` items.
-fn at_most(count: usize, most: usize, what: &str) -> Result<(), Error> {
-    if count <= most {
+fn at_most(count: usize, max: usize, what: &str) -> Result<(), Error> {
+    if count <= max {
         return Ok(());
     }
-    Err(invalid(format!("{count} {what} in one call, at most {most} are allowed")))
+    Err(invalid(format!("{count} {what} in one call, at most {max} are allowed")))
 }
 
 /// Validates a request's duration in milliseconds. 0 selects the default.
-fn time(ms: u32, default: Duration, most: Duration, what: &str) -> Result<Duration, Error> {
+fn time(ms: u32, default: Duration, max: Duration, what: &str) -> Result<Duration, Error> {
     let time = if ms == 0 { default } else { Duration::from_millis(ms.into()) };
-    if time <= most {
+    if time <= max {
         return Ok(time);
     }
-    Err(invalid(format!("{what} is {ms} ms, at most {} are allowed", most.as_millis())))
+    Err(invalid(format!("{what} is {ms} ms, at most {} are allowed", max.as_millis())))
 }
 
 /// Validates a request's size or count. 0 selects the default.
-fn size(bytes: u32, default: usize, most: usize, what: &str) -> Result<usize, Error> {
+fn size(bytes: u32, default: usize, max: usize, what: &str) -> Result<usize, Error> {
     let size = if bytes == 0 { default } else { bytes as usize };
-    if size <= most {
+    if size <= max {
         return Ok(size);
     }
-    Err(invalid(format!("{what} is {bytes}, at most {most} is allowed")))
+    Err(invalid(format!("{what} is {bytes}, at most {max} is allowed")))
 }
 
 /// Converts the status of a forwarded call into an error. A status without a Tidelog error usually
 /// means a broken connection and yields `lost()`. The exception is an oversized response, which a
 /// retry would not fix.
-fn told(status: &Status, lost: impl FnOnce() -> Error) -> Error {
+fn forwarded_error(status: &Status, lost: impl FnOnce() -> Error) -> Error {
     Error::from_status(status).unwrap_or_else(|| match status.code() {
         Code::OutOfRange => Error::new(ErrorCode::MessageTooLarge, status.message()),
         _ => lost(),
@@ -127,7 +127,7 @@ fn told(status: &Status, lost: impl FnOnce() -> Error) -> Error {
 }
 
 /// The error for a background task that did not finish, which indicates a bug.
-fn unfinished(err: std::io::Error) -> Error {
+fn task_failed(err: std::io::Error) -> Error {
     Error::new(ErrorCode::UnknownServerError, err.to_string())
 }
 

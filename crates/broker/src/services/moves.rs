@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, unexpected};
 use crate::limits;
 
 impl Api {
-    pub(super) async fn partitions_moved(
+    pub(super) async fn handle_move_partitions(
         &self,
         request: MovePartitionsRequest,
     ) -> Result<MovePartitionsResponse, Error> {

@@ -24,13 +24,13 @@ use crate::environment::ListenerName;
 use crate::limits;
 
 /// The delay before retrying after a `NotLeader` error, which lets a leadership transfer finish.
-const HANDED_OVER_WITHIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The maximum number of concurrent partition lookups.
-const AT_A_TIME: usize = 32;
+const CONCURRENCY_MAX: usize = 32;
 
 /// A partition that this broker leads, with its watermarks as of the call.
-type Fresh = Result<(Partition, View), Error>;
+type Confirmed = Result<(Partition, View), Error>;
 
 pub(crate) async fn list(
     api: &Api,
@@ -43,19 +43,21 @@ pub(crate) async fn list(
     let cluster = api.core.cluster()?;
     // Resolve concurrently, so that all unknown topics share one metadata refresh.
     let finds: Vec<_> = request.items.iter().map(|item| find(api, &cluster, item)).collect();
-    let groups: Vec<_> = stream::iter(finds).buffered(AT_A_TIME).collect().await;
+    let groups: Vec<_> = stream::iter(finds).buffered(CONCURRENCY_MAX).collect().await;
     // Confirm each partition's leadership at most once, however many items name the partition.
-    let mut asked: HashMap<GroupId, Fresh> = HashMap::new();
+    let mut asked: HashMap<GroupId, Confirmed> = HashMap::new();
     let mut distinct: Vec<_> = groups.iter().filter_map(|group| group.clone().ok()).collect();
     distinct.sort_unstable();
     distinct.dedup();
     let unconfirmed = request.unconfirmed;
     let fresh = distinct.into_iter().map(|group| confirm(api, &cluster, group, unconfirmed));
-    asked.extend(stream::iter(fresh).buffer_unordered(AT_A_TIME).collect::<Vec<_>>().await);
+    asked.extend(stream::iter(fresh).buffer_unordered(CONCURRENCY_MAX).collect::<Vec<_>>().await);
 
     let fresh = groups.into_iter().map(|group| group.and_then(|group| asked[&group].clone()));
-    let looks: Vec<_> = request.items.into_iter().zip(fresh).map(|(i, f)| listed(i, f)).collect();
-    Ok(ListOffsetsResponse { results: stream::iter(looks).buffered(AT_A_TIME).collect().await })
+    let lookups: Vec<_> = request.items.into_iter().zip(fresh).map(|(i, f)| listed(i, f)).collect();
+    Ok(ListOffsetsResponse {
+        results: stream::iter(lookups).buffered(CONCURRENCY_MAX).collect().await,
+    })
 }
 
 /// Gets a partition's high watermark from its leader, which may be another broker.
@@ -78,14 +80,15 @@ pub(super) async fn find_offset(
     spec: Spec,
 ) -> Result<Offset, Error> {
     let deadline = Instant::now() + limits::LINEARIZE_TIMEOUT;
-    let mut told = None;
+    let mut hinted = None;
     loop {
-        match ask_leader(api, cluster, topic, group, spec, told).await {
+        match ask_leader(api, cluster, topic, group, spec, hinted).await {
             Err(error)
                 if error.error_code() == Ok(ErrorCode::NotLeader) && Instant::now() < deadline =>
             {
-                told = error.leader.map(|hint| hint.address).filter(|address| !address.is_empty());
-                sleep(HANDED_OVER_WITHIN).await;
+                hinted =
+                    error.leader.map(|hint| hint.address).filter(|address| !address.is_empty());
+                sleep(RETRY_DELAY).await;
             }
             // Drop the leader hint, or the client would redirect its own call to that broker.
             found => return found.map_err(|error| error.with_leader(None)),
@@ -101,7 +104,7 @@ async fn ask_leader(
     topic: &str,
     group: GroupId,
     spec: Spec,
-    told: Option<String>,
+    hinted: Option<String>,
 ) -> Result<Offset, Error> {
     let none = || {
         let message = format!("partition {topic}/{} has no leader", group.partition);
@@ -114,22 +117,22 @@ async fn ask_leader(
         return resolve(&partition, view, &spec).await;
     }
     let known = || cluster.address(leader.broker, ListenerName::Internal);
-    let address = told.or_else(known).ok_or_else(none)?;
+    let address = hinted.or_else(known).ok_or_else(none)?;
     let channel = cluster.others.channel(&address).map_err(|_| none())?;
     let spec = Some(OffsetSpec { spec: Some(spec) });
     let item = ListOffsetsItem { topic: topic.to_owned(), partition: group.partition.0, spec };
     let mut client = LogServiceClient::new(channel);
     let call = client.list_offsets(ListOffsetsRequest { items: vec![item], unconfirmed: false });
-    let answer = timeout(limits::LINEARIZE_TIMEOUT, call).await.map_err(|_| none())?;
-    let answer = answer.map_err(|status| Error::from_status(&status).unwrap_or_else(none))?;
-    match answer.into_inner().results.into_iter().next().and_then(|first| first.result) {
+    let response = timeout(limits::LINEARIZE_TIMEOUT, call).await.map_err(|_| none())?;
+    let response = response.map_err(|status| Error::from_status(&status).unwrap_or_else(none))?;
+    match response.into_inner().results.into_iter().next().and_then(|first| first.result) {
         Some(Listed::Found(found)) => Offset::from_wire(found.offset).ok_or_else(none),
         Some(Listed::Error(error)) => Err(error),
         None => Err(none()),
     }
 }
 
-async fn listed(item: ListOffsetsItem, fresh: Fresh) -> ListOffsetsResult {
+async fn listed(item: ListOffsetsItem, fresh: Confirmed) -> ListOffsetsResult {
     let listed = match fresh {
         Ok((partition, view)) => look_up(&partition, view, &item).await,
         Err(error) => Err(error),
@@ -147,7 +150,7 @@ async fn confirm(
     cluster: &Arc<Cluster>,
     group: GroupId,
     unconfirmed: bool,
-) -> (GroupId, Fresh) {
+) -> (GroupId, Confirmed) {
     let fresh = async {
         let partition = serving(api, cluster, group, None)?;
         let view = match unconfirmed {

@@ -22,7 +22,7 @@ use crate::missed::Missed;
 
 /// How long to wait for the controller. It is short because health checks must also work without
 /// one.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Api {
     /// Adds the rebuild status of each dead broker in `health`.
@@ -36,18 +36,20 @@ impl Api {
             return health;
         }
         let missed = cluster.missed.borrow().clone();
-        let (told, rebuild_after_ms) = if let Some(missed) = missed {
+        let (reported, rebuild_after_ms) = if let Some(missed) = missed {
             let after = self.core.config.replicas.rebuild_after.0;
             (outages(cluster, &dead, &missed, after), Some(after.as_millis() as u64))
         } else if self.may_forward() {
-            let told = told_by_leader(cluster).await;
-            told.map(|told| (told.dead_brokers, told.rebuild_after_ms)).unwrap_or_default()
+            let reported = ask_controller(cluster).await;
+            reported
+                .map(|reported| (reported.dead_brokers, reported.rebuild_after_ms))
+                .unwrap_or_default()
         } else {
             Default::default()
         };
         let one = |id: BrokerId| {
-            let told = told.iter().find(|one| one.broker_id == id.0).cloned();
-            told.unwrap_or(DeadBroker { broker_id: id.0, ..DeadBroker::default() })
+            let reported = reported.iter().find(|one| one.broker_id == id.0).cloned();
+            reported.unwrap_or(DeadBroker { broker_id: id.0, ..DeadBroker::default() })
         };
         health.dead_brokers = dead.into_iter().map(one).collect();
         health.rebuild_after_ms = rebuild_after_ms;
@@ -56,14 +58,14 @@ impl Api {
 }
 
 /// Asks the controller for its health report. Returns `None` if it is unreachable.
-async fn told_by_leader(cluster: &Cluster) -> Option<ClusterHealthResponse> {
+async fn ask_controller(cluster: &Cluster) -> Option<ClusterHealthResponse> {
     let leader = cluster.controller().filter(|leader| *leader != cluster.me)?;
     let address = cluster.address(leader.broker, ListenerName::Internal)?;
     let channel = cluster.others.channel(&address).ok()?;
     let mut client = AdminServiceClient::new(channel);
     let asked = client.cluster_health(ClusterHealthRequest {});
-    match timeout(ANSWER_TIMEOUT, asked).await {
-        Ok(Ok(told)) => Some(told.into_inner()),
+    match timeout(RESPONSE_TIMEOUT, asked).await {
+        Ok(Ok(reported)) => Some(reported.into_inner()),
         Ok(Err(status)) => {
             debug!(node = %leader, err = status.message(), "cannot get the rebuild status of dead brokers from the controller");
             None

@@ -14,7 +14,7 @@ use std::task::{Context, Poll};
 
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, Stream, StreamExt};
-use tidelog_proto::v1::produce_response::Result as Answer;
+use tidelog_proto::v1::produce_response::Result as ProduceResult;
 use tidelog_proto::v1::{Appended, Error, ProduceRequest, ProduceResponse};
 use tidelog_raft::{PendingAppend, ProposeError};
 use tidelog_types::batch::{Batch, Info};
@@ -40,7 +40,7 @@ const REQUESTS_PER_TURN: usize = 64;
 /// The longest that an ack is delayed to enforce `limits.partition_rate_max`. A batch that would
 /// wait longer is rejected. This enforces the rate for any number of producers, and bounds the
 /// delay of a broker shutdown.
-const HELD_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+const ACK_DELAY_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// One produce stream.
 pub(crate) struct ProduceStream {
@@ -74,7 +74,7 @@ impl ProduceStream {
     }
 
     /// Reads and admits the requests that have arrived, up to the stream's limits.
-    fn take_in(&mut self, cx: &mut Context<'_>) {
+    fn read_requests(&mut self, cx: &mut Context<'_>) {
         if self.stopping.as_mut().is_some_and(|stopping| stopping.poll_unpin(cx).is_ready()) {
             self.stopping = None;
             self.requests = None;
@@ -106,17 +106,17 @@ impl ProduceStream {
         let (api, id) = (self.api.clone(), request.correlation_id);
         let admitted = self.admit(&request);
         let outcome = async move {
-            let answer = match admitted {
+            let response = match admitted {
                 Ok(admitted) => match admitted.taken().await {
                     Ok(taken) => taken.outcome(&api).await,
                     Err(error) => Err(error),
                 },
-                Err(refused) => Err(refused.explain(&api).await),
+                Err(rejected) => Err(rejected.into_error(&api).await),
             };
-            if let Err(error) = &answer {
+            if let Err(error) = &response {
                 api.core.counters.produce_errors.count(error.code);
             }
-            let result = Some(answer.map_or_else(Answer::Error, Answer::Appended));
+            let result = Some(response.map_or_else(ProduceResult::Error, ProduceResult::Appended));
             ProduceResponse { correlation_id: id, result }
         };
         // Don't keep an oversized, and therefore invalid, topic name in memory as a lane key.
@@ -125,14 +125,14 @@ impl ProduceStream {
         self.lanes.push(topic, request.partition, outcome.boxed());
     }
 
-    fn admit(&mut self, request: &ProduceRequest) -> Result<Admitted, Refused> {
+    fn admit(&mut self, request: &ProduceRequest) -> Result<Admitted, Rejected> {
         let api = &self.api;
         let deadline = Instant::now() + deadline(request.timeout_ms)?;
         api.allow(Operation::Write, Resource::Topic(&request.topic))?;
         let cluster = api.core.cluster()?;
         let group = match cluster.find(&request.topic, request.partition, &request.topic_id) {
             Ok(group) => group,
-            Err(error) => return Err(Refused::Unknown(cluster, error)),
+            Err(error) => return Err(Rejected::Unknown(cluster, error)),
         };
         let reserved = Reserved::new(api, cluster, group, request.batch.clone(), deadline)?;
         Ok(self.validations.admit(api, reserved)?)
@@ -143,9 +143,9 @@ impl Stream for ProduceStream {
     type Item = Result<ProduceResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.take_in(cx);
+        self.read_requests(cx);
         match self.lanes.poll_next_unpin(cx) {
-            Poll::Ready(Some(answer)) => Poll::Ready(Some(Ok(answer))),
+            Poll::Ready(Some(response)) => Poll::Ready(Some(Ok(response))),
             Poll::Pending => Poll::Pending,
             // End the stream only after the client is done and every batch has a response.
             Poll::Ready(None) if self.requests.is_some() => Poll::Pending,
@@ -155,7 +155,7 @@ impl Stream for ProduceStream {
 }
 
 /// A batch that is queued at its partition and waits to be committed.
-struct Taken {
+struct QueuedBatch {
     cluster: Arc<Cluster>,
     replica: Arc<Replica>,
     /// The term in which this broker led when it accepted the batch.
@@ -165,27 +165,27 @@ struct Taken {
     taken: Instant,
     deadline: Instant,
     /// When the ack may be sent, if the partition is over its rate limit.
-    held: Option<Instant>,
+    ack_at: Option<Instant>,
 }
 
 /// Why a batch was not admitted.
-pub(super) enum Refused {
+pub(super) enum Rejected {
     /// The error is final.
     Because(Error),
     /// This broker does not know the topic, but another broker may have just created it.
     Unknown(Arc<Cluster>, Error),
 }
 
-impl From<Error> for Refused {
+impl From<Error> for Rejected {
     fn from(error: Error) -> Self {
         Self::Because(error)
     }
 }
 
-impl Refused {
+impl Rejected {
     /// Returns the error for the producer. For an unknown topic, refreshes the metadata first and
     /// asks for a retry if it changed.
-    pub(super) async fn explain(self, api: &Api) -> Error {
+    pub(super) async fn into_error(self, api: &Api) -> Error {
         let (cluster, unknown) = match self {
             Self::Because(error) => return error,
             Self::Unknown(cluster, error) => (cluster, error),
@@ -193,9 +193,9 @@ impl Refused {
         let before = cluster.machine().applied();
         let deadline = Instant::now() + limits::RETRY_AFTER * 10;
         let caught_up = cluster.catch_up(deadline).await;
-        let news = cluster.machine().applied() != before;
+        let changed = cluster.machine().applied() != before;
         match caught_up {
-            Ok(()) if news => {
+            Ok(()) if changed => {
                 let message = format!(
                     "broker {} has just learned of new topics, send the batch again",
                     api.core.config.broker().0
@@ -222,15 +222,15 @@ pub(super) async fn append(
 ) -> Result<Appended, Error> {
     let reserved = Reserved::new(api, Arc::clone(cluster), group, batch, deadline)?;
     let batch = reserved.validate(api).await?;
-    Taken::enqueue(api, reserved, batch)?.outcome(api).await
+    QueuedBatch::enqueue(api, reserved, batch)?.outcome(api).await
 }
 
 /// Counts a batch against its partition's rate limit, and returns when its ack may be sent. The
 /// batch itself is written at once: the delayed ack slows down the producer's next batches.
-fn hold(replica: &Replica, bytes: usize) -> Result<Option<Instant>, Error> {
+fn apply_rate_limit(replica: &Replica, bytes: usize) -> Result<Option<Instant>, Error> {
     let Some(throttle) = &replica.throttle else { return Ok(None) };
     let (now, free_at) = (Instant::now(), throttle.free_at());
-    if free_at > now + HELD_MAX {
+    if free_at > now + ACK_DELAY_MAX {
         return Err(exhausted(
             "the partition's produce rate exceeds limits.partition_rate_max: retry later",
         ));
@@ -239,7 +239,7 @@ fn hold(replica: &Replica, bytes: usize) -> Result<Option<Instant>, Error> {
     Ok((free_at > now).then_some(free_at))
 }
 
-impl Taken {
+impl QueuedBatch {
     /// Queues a validated batch at its partition. The order of the calls is the order in the log.
     fn enqueue(api: &Api, reserved: Reserved, batch: Batch) -> Result<Self, Error> {
         let Reserved { cluster, replica, term, permit, deadline, .. } = reserved;
@@ -247,26 +247,26 @@ impl Taken {
             return Err(cluster.not_leader(replica.group, api.listener));
         };
         let (info, batch) = (batch.info(), batch.into_bytes());
-        let held = hold(&replica, batch.len());
-        let held = held.inspect_err(|_| api.core.counters.produce_throttled.add(1))?;
+        let ack_at = apply_rate_limit(&replica, batch.len());
+        let ack_at = ack_at.inspect_err(|_| api.core.counters.produce_throttled.add(1))?;
         let pending = partition.enqueue(batch, info, permit);
         let pending = pending.map_err(|err| propose_error(api, &cluster, replica.group, &err))?;
-        Ok(Self { cluster, replica, term, pending, info, taken: Instant::now(), deadline, held })
+        Ok(Self { cluster, replica, term, pending, info, taken: Instant::now(), deadline, ack_at })
     }
 
     /// Waits until the batch is committed, fails or reaches its deadline.
     async fn outcome(self, api: &Api) -> Result<Appended, Error> {
-        let Self { cluster, replica, term, pending, info, taken, deadline, held } = self;
+        let Self { cluster, replica, term, pending, info, taken, deadline, ack_at } = self;
         let outcome = timeout_at(deadline, pending).await;
         api.core.counters.produce_times.record(taken.elapsed());
-        let late = |_| {
+        let timed_out = |_| {
             let message = format!(
                 "timed out waiting for a quorum of {}/{} to write the batch",
                 replica.topic, replica.group.partition
             );
             Error::new(ErrorCode::RequestTimedOut, message)
         };
-        let outcome = outcome.map_err(late)?;
+        let outcome = outcome.map_err(timed_out)?;
         if let Err(
             ProposeError::Rejected(ErrorCode::UnknownProducerId)
             | ProposeError::Sequence { code: ErrorCode::OutOfOrderSequence, .. },
@@ -276,7 +276,7 @@ impl Taken {
             // confirm leadership first. Boxing keeps this rare future from enlarging that of every
             // batch.
             let confirmed = Box::pin(confirm(api, &cluster, &replica, term));
-            timeout_at(deadline, confirmed).await.map_err(late)??;
+            timeout_at(deadline, confirmed).await.map_err(timed_out)??;
         }
         let appended = outcome.map_err(|err| append_error(api, &cluster, &replica, &info, &err))?;
         let counters = &api.core.counters;
@@ -287,10 +287,10 @@ impl Taken {
         let partition = replica.partition();
         let log_start = partition.map(|one| one.view().borrow().progress.log_start);
         let term = replica.leadership().map(|leadership| leadership.term);
-        if let Some(held) = held {
+        if let Some(ack_at) = ack_at {
             // Delay by at most half the timeout, so that the ack arrives before the producer gives
             // up.
-            sleep_until(held.min(taken + deadline.duration_since(taken) / 2)).await;
+            sleep_until(ack_at.min(taken + deadline.duration_since(taken) / 2)).await;
         }
         failpoint!("answer", "produce", Before);
         Ok(Appended {

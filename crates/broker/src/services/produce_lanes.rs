@@ -93,9 +93,9 @@ impl<T: Send + 'static> Stream for Lanes<T> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
         match self.fronts.poll_next_unpin(cx) {
-            Poll::Ready(Some((id, answer))) => {
+            Poll::Ready(Some((id, response))) => {
                 self.advance(id);
-                Poll::Ready(Some(answer))
+                Poll::Ready(Some(response))
             }
             Poll::Ready(None) => Poll::Ready(None),
             Poll::Pending => Poll::Pending,
@@ -113,18 +113,18 @@ mod tests {
     use super::*;
 
     fn batch(lanes: &mut Lanes<u32>, topic: &str, partition: u32) -> oneshot::Sender<u32> {
-        let (answer, outcome) = oneshot::channel();
-        let outcome = outcome.map(|answer| answer.unwrap_or(u32::MAX));
+        let (response, outcome) = oneshot::channel();
+        let outcome = outcome.map(|response| response.unwrap_or(u32::MAX));
         lanes.push(topic.to_owned(), partition, outcome.boxed());
-        answer
+        response
     }
 
-    fn answered(lanes: &mut Lanes<u32>) -> Vec<u32> {
-        let mut answers = Vec::new();
-        while let Some(Some(answer)) = lanes.next().now_or_never() {
-            answers.push(answer);
+    fn ready_responses(lanes: &mut Lanes<u32>) -> Vec<u32> {
+        let mut responses = Vec::new();
+        while let Some(Some(response)) = lanes.next().now_or_never() {
+            responses.push(response);
         }
-        answers
+        responses
     }
 
     #[test]
@@ -137,14 +137,14 @@ mod tests {
         second.send(2).unwrap();
         other_partition.send(3).unwrap();
         other_topic.send(4).unwrap();
-        let mut answers = answered(&mut lanes);
-        answers.sort_unstable();
-        assert_eq!((answers, lanes.waiting()), (vec![3, 4], 2));
+        let mut responses = ready_responses(&mut lanes);
+        responses.sort_unstable();
+        assert_eq!((responses, lanes.waiting()), (vec![3, 4], 2));
         first.send(1).unwrap();
-        assert_eq!(answered(&mut lanes), [1, 2]);
+        assert_eq!(ready_responses(&mut lanes), [1, 2]);
         assert_eq!(lanes.waiting(), 0);
         assert!(lanes.lanes.is_empty() && lanes.by_topic.is_empty());
         batch(&mut lanes, "a", 0).send(5).unwrap();
-        assert_eq!(answered(&mut lanes), [5]);
+        assert_eq!(ready_responses(&mut lanes), [5]);
     }
 }

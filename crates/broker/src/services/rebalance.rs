@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::admin::admin_deadline;
-use super::{Api, topic_name, unfinished};
+use super::{Api, task_failed, topic_name};
 use crate::access::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::drainer::takers;
@@ -26,12 +26,12 @@ use crate::limits;
 
 /// How long another broker may take to list its replicas. After that, the plan ignores the sizes on
 /// that broker.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
 type Bytes = BTreeMap<GroupId, u64>;
 
 impl Api {
-    pub(super) async fn partitions_rebalanced(
+    pub(super) async fn handle_rebalance_partitions(
         &self,
         request: RebalancePartitionsRequest,
     ) -> Result<RebalancePartitionsResponse, Error> {
@@ -49,7 +49,7 @@ impl Api {
             let plan = rebalance(&of, Grounds { takers: &takers, bytes: &bytes, moves_max });
             (plan, bytes)
         });
-        let (plan, bytes) = planned.await.map_err(unfinished)?;
+        let (plan, bytes) = planned.await.map_err(task_failed)?;
         let planned = plan.moves.iter().map(|one| planned_move(&machine, &bytes, one));
         let response = RebalancePartitionsResponse {
             moves: planned.collect(),
@@ -94,7 +94,7 @@ fn planned_load(id: BrokerId, (before, after): &(Load, Load)) -> PlannedLoad {
 /// The log size of each partition, taken from its largest replica.
 pub(super) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
     let others = cluster.live_brokers().into_iter().filter(|id| *id != cluster.me.broker);
-    let told = join_all(others.map(|other| hosted_there(cluster, other))).await;
+    let reported = join_all(others.map(|other| remote_replicas(cluster, other))).await;
     let mut bytes = Bytes::new();
     let mut take = |group: GroupId, size: u64| {
         let most = bytes.entry(group).or_default();
@@ -102,7 +102,7 @@ pub(super) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
     };
     cluster.hosted.all().iter().for_each(|replica| take(replica.group, replica.log_bytes()));
     let machine = cluster.machine();
-    for replica in told.into_iter().flatten() {
+    for replica in reported.into_iter().flatten() {
         if let Some(topic) = machine.topic_by_name(&replica.topic) {
             take(GroupId::new(topic.id, PartitionId(replica.partition)), replica.log_bytes);
         }
@@ -110,18 +110,19 @@ pub(super) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
     bytes
 }
 
-async fn hosted_there(cluster: &Cluster, other: BrokerId) -> Vec<HostedReplica> {
-    let told = async {
+async fn remote_replicas(cluster: &Cluster, other: BrokerId) -> Vec<HostedReplica> {
+    let reported = async {
         let address = cluster.address(other, ListenerName::Internal).ok_or("no known address")?;
         let channel = cluster.others.channel(&address).map_err(|err| err.to_string())?;
         let mut client =
             AdminServiceClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
         let asked = client.describe_replicas(DescribeReplicasRequest {});
-        let answer = timeout(ANSWER_TIMEOUT, asked).await.map_err(|_| "the request timed out")?;
-        let answer = answer.map_err(|status| status.message().to_owned())?;
-        Ok::<_, String>(answer.into_inner().replicas)
+        let response =
+            timeout(RESPONSE_TIMEOUT, asked).await.map_err(|_| "the request timed out")?;
+        let response = response.map_err(|status| status.message().to_owned())?;
+        Ok::<_, String>(response.into_inner().replicas)
     };
-    told.await.unwrap_or_else(|err| {
+    reported.await.unwrap_or_else(|err| {
         warn!(broker = %other, err, "cannot get replica sizes from a broker");
         Vec::new()
     })

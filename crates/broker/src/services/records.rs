@@ -27,7 +27,7 @@ use self::forward::Forward;
 use super::fetch::{fresh_view, read_error, resolve, serving};
 use super::partitioner::by_key;
 use super::produce::{append, deadline};
-use super::{Api, at_most, invalid, size, told, unfinished};
+use super::{Api, at_most, forwarded_error, invalid, size, task_failed};
 use crate::access::{Operation, Resource};
 use crate::budget::Loan;
 use crate::cluster::Cluster;
@@ -37,10 +37,10 @@ use crate::intake::Held;
 use crate::limits;
 
 /// The delay before looking up the partition's leader again.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The size that a response may reach even if the fetch memory budget is exhausted.
-const RESPONSE_BYTES_LEAST: usize = 64 << 10;
+const RESPONSE_BYTES_MIN: usize = 64 << 10;
 
 /// How long a fetch keeps trying to reach a leader.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,7 +69,7 @@ pub(super) async fn produce(
     }
     at_most(request.records.len(), limits::PRODUCE_RECORDS_MAX, "records")?;
     let sequence = sequence(&request)?;
-    let _place = enter(api)?;
+    let _permit = enter(api)?;
     let until = Instant::now() + deadline(request.timeout_ms)?;
     api.allow(Operation::Write, Resource::Topic(&request.topic))?;
     let cluster = api.core.cluster()?;
@@ -77,10 +77,10 @@ pub(super) async fn produce(
     let group = cluster.find_fresh(&request.topic, first, "").await?;
     let machine = cluster.machine();
     let partitions = machine.topic(group.topic).map_or(1, |topic| topic.partitions.len() as u32);
-    let places = place(api, &request, partitions);
+    let targets = choose_partitions(api, &request, partitions);
 
     let mut by_partition: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
-    for (index, partition) in places.iter().enumerate() {
+    for (index, partition) in targets.iter().enumerate() {
         by_partition.entry(*partition).or_default().push(index);
     }
     let writes = by_partition.into_iter().map(|(partition, indexes)| {
@@ -92,7 +92,7 @@ pub(super) async fn produce(
             (indexes, written)
         }
     });
-    let mut results: Vec<_> = places
+    let mut results: Vec<_> = targets
         .iter()
         .map(|partition| ProduceRecordsResult { partition: *partition, result: None })
         .collect();
@@ -121,7 +121,7 @@ fn sequence(request: &ProduceRecordsRequest) -> Result<Option<Sequence>, Error> 
 }
 
 /// Chooses the partition of each record.
-fn place(api: &Api, request: &ProduceRecordsRequest, partitions: u32) -> Vec<u32> {
+fn choose_partitions(api: &Api, request: &ProduceRecordsRequest, partitions: u32) -> Vec<u32> {
     if let Some(partition) = request.partition {
         return vec![partition; request.records.len()];
     }
@@ -144,7 +144,7 @@ async fn write(
     let batch = encode(records, sequence, cluster.node.now())?;
     let group = cluster.find(topic, partition, "")?;
     loop {
-        let leader = leader_elsewhere(api, cluster, group, Duration::ZERO);
+        let leader = remote_leader(api, cluster, group, Duration::ZERO);
         let forward =
             leader.map(|it| Forward { leader: client(it), topic, group, deadline: until });
         let written = match forward {
@@ -155,13 +155,13 @@ async fn write(
             Some(forward) => forward.records(records).await,
         };
         match written {
-            Err(error) if may_try_again(api, &error, until) => sleep(AGAIN_AFTER).await,
+            Err(error) if may_retry(api, &error, until) => sleep(RETRY_DELAY).await,
             other => return other,
         }
     }
 }
 
-fn may_try_again(api: &Api, error: &Error, until: Instant) -> bool {
+fn may_retry(api: &Api, error: &Error, until: Instant) -> bool {
     // Only the broker that forwarded a call can send it to the new leader, and a stopped broker no
     // longer learns of new leaders. Retrying here would stall the call until its deadline.
     if !api.may_forward() || *api.core.stopping.borrow() {
@@ -170,17 +170,12 @@ fn may_try_again(api: &Api, error: &Error, until: Instant) -> bool {
     let retriable = error.error_code().map_or(error.retriable, |code| {
         matches!(code.kind(), Kind::Retry | Kind::Redirect) && code != ErrorCode::ResourceExhausted
     });
-    retriable && !error.maybe_written && Instant::now() + AGAIN_AFTER < until
+    retriable && !error.maybe_written && Instant::now() + RETRY_DELAY < until
 }
 
 /// A connection to the partition's leader, suitable for a call that blocks for `wait`. `None` if
 /// the leader is unknown or is this broker, or if the call may not be forwarded.
-fn leader_elsewhere(
-    api: &Api,
-    cluster: &Cluster,
-    group: GroupId,
-    wait: Duration,
-) -> Option<Channel> {
+fn remote_leader(api: &Api, cluster: &Cluster, group: GroupId, wait: Duration) -> Option<Channel> {
     let (leader, _) = cluster.leader_of(group)?;
     if leader == cluster.me || !api.may_forward() {
         return None;
@@ -200,7 +195,7 @@ fn client(channel: Channel) -> LogServiceClient<Channel> {
 }
 
 fn encode(records: &[&Record], sequence: Option<Sequence>, now: Timestamp) -> Result<Bytes, Error> {
-    let refused = |err: batch::BatchError| Error::new(err.error_code(), err.to_string());
+    let rejected = |err: batch::BatchError| Error::new(err.error_code(), err.to_string());
     let mut builder = Builder::new();
     for record in records {
         let value = |header: &RecordHeader| header.value.clone();
@@ -214,60 +209,60 @@ fn encode(records: &[&Record], sequence: Option<Sequence>, now: Timestamp) -> Re
             timestamp: record.time_ms.map_or(now, Timestamp),
         };
         if builder.bytes_with(&new) > limits::BATCH_BYTES_MAX {
-            let most = limits::BATCH_BYTES_MAX;
+            let max = limits::BATCH_BYTES_MAX;
             let message = format!(
-                "the records for one partition exceed the batch limit of {most} bytes: send \
+                "the records for one partition exceed the batch limit of {max} bytes: send \
              fewer per call"
             );
             return Err(Error::new(ErrorCode::MessageTooLarge, message));
         }
-        builder.push(&new).map_err(refused)?;
+        builder.push(&new).map_err(rejected)?;
     }
-    builder.finish(Codec::None, sequence).map_err(refused)
+    builder.finish(Codec::None, sequence).map_err(rejected)
 }
 
 // Reading.
 
 /// A response and the resources that it holds.
-type Fetched = (FetchRecordsResponse, Room);
+type Fetched = (FetchRecordsResponse, Reservation);
 
 /// A response's memory reservation, and its call permit. An empty response may have no permit.
-type Room = (Loan, Option<Place>);
+type Reservation = (Loan, Option<Place>);
 
 /// Fetches records. The returned guard keeps their memory reserved until the response is sent.
 pub(super) async fn fetch(
     api: &Api,
     request: FetchRecordsRequest,
 ) -> Result<(FetchRecordsResponse, Held), Error> {
-    let (answer, room) = fetch_of(api, request, "").await?;
-    Ok((answer, Held::new(room)))
+    let (response, reserved) = fetch_from_leader(api, request, "").await?;
+    Ok((response, Held::new(reserved)))
 }
 
 /// Fetches records from the topic with this name and id. The caller must account for the response's
 /// memory.
-pub(super) async fn fetch_piece(
+pub(super) async fn fetch_chunk(
     api: &Api,
     request: FetchRecordsRequest,
     topic_id: &str,
 ) -> Result<FetchRecordsResponse, Error> {
-    fetch_of(api, request, topic_id).await.map(|(answer, _)| answer)
+    fetch_from_leader(api, request, topic_id).await.map(|(response, _)| response)
 }
 
-async fn fetch_of(
+async fn fetch_from_leader(
     api: &Api,
     request: FetchRecordsRequest,
     topic_id: &str,
 ) -> Result<Fetched, Error> {
-    let wanted = Wanted::of(&request)?;
+    let bounds = FetchLimits::of(&request)?;
     api.allow(Operation::Read, Resource::Topic(&request.topic))?;
     let cluster = api.core.cluster()?;
     let group = cluster.find_fresh(&request.topic, request.partition, topic_id).await?;
     let until = Instant::now() + FETCH_TIMEOUT;
     loop {
-        let read = match leader_elsewhere(api, &cluster, group, wanted.wait) {
-            None => read_here(api, &cluster, group, &request, &wanted).await,
+        let read = match remote_leader(api, &cluster, group, bounds.wait) {
+            None => fetch_local(api, &cluster, group, &request, &bounds).await,
             Some(leader) => {
-                let read = fetch_there(api, leader, &request, &wanted, until + wanted.wait).await;
+                let read = fetch_remote(api, leader, &request, &bounds, until + bounds.wait).await;
                 // The request names the topic without its id, so check that the topic was not
                 // re-created meanwhile.
                 read.and_then(|read| {
@@ -276,52 +271,53 @@ async fn fetch_of(
             }
         };
         match read {
-            Err(error) if may_try_again(api, &error, until) => sleep(AGAIN_AFTER).await,
+            Err(error) if may_retry(api, &error, until) => sleep(RETRY_DELAY).await,
             other => return other,
         }
     }
 }
 
-async fn fetch_there(
+async fn fetch_remote(
     api: &Api,
     leader: Channel,
     request: &FetchRecordsRequest,
-    wanted: &Wanted,
+    bounds: &FetchLimits,
     until: Instant,
 ) -> Result<Fetched, Error> {
     // A long poll takes no permit while it waits, so that idle consumers do not block other calls.
-    let mut place = if wanted.wait.is_zero() { Some(enter(api)?) } else { None };
+    let mut permit = if bounds.wait.is_zero() { Some(enter(api)?) } else { None };
     let mut request = request.clone();
     // Ask the leader for no more bytes than this broker could reserve.
-    let room = api.core.fetched.take_some(wanted.bytes, RESPONSE_BYTES_LEAST).bytes();
-    request.max_bytes = u32::try_from(room).unwrap_or(u32::MAX);
+    let reserved = api.core.fetched.take_some(bounds.bytes, RESPONSE_BYTES_MIN).bytes();
+    request.max_bytes = u32::try_from(reserved).unwrap_or(u32::MAX);
     let lost = |message: &str| Error::new(ErrorCode::BrokerNotAvailable, message);
     let mut client = client(leader);
     let call = timeout_at(until, client.fetch_records(request)).await;
-    let answer =
+    let response =
         call.map_err(|_| lost("timed out waiting for the partition's leader to respond"))?;
-    let answer = answer.map(tonic::Response::into_inner);
-    let answer = answer.map_err(|status| told(&status, || lost(status.message())))?;
-    if place.is_none() && !answer.records.is_empty() {
+    let response = response.map(tonic::Response::into_inner);
+    let response =
+        response.map_err(|status| forwarded_error(&status, || lost(status.message())))?;
+    if permit.is_none() && !response.records.is_empty() {
         // Without a permit, drop the response: fetching it again is better than unbounded memory
         // use.
-        place = Some(enter(api)?);
+        permit = Some(enter(api)?);
     }
-    let bytes = answer.encoded_len();
+    let bytes = response.encoded_len();
     let loan = api.core.fetched.take_some(bytes, bytes);
-    Ok((answer, (loan, place)))
+    Ok((response, (loan, permit)))
 }
 
 /// The validated limits of a `FetchRecords` request.
-struct Wanted {
+struct FetchLimits {
     records: usize,
     bytes: usize,
     wait: Duration,
 }
 
-impl Wanted {
+impl FetchLimits {
     fn of(request: &FetchRecordsRequest) -> Result<Self, Error> {
-        let (default, most) =
+        let (default, max) =
             (limits::FETCH_RESPONSE_BYTES_DEFAULT, limits::FETCH_RESPONSE_BYTES_MAX);
         let records = size(
             request.max_records,
@@ -329,7 +325,7 @@ impl Wanted {
             limits::FETCH_RECORDS_MAX,
             "max_records",
         )?;
-        let bytes = size(request.max_bytes, default, most, "max_bytes")?;
+        let bytes = size(request.max_bytes, default, max, "max_bytes")?;
         let bytes = bytes.min(limits::FETCH_RECORDS_BYTES_MAX);
         let wait = super::time(
             request.max_wait_ms,
@@ -341,12 +337,12 @@ impl Wanted {
     }
 }
 
-async fn read_here(
+async fn fetch_local(
     api: &Api,
     cluster: &Arc<Cluster>,
     group: GroupId,
     request: &FetchRecordsRequest,
-    wanted: &Wanted,
+    bounds: &FetchLimits,
 ) -> Result<Fetched, Error> {
     let partition = serving(api, cluster, group, None)?;
     let view = fresh_view(api, cluster, &partition).await?;
@@ -357,32 +353,32 @@ async fn read_here(
     let start = resolve(&partition, view, spec).await?;
 
     let mut changes = partition.view();
-    let wait = Instant::now() + wanted.wait;
+    let wait = Instant::now() + bounds.wait;
     // A timeout is not an error: the response is just empty.
     let _ = timeout_at(wait, changes.wait_for(|view| view.readable > start)).await;
     if let Some(due) = partition.read_due(ReadPause::default(), start) {
         sleep_until(due).await;
     }
     // Take the permit only after the wait, so that idle consumers do not block other calls.
-    let place = enter(api)?;
-    let mut loan = api.core.fetched.take_some(wanted.bytes, RESPONSE_BYTES_LEAST);
+    let permit = enter(api)?;
+    let mut loan = api.core.fetched.take_some(bounds.bytes, RESPONSE_BYTES_MIN);
     let read = partition.read(start, loan.bytes()).await.map_err(|err| read_error(&err))?;
     let view = *changes.borrow();
     let bytes_max = loan.bytes();
     let next = read.next;
     let batches = read.batches.len();
-    let inflating = Arc::clone(&api.core.inflating).acquire_owned().await;
+    let decompress_permit = Arc::clone(&api.core.inflating).acquire_owned().await;
     // Decode on a blocking thread: decompressing a large batch on an async worker could delay Raft
     // heartbeats for too long.
-    let records_max = wanted.records;
+    let records_max = bounds.records;
     let decoded = move || {
         // The work continues if the call is cancelled, so the work holds the permit.
-        let _inflating = inflating;
+        let _decompress_permit = decompress_permit;
         decode(&read.batches, start, records_max, bytes_max)
     };
     let decoded = api.core.env.blocking(decoded).await;
     let decoded = decoded
-        .map_err(unfinished)?
+        .map_err(task_failed)?
         .map_err(|err| Error::new(err.error_code(), err.to_string()))?;
     let counters = &api.core.counters;
     counters.fetch_batches.add(batches as u64);
@@ -395,7 +391,7 @@ async fn read_here(
         high_watermark: view.progress.high_watermark.max(next).to_wire(),
         log_start: view.progress.log_start.to_wire(),
     };
-    Ok((response, (loan, Some(place))))
+    Ok((response, (loan, Some(permit))))
 }
 
 /// The decoded records of one response.
@@ -438,7 +434,7 @@ fn decode(
                 });
             }
             decoded.bytes = bytes;
-            decoded.records.push(spell_out(record));
+            decoded.records.push(record_to_proto(record));
         }
     }
     Ok(decoded)
@@ -457,7 +453,7 @@ fn record_bytes(record: &batch::Record) -> usize {
 
 /// Copies a record into its protobuf message. Sharing the batch's buffer would keep the whole
 /// decompressed batch in memory until the client has read the response.
-fn spell_out(record: batch::Record) -> FetchedRecord {
+fn record_to_proto(record: batch::Record) -> FetchedRecord {
     let own = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
     let header = |header: batch::Header| RecordHeader {
         name: header.name.as_str().to_owned(),

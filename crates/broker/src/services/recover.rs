@@ -22,20 +22,20 @@ use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
 use super::admin::admin_deadline;
-use super::{Api, at_most, invalid, no_broker, topic_name};
+use super::{Api, at_most, invalid, topic_name, unknown_broker};
 use crate::access::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::limits;
 use crate::mover::shown;
 
 /// The maximum number of Raft groups that are recovered concurrently.
-const AT_A_TIME: usize = 16;
+const CONCURRENCY_MAX: usize = 16;
 
 /// The status of each other broker's replicas, by Raft group.
-type Others = BTreeMap<NodeId, BTreeMap<GroupId, Standing>>;
+type PeerReplicas = BTreeMap<NodeId, BTreeMap<GroupId, Standing>>;
 
 impl Api {
-    pub(super) async fn unsafely_recovered(
+    pub(super) async fn handle_unsafe_recover(
         &self,
         request: UnsafeRecoverRequest,
     ) -> Result<UnsafeRecoverResponse, Error> {
@@ -52,16 +52,16 @@ impl Api {
         }
         let mut lost = lost(&cluster, &request)?;
         let groups = groups(&cluster, &request, &lost)?;
-        all_are_heard(&cluster, &groups, &mut lost)?;
+        check_reachable(&cluster, &groups, &mut lost)?;
         let others = survey(&cluster, &lost, None, &groups).await?;
         let recovered = match request.validate_only {
-            true => go_on_with(&cluster, groups, &lost, &others, None).await,
+            true => recover_groups(&cluster, groups, &lost, &others, None).await,
             false => {
                 let within = deadline.saturating_duration_since(Instant::now());
-                let refused = |err: RecoverError| invalid(err.to_string());
-                let _turn = cluster.node.take_turn(within).map_err(refused)?;
+                let rejected = |err: RecoverError| invalid(err.to_string());
+                let _turn = cluster.node.take_turn(within).map_err(rejected)?;
                 info!(lost = shown(&lost), partitions = groups.len(), "unsafe recovery started");
-                let done = fence_and_go_on(&cluster, groups, &lost, deadline).await;
+                let done = fence_and_recover(&cluster, groups, &lost, deadline).await;
                 // Lift the fence on the other brokers. If this fails, the fence expires at the
                 // deadline.
                 drop(survey(&cluster, &lost, Some(Duration::ZERO), &[]).await);
@@ -78,7 +78,7 @@ impl Api {
 
 /// Fails if a broker is unreachable but not declared lost, because it may have a replica that this
 /// broker does not know about. Adds Raft group members that have left the cluster to `lost`.
-fn all_are_heard(
+fn check_reachable(
     cluster: &Cluster,
     groups: &[GroupId],
     lost: &mut BTreeSet<NodeId>,
@@ -97,7 +97,7 @@ fn all_are_heard(
 }
 
 /// Fences the lost brokers on every surviving broker, and only then recovers the Raft groups.
-async fn fence_and_go_on(
+async fn fence_and_recover(
     cluster: &Cluster,
     groups: Vec<GroupId>,
     lost: &BTreeSet<NodeId>,
@@ -106,32 +106,32 @@ async fn fence_and_go_on(
     let within = deadline.saturating_duration_since(Instant::now());
     let others = survey(cluster, lost, Some(within), &groups).await?;
     cluster.node.shut_out(lost).await.map_err(|err| invalid(err.to_string()))?;
-    Ok(go_on_with(cluster, groups, lost, &others, Some(deadline)).await)
+    Ok(recover_groups(cluster, groups, lost, &others, Some(deadline)).await)
 }
 
 /// Recovers the Raft groups by `deadline`, or only checks them if there is no deadline. The
 /// metadata Raft group goes first, because the others depend on it.
-async fn go_on_with(
+async fn recover_groups(
     cluster: &Cluster,
     groups: Vec<GroupId>,
     lost: &BTreeSet<NodeId>,
-    others: &Others,
+    others: &PeerReplicas,
     deadline: Option<Instant>,
 ) -> Vec<RecoveredGroup> {
     let (first, rest): (Vec<_>, Vec<_>) =
         groups.into_iter().partition(|group| *group == GroupId::METADATA);
     let mut all = Vec::new();
     for groups in [first, rest] {
-        let stuck = all.iter().any(|told: &RecoveredGroup| !told.refusal.is_empty());
+        let stuck = all.iter().any(|result: &RecoveredGroup| !result.refusal.is_empty());
         let each = groups.into_iter().map(|group| async move {
             if stuck {
                 let refusal =
                     "skipped because the metadata Raft group cannot be recovered".to_owned();
-                return RecoveredGroup { refusal, ..described(cluster, group) };
+                return RecoveredGroup { refusal, ..describe(cluster, group) };
             }
-            go_on(cluster, group, lost, others, deadline).await
+            recover_group(cluster, group, lost, others, deadline).await
         });
-        all.extend(stream::iter(each).buffered(AT_A_TIME).collect::<Vec<_>>().await);
+        all.extend(stream::iter(each).buffered(CONCURRENCY_MAX).collect::<Vec<_>>().await);
     }
     all
 }
@@ -150,7 +150,7 @@ fn lost(cluster: &Cluster, request: &UnsafeRecoverRequest) -> Result<BTreeSet<No
     }
     let node = |id: &u32| {
         let broker = machine.broker(BrokerId(*id)).map(|broker| broker.node());
-        let node = broker.ok_or_else(|| no_broker(&machine, BrokerId(*id)))?;
+        let node = broker.ok_or_else(|| unknown_broker(&machine, BrokerId(*id)))?;
         match live.contains(&node) {
             true => Err(invalid(format!("broker {id} is alive, so it is not lost: stop it first"))),
             false => Ok(node),
@@ -213,46 +213,46 @@ async fn survey(
     lost: &BTreeSet<NodeId>,
     fence: Option<Duration>,
     groups: &[GroupId],
-) -> Result<Others, Error> {
+) -> Result<PeerReplicas, Error> {
     let live = cluster.node.live();
     let others = live.into_iter().filter(|node| *node != cluster.me);
     let asked = others.map(|node| async move {
-        let told = cluster.node.survey(node, lost, fence, groups).await;
-        let refused = |err| format!("broker {} did not agree to the recovery: {err}", node.broker);
-        told.map(|told| (node, told)).map_err(|err| invalid(refused(err)))
+        let result = cluster.node.survey(node, lost, fence, groups).await;
+        let rejected = |err| format!("broker {} did not agree to the recovery: {err}", node.broker);
+        result.map(|result| (node, result)).map_err(|err| invalid(rejected(err)))
     });
     join_all(asked).await.into_iter().collect()
 }
 
 /// Recovers one Raft group on this broker, or only checks it if there is no deadline.
-async fn go_on(
+async fn recover_group(
     cluster: &Cluster,
     group: GroupId,
     lost: &BTreeSet<NodeId>,
-    others: &Others,
+    others: &PeerReplicas,
     deadline: Option<Instant>,
 ) -> RecoveredGroup {
     let here = cluster.node.standing(group).unwrap_or_default();
-    let mut told = described(cluster, group);
+    let mut result = describe(cluster, group);
     if let Some(obstacle) = obstacle(cluster, group, &here, lost, others) {
-        told.refusal = obstacle;
-        return told;
+        result.refusal = obstacle;
+        return result;
     }
-    let Some(deadline) = deadline else { return told };
+    let Some(deadline) = deadline else { return result };
     let above = others.values().filter_map(|held| held.get(&group)).map(|held| held.term).max();
     let recovered = cluster.node.recover(group, above.unwrap_or(Term(0)));
     match timeout_at(deadline, recovered).await {
         Ok(Ok(at)) => {
-            told.recovered_index = Some(at.index.0);
+            result.recovered_index = Some(at.index.0);
             report(cluster, group, at, deadline).await;
         }
-        Ok(Err(err)) => told.refusal = err.to_string(),
-        Err(_) => told.refusal = "the recovery timed out: run it again".to_owned(),
+        Ok(Err(err)) => result.refusal = err.to_string(),
+        Err(_) => result.refusal = "the recovery timed out: run it again".to_owned(),
     }
-    if !told.refusal.is_empty() {
-        warn!(%group, refusal = told.refusal, "unsafe recovery of a Raft group failed");
+    if !result.refusal.is_empty() {
+        warn!(%group, refusal = result.refusal, "unsafe recovery of a Raft group failed");
     }
-    told
+    result
 }
 
 /// Records the new voters in the metadata. With the old voters, brokers would treat outdated
@@ -269,7 +269,7 @@ async fn report(cluster: &Cluster, group: GroupId, at: LogPosition, deadline: In
 }
 
 /// Describes this broker's replica of a Raft group.
-fn described(cluster: &Cluster, group: GroupId) -> RecoveredGroup {
+fn describe(cluster: &Cluster, group: GroupId) -> RecoveredGroup {
     let here = cluster.node.standing(group).unwrap_or_default();
     let high_watermark = cluster.hosted.find(group).and_then(|replica| {
         replica.partition().map(|partition| partition.now().progress.high_watermark)
@@ -291,15 +291,15 @@ fn obstacle(
     group: GroupId,
     here: &Standing,
     lost: &BTreeSet<NodeId>,
-    others: &Others,
+    others: &PeerReplicas,
 ) -> Option<String> {
     if here.is_out {
         return Some("the replica on this broker is out of service or not open yet".to_owned());
     }
     let mut members = cluster.node.members(group).into_iter();
-    let is_unheard =
+    let is_unreachable =
         |node: &NodeId| *node != cluster.me && !lost.contains(node) && !others.contains_key(node);
-    if let Some(node) = members.find(is_unheard) {
+    if let Some(node) = members.find(is_unreachable) {
         let id = node.broker;
         return Some(format!(
             "broker {id} has a replica but is unreachable: start it, or declare it lost"

@@ -14,7 +14,7 @@ use tidelog_types::{BrokerId, GroupId, LogIndex, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
-use super::{Api, no_broker, topic_name};
+use super::{Api, topic_name, unknown_broker};
 use crate::access::{Operation, Resource};
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::environment::ListenerName;
@@ -22,17 +22,17 @@ use crate::limits;
 
 /// How long a follower may take to replicate the entries that were committed when the request
 /// arrived.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often the followers' progress is checked during that time.
-const CHECK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long another broker may take to check the Raft groups that it leads.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The results for the Raft groups that have a voter on the broker to be stopped.
 #[derive(Debug, Default)]
-struct Found {
+struct StopCheck {
     /// The Raft groups whose leader has responded.
     led: BTreeSet<GroupId>,
     /// The Raft groups that need the broker, with the reason.
@@ -40,7 +40,7 @@ struct Found {
 }
 
 impl Api {
-    pub(super) async fn can_stop_told(
+    pub(super) async fn handle_can_stop(
         &self,
         request: CanStopRequest,
     ) -> Result<CanStopResponse, Error> {
@@ -48,18 +48,18 @@ impl Api {
         let cluster = self.core.cluster()?;
         let broker = BrokerId(request.broker_id);
         if !self.may_forward() {
-            let found = led_here(&cluster, broker).await;
+            let found = check_local(&cluster, broker).await;
             let led = found.led.iter().map(|group| group.to_bytes().to_vec().into()).collect();
             return Ok(CanStopResponse { led, ..response(&cluster, broker, &found, usize::MAX) });
         }
         let caught_up = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await;
         let machine = cluster.machine();
         if machine.broker(broker).is_none() {
-            return Err(no_broker(&machine, broker));
+            return Err(unknown_broker(&machine, broker));
         }
         let others = cluster.live_brokers().into_iter().filter(|id| *id != cluster.me.broker);
-        let others = join_all(others.map(|other| led_there(&cluster, other, broker)));
-        let (mut found, others) = tokio::join!(led_here(&cluster, broker), others);
+        let others = join_all(others.map(|other| check_remote(&cluster, other, broker)));
+        let (mut found, others) = tokio::join!(check_local(&cluster, broker), others);
         for other in others.into_iter().flatten() {
             found.led.extend(other.led);
             found.risks.extend(other.risks);
@@ -87,7 +87,12 @@ fn with_replica_on(cluster: &Cluster, broker: BrokerId) -> Vec<GroupId> {
     votes.then_some(GroupId::METADATA).into_iter().chain(partitions).collect()
 }
 
-fn response(cluster: &Cluster, broker: BrokerId, found: &Found, most: usize) -> CanStopResponse {
+fn response(
+    cluster: &Cluster,
+    broker: BrokerId,
+    found: &StopCheck,
+    most: usize,
+) -> CanStopResponse {
     let machine = cluster.machine();
     let risk = |(group, reason): (&GroupId, &String)| StopRisk {
         topic: topic_name(&machine, *group),
@@ -112,14 +117,14 @@ fn response(cluster: &Cluster, broker: BrokerId, found: &Found, most: usize) -> 
 }
 
 /// Asks `other` to check the Raft groups that it leads. Returns `None` if it does not respond.
-async fn led_there(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> Option<Found> {
+async fn check_remote(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> Option<StopCheck> {
     let address = cluster.address(other, ListenerName::Internal)?;
     let channel = cluster.others.waiting_channel(&address).ok()?;
     let mut client =
         AdminServiceClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
     let asked = client.can_stop(CanStopRequest { broker_id: broker.0 });
-    let answer = match timeout(ANSWER_TIMEOUT, asked).await {
-        Ok(Ok(answer)) => answer.into_inner(),
+    let reply = match timeout(RESPONSE_TIMEOUT, asked).await {
+        Ok(Ok(reply)) => reply.into_inner(),
         Ok(Err(status)) => {
             warn!(%other, err = status.message(), "cannot get the result of the stop check from a broker");
             return None;
@@ -135,14 +140,14 @@ async fn led_there(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> Opti
         };
         Some((GroupId::new(topic, tidelog_types::PartitionId(risk.partition)), risk.reason))
     };
-    Some(Found {
-        led: answer.led.iter().filter_map(group).collect(),
-        risks: answer.risks.into_iter().filter_map(risk).collect(),
+    Some(StopCheck {
+        led: reply.led.iter().filter_map(group).collect(),
+        risks: reply.risks.into_iter().filter_map(risk).collect(),
     })
 }
 
 /// Checks the Raft groups that this broker leads.
-async fn led_here(cluster: &Arc<Cluster>, broker: BrokerId) -> Found {
+async fn check_local(cluster: &Arc<Cluster>, broker: BrokerId) -> StopCheck {
     let (hosted, machine) = (cluster.hosted.all(), cluster.machine());
     let groups = hosted.iter().map(|replica| replica.group).chain([GroupId::METADATA]);
     let led = groups.filter_map(|group| {
@@ -157,7 +162,7 @@ async fn led_here(cluster: &Arc<Cluster>, broker: BrokerId) -> Found {
     });
     let mut open: Vec<_> = led.collect();
     let mut found =
-        Found { led: open.iter().map(|(group, _)| *group).collect(), risks: BTreeMap::new() };
+        StopCheck { led: open.iter().map(|(group, _)| *group).collect(), risks: BTreeMap::new() };
     let asked = Instant::now();
     loop {
         found.risks.clear();
@@ -178,10 +183,10 @@ async fn led_here(cluster: &Arc<Cluster>, broker: BrokerId) -> Found {
             }
         }
         open.retain(|(group, _)| found.risks.contains_key(group));
-        if open.is_empty() || asked.elapsed() >= PATIENCE {
+        if open.is_empty() || asked.elapsed() >= REPLICATION_TIMEOUT {
             return found;
         }
-        sleep(CHECK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -203,31 +208,31 @@ fn risk(
     asked: Duration,
     live: &BTreeSet<NodeId>,
 ) -> Option<String> {
-    let (mut sound, mut missing) = (0, Vec::new());
+    let (mut in_sync, mut missing) = (0, Vec::new());
     for voter in status.voters.iter().filter(|voter| voter.broker != broker) {
         let matched = status.matched.get(voter).copied().flatten().unwrap_or(LogIndex::ZERO);
-        let answers = status.silent.get(voter).is_some_and(|silent| *silent < asked);
+        let responds = status.silent.get(voter).is_some_and(|silent| *silent < asked);
         let id = voter.broker;
         if *voter == me {
-            sound += 1;
+            in_sync += 1;
         } else if !live.contains(voter) {
             missing.push(format!("broker {id} is down"));
-        } else if !answers {
+        } else if !responds {
             missing.push(format!("the replica on broker {id} does not respond"));
         } else if matched < committed {
             let entries = committed.0 - matched.0;
             missing.push(format!("the replica on broker {id} lags by {entries} entries"));
         } else {
-            sound += 1;
+            in_sync += 1;
         }
     }
     let needed = status.voters.len() / 2 + 1;
-    if sound >= needed {
+    if in_sync >= needed {
         return None;
     }
     let why = if missing.is_empty() { String::new() } else { format!(": {}", missing.join(", ")) };
     let all = status.voters.len();
-    Some(format!("{needed} of its {all} replicas are needed, {sound} would be left{why}"))
+    Some(format!("{needed} of its {all} replicas are needed, {in_sync} would be left{why}"))
 }
 
 #[cfg(test)]
@@ -261,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_needed_where_too_few_others_have_everything() {
+    fn a_broker_is_needed_if_too_few_other_replicas_are_in_sync() {
         let status = led_by_1(10, 11);
         assert_eq!(needs(&status, 1, &[1, 2, 3]), None);
         assert_eq!(needs(&status, 2, &[1, 2, 3]), None);
@@ -274,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_does_not_answer_does_not_count() {
+    fn an_unresponsive_replica_does_not_count() {
         let mut status = led_by_1(10, 10);
         status.silent.insert(node(3), ASKED);
         let silent = needs(&status, 2, &[1, 2, 3]).unwrap();

@@ -17,7 +17,7 @@ use tracing::info;
 use super::admin::admin_deadline;
 use super::create::{config_changes, format_changes};
 use super::rebalance::{bytes_of_partitions, planned_move};
-use super::{Api, unfinished};
+use super::{Api, task_failed};
 use crate::access::{Operation, Resource};
 use crate::cluster::{Cluster, rejected, unknown_topic};
 use crate::drainer::takers;
@@ -73,7 +73,7 @@ impl Api {
             let grounds = Grounds { takers: &takers, bytes: &bytes, moves_max: usize::MAX };
             (change_replication_factor(&snapshot, &topic, factor, &live, grounds), bytes)
         });
-        let (plan, bytes) = planned.await.map_err(unfinished)?;
+        let (plan, bytes) = planned.await.map_err(task_failed)?;
         let moves = plan.map_err(rejected)?.moves;
         let described = moves.iter().map(|one| planned_move(&machine, &bytes, one)).collect();
         if !request.validate_only && !moves.is_empty() {

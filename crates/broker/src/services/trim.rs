@@ -19,7 +19,7 @@ use crate::limits;
 const ALL: i64 = -1;
 
 impl Api {
-    pub(super) async fn partitions_trimmed(
+    pub(super) async fn handle_trim_partitions(
         &self,
         request: TrimPartitionsRequest,
     ) -> Result<TrimPartitionsResponse, Error> {
@@ -29,14 +29,14 @@ impl Api {
         let trim = |item| {
             let cluster = &cluster;
             async move {
-                let trimmed = timeout_at(deadline, self.trimmed(cluster, item)).await;
-                let late = || {
+                let trimmed = timeout_at(deadline, self.trim_partition(cluster, item)).await;
+                let timed_out = || {
                     Error::new(
                         ErrorCode::RequestTimedOut,
                         "the trim timed out and may or may not have taken effect",
                     )
                 };
-                let trimmed = trimmed.unwrap_or_else(|_| Err(late().with_maybe_written(true)));
+                let trimmed = trimmed.unwrap_or_else(|_| Err(timed_out().with_maybe_written(true)));
                 let start = trimmed.map(Offset::to_wire);
                 let result = Some(start.map_or_else(Trimmed::Error, Trimmed::LogStart));
                 TrimPartitionsResult { result }
@@ -47,7 +47,11 @@ impl Api {
     }
 
     /// Returns the new log start. It never moves back, so it may be above the requested offset.
-    async fn trimmed(&self, cluster: &Cluster, item: &TrimPartitionsItem) -> Result<Offset, Error> {
+    async fn trim_partition(
+        &self,
+        cluster: &Cluster,
+        item: &TrimPartitionsItem,
+    ) -> Result<Offset, Error> {
         self.allow(Operation::Delete, Resource::Topic(&item.topic))?;
         let group = cluster.find_fresh(&item.topic, item.partition, "").await?;
         let (replica, _) = cluster.serving(group, self.listener)?;

@@ -164,7 +164,7 @@ fn open_or_rebuild(maps: &dyn OpenMap, dir: &std::path::Path) -> io::Result<Arc<
 }
 
 /// The last log entry in the map, or `None` if the map is empty or has another format.
-fn entry_of(map: &dyn Map) -> io::Result<Option<LogPosition>> {
+fn last_entry(map: &dyn Map) -> io::Result<Option<LogPosition>> {
     let Some(meta) = map.find(META)? else { return Ok(None) };
     let Ok(meta) = <[u8; 20]>::try_from(&meta[..]) else { return Ok(None) };
     let number = |at: usize| u64::from_be_bytes(std::array::from_fn(|n| meta[at + n]));
@@ -181,7 +181,7 @@ fn meta(applied: LogPosition) -> Vec<u8> {
 }
 
 /// The delay before retrying a failed write, for example on a full disk.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The background task that copies state machine changes to the map.
 struct Writer {
@@ -214,7 +214,7 @@ impl Writer {
             tokio::select! {
                 biased;
                 changed = machine.changed() => if changed.is_err() { return },
-                () = sleep(AGAIN_AFTER), if failing => {}
+                () = sleep(RETRY_DELAY), if failing => {}
                 () = self.view.damaged.notified() => {
                     (self.written, self.is_damaged) = (Arc::default(), true);
                 }
@@ -224,7 +224,7 @@ impl Writer {
 
     async fn write(&mut self, next: Arc<Machine>) -> io::Result<()> {
         let map = match self.written.applied() {
-            Some(_) => self.shown(),
+            Some(_) => self.current_map(),
             None => self.begin(&next).await?,
         };
         let (to, before, after) = (Arc::clone(&map), Arc::clone(&self.written), Arc::clone(&next));
@@ -240,7 +240,7 @@ impl Writer {
         };
         self.view.env.blocking(write).await??;
         // The previous map is either this one or in memory, so dropping it does not block.
-        drop(self.show(map, &next));
+        drop(self.publish(map, &next));
         self.written = next;
         Ok(())
     }
@@ -248,12 +248,12 @@ impl Writer {
     /// Returns the map to write to. That is the current map if it is at the state machine's log
     /// entry. Otherwise it is a new empty map, which readers do not see until it is complete.
     async fn begin(&mut self, machine: &Arc<Machine>) -> io::Result<Arc<dyn Map>> {
-        let map = self.shown();
-        let held = self.view.env.blocking(move || entry_of(&*map)).await.and_then(|held| held);
+        let map = self.current_map();
+        let held = self.view.env.blocking(move || last_entry(&*map)).await.and_then(|held| held);
         let is_whole = !std::mem::take(&mut self.is_damaged) && matches!(held, Ok(Some(_)));
         if is_whole && held.as_ref().ok() == Some(&machine.applied()) {
             self.written = Arc::clone(machine);
-            return Ok(self.shown());
+            return Ok(self.current_map());
         }
         if !matches!(held, Ok(None)) {
             info!(?held, applied = ?machine.applied(), "the metadata view is out of date or corrupt; rebuilding it");
@@ -262,7 +262,7 @@ impl Writer {
         // disk must be closed before it is moved.
         let rows = Arc::clone(machine);
         let rows = self.view.env.blocking(move || in_memory(&rows)).await??;
-        let old = self.show(Arc::new(rows), machine);
+        let old = self.publish(Arc::new(rows), machine);
         let (maps, dir) = (Arc::clone(&self.view.env.maps), self.dir.clone());
         let fresh = move || {
             // Dropping the map flushes it, so do that on the blocking thread.
@@ -273,15 +273,15 @@ impl Writer {
         self.view.env.blocking(fresh).await?
     }
 
-    fn shown(&self) -> Arc<dyn Map> {
+    fn current_map(&self) -> Arc<dyn Map> {
         Arc::clone(&self.view.map.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Makes `map`, which reflects `machine`, visible to readers. Returns the previous map.
-    fn show(&self, map: Arc<dyn Map>, machine: &Machine) -> Arc<dyn Map> {
-        let mut shown = self.view.map.write().unwrap_or_else(PoisonError::into_inner);
-        let old = std::mem::replace(&mut *shown, map);
-        drop(shown);
+    fn publish(&self, map: Arc<dyn Map>, machine: &Machine) -> Arc<dyn Map> {
+        let mut current_map = self.view.map.write().unwrap_or_else(PoisonError::into_inner);
+        let old = std::mem::replace(&mut *current_map, map);
+        drop(current_map);
         // Wake the callers of `reach` only now that readers see the new map.
         self.sender.send_replace(machine.applied());
         old

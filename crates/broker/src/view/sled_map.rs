@@ -15,7 +15,7 @@ use super::map::{Map, OpenMap, Pair, Put};
 const CACHE_BYTES: u64 = 4 << 20;
 
 /// The interval between sled's flushes. Changes lost in a crash are rebuilt from the metadata.
-const FLUSH_EVERY_MS: u64 = 1_000;
+const FLUSH_INTERVAL_MS: u64 = 1_000;
 
 /// Opens sled databases.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,7 +30,7 @@ impl OpenMap for SledMaps {
             .path(dir)
             .mode(sled::Mode::LowSpace)
             .cache_capacity(CACHE_BYTES)
-            .flush_every_ms(Some(FLUSH_EVERY_MS));
+            .flush_every_ms(Some(FLUSH_INTERVAL_MS));
         // sled can panic on files that it cannot read (sled#1533).
         let open = std::panic::AssertUnwindSafe(move || config.open());
         let opened = std::panic::catch_unwind(open);
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_open_is_moved_aside_and_made_anew() {
+    fn a_map_that_cannot_be_opened_is_moved_aside_and_rebuilt() {
         let dir = tempfile::tempdir().unwrap();
         let view = dir.path().join("view");
         fs::write(&view, "no directory").unwrap();

@@ -117,7 +117,7 @@ async fn the_view_in_memory_follows_the_machine() {
 }
 
 #[tokio::test]
-async fn the_view_on_disk_is_made_anew_when_it_does_not_fit() {
+async fn the_view_on_disk_is_rebuilt_when_it_is_out_of_date() {
     check(Arc::new(SledMaps), |_| {}).await;
 }
 
@@ -174,7 +174,7 @@ impl OpenMap for Full {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_hides_nothing_and_is_written_to_as_soon_as_it_has_room() {
+async fn the_view_is_served_from_memory_until_a_full_disk_has_space() {
     let dir = tempfile::tempdir().unwrap();
     let is_full = Arc::new(AtomicBool::new(true));
     let (sender, receiver) = watch::channel(machine(&script()[..2]));
@@ -188,19 +188,19 @@ async fn a_full_disk_hides_nothing_and_is_written_to_as_soon_as_it_has_room() {
     let all = names(&view).await;
     assert_eq!(all.len(), 2, "{all:?}");
 
-    let on_disk = || view.read(|map| entry_of(map));
+    let on_disk = || view.read(|map| last_entry(map));
     assert_eq!(on_disk().await.unwrap(), None);
     is_full.store(false, Ordering::Relaxed);
-    sleep(AGAIN_AFTER * 2).await;
+    sleep(RETRY_DELAY * 2).await;
     assert_eq!(on_disk().await.unwrap().map(|at| at.index), Some(LogIndex(2)));
     assert_eq!(names(&view).await, all);
 }
 
 /// A map whose range reads fail.
 #[derive(Debug)]
-struct Rotten(MemoryMap);
+struct Corrupt(MemoryMap);
 
-impl Map for Rotten {
+impl Map for Corrupt {
     fn find(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         self.0.find(key)
     }
@@ -216,9 +216,9 @@ impl Map for Rotten {
 
 /// Opens a corrupt map the first time, and healthy maps afterwards.
 #[derive(Debug, Default)]
-struct FirstRotten(AtomicBool);
+struct FirstCorrupt(AtomicBool);
 
-impl OpenMap for FirstRotten {
+impl OpenMap for FirstCorrupt {
     fn open(&self, _dir: &std::path::Path) -> io::Result<Arc<dyn Map>> {
         let map = MemoryMap::default();
         if self.0.swap(true, Ordering::Relaxed) {
@@ -226,7 +226,7 @@ impl OpenMap for FirstRotten {
         }
         let applied = machine(&script()).applied().unwrap();
         map.apply(vec![(META.to_vec(), Some(meta(applied)))])?;
-        Ok(Arc::new(Rotten(map)))
+        Ok(Arc::new(Corrupt(map)))
     }
 
     fn set_aside(&self, _dir: &std::path::Path) -> io::Result<()> {
@@ -235,15 +235,15 @@ impl OpenMap for FirstRotten {
 }
 
 #[tokio::test]
-async fn damage_that_only_a_reader_meets_is_answered_for_and_mended() {
+async fn a_failed_read_is_served_from_memory_and_triggers_a_rebuild() {
     let dir = tempfile::tempdir().unwrap();
     let (_sender, receiver) = watch::channel(machine(&script()));
-    let maps = Arc::new(FirstRotten::default());
+    let maps = Arc::new(FirstCorrupt::default());
     let view = View::open(environment(maps), dir.path().join("view"), receiver).await.unwrap();
     view.reach(LogIndex(script().len() as u64 - 1)).await;
     assert_eq!(names(&view).await, ["payments"]);
     let is_whole = async {
-        while format!("{:?}", view.map.read().unwrap()).contains("Rotten") {
+        while format!("{:?}", view.map.read().unwrap()).contains("Corrupt") {
             tokio::task::yield_now().await;
         }
     };

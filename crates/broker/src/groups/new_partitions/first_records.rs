@@ -19,7 +19,7 @@ use crate::limits;
 /// How long a lookup may take. It covers a leader election, and a join waits for it.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause before partitions that did not answer are asked again.
+/// The pause before partitions that did not respond are asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The first record of a partition.
@@ -29,7 +29,7 @@ pub(super) enum FirstRecord {
     Empty(Offset),
     /// The record's offset and append time.
     At(Offset, Timestamp),
-    /// The partition's leader did not answer.
+    /// The partition's leader did not respond.
     Unknown,
 }
 

@@ -3,8 +3,8 @@
 //! A member applies its start policy to a partition without a committed offset. With *latest*, that
 //! would skip everything written to a new partition before the member got it. The coordinator's
 //! leader therefore stores a start offset for each new partition *before* it proposes the command
-//! that assigns the partition. Members then find an ordinary committed offset, so the rule holds for
-//! every kind of client, and a leader that fails between the two commands loses nothing.
+//! that assigns the partition. Members then find an ordinary committed offset, so the rule holds
+//! for every kind of client, and a leader that fails between the two commands loses nothing.
 //!
 //! The leader recognizes new partitions in two ways:
 //!
@@ -30,7 +30,7 @@ use tidelog_types::GroupName;
 use tokio::time::timeout;
 use tracing::info;
 
-use super::{Led, resolve};
+use super::{LocalCoordinator, resolve};
 use crate::core::Core;
 use crate::limits;
 use first_records::FirstRecord;
@@ -43,7 +43,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Stores the start offsets of partitions that `machine` has and the group's members have not been
 /// told about yet.
 pub(crate) async fn start_added(
-    led: &Led,
+    led: &LocalCoordinator,
     name: &GroupName,
     machine: &Machine,
 ) -> Result<(), CommandError> {
@@ -57,7 +57,7 @@ pub(crate) async fn start_added(
 /// Stores the start offsets of those `candidates` that turn out to be new.
 pub(crate) async fn start_candidates(
     core: &Arc<Core>,
-    led: &Led,
+    led: &LocalCoordinator,
     name: &GroupName,
     candidates: Vec<Candidate>,
 ) -> Result<(), CommandError> {
@@ -65,8 +65,9 @@ pub(crate) async fn start_candidates(
         return Ok(());
     }
     let (core, led, name) = (Arc::clone(core), led.clone(), name.clone());
-    // A member with a short session gives up on its heartbeat before the lookup gives up on an offline
-    // partition. The task outlives that call, so that the member's next attempt finds the work done.
+    // A member with a short session gives up on its heartbeat before the lookup gives up on an
+    // offline partition. The task outlives that call, so that the member's next attempt finds the
+    // work done.
     let task = tokio::spawn(async move {
         let firsts = first_records::find_with_retries(&core, &led.cluster, &candidates).await;
         let starts = candidates.into_iter().zip(firsts);
@@ -79,7 +80,7 @@ pub(crate) async fn start_candidates(
 /// The `candidates` that are new and already hold records. Stores nothing.
 pub(crate) async fn with_unread_records(
     core: &Arc<Core>,
-    led: &Led,
+    led: &LocalCoordinator,
     candidates: Vec<Candidate>,
 ) -> Vec<OffsetChange> {
     let firsts = first_records::find(core, &led.cluster, &candidates).await;
@@ -95,7 +96,7 @@ pub(super) fn subscribed_topics(machine: &Machine, group: &Group) -> Topics {
 
 /// Stores start offsets, except for partitions that were committed or assigned in the meantime.
 pub(super) async fn store(
-    led: &Led,
+    led: &LocalCoordinator,
     name: &GroupName,
     starts: Vec<OffsetChange>,
 ) -> Result<(), CommandError> {

@@ -91,7 +91,8 @@ pub(crate) fn matched_since_last_commit(
         .collect()
 }
 
-/// The `starts` whose partitions are neither committed nor assigned, up to the group's offset limit.
+/// The `starts` whose partitions are neither committed nor assigned, up to the group's offset
+/// limit.
 pub(super) fn still_needed(
     group: &Group,
     starts: impl Iterator<Item = OffsetChange>,
@@ -109,7 +110,8 @@ pub(super) fn command(name: &GroupName, group: &Group, offsets: Vec<OffsetChange
         return Command::Commit { group: name.clone(), committer: None, offsets };
     }
     // Only members may commit in a group that has members, but a seek is allowed. The token depends
-    // on nothing but the input, so the machine applies two concurrent copies of this seek only once.
+    // on nothing but the input, so the machine applies two concurrent copies of this seek only
+    // once.
     let mix = |token: u128, value: u128| (token ^ value).wrapping_mul(FNV_PRIME);
     let values = offsets.iter().flat_map(|start| [start.topic.0, start.partition.0.into()]);
     let token = values.fold(group.epoch().into(), mix);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::{self, StreamExt};
-use tidelog_proto::v1::commit_offsets_result::Result as Kept;
+use tidelog_proto::v1::commit_offsets_result::Result as CommitResult;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::seek_group_result::Result as Sought;
 use tidelog_proto::v1::{
@@ -19,18 +19,18 @@ use tracing::info;
 
 use super::super::offsets::high_watermark;
 use super::super::{Api, at_most, invalid};
-use super::heartbeat::spell_out;
+use super::heartbeat::committed_to_proto;
 use super::route::Call;
 use super::{command_error, member_id};
 use crate::access::Operation;
-use crate::groups::{Led, new_partitions};
+use crate::groups::{LocalCoordinator, new_partitions};
 use crate::limits;
 
 /// The maximum number of concurrent high watermark lookups.
-const AT_A_TIME: usize = 32;
+const CONCURRENCY_MAX: usize = 32;
 
 impl Call for CommitOffsetsRequest {
-    type Answer = CommitOffsetsResponse;
+    type Response = CommitOffsetsResponse;
 
     const OPERATION: Operation = Operation::Read;
 
@@ -42,18 +42,18 @@ impl Call for CommitOffsetsRequest {
         &self.group_id
     }
 
-    fn cast_doubt(answer: &mut CommitOffsetsResponse) {
-        for result in &mut answer.results {
-            if let Some(Kept::Error(error)) = &mut result.result {
+    fn mark_maybe_written(response: &mut CommitOffsetsResponse) {
+        for result in &mut response.results {
+            if let Some(CommitResult::Error(error)) = &mut result.result {
                 error.maybe_written = true;
             }
         }
     }
 
-    async fn here(
+    async fn handle(
         &self,
         api: &Api,
-        led: &Led,
+        led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<CommitOffsetsResponse, Error> {
         at_most(self.offsets.len(), limits::GROUP_OFFSETS_MAX, "offsets")?;
@@ -62,7 +62,7 @@ impl Call for CommitOffsetsRequest {
             id => Some(Committer { member: member_id(id)?, epoch: self.member_epoch }),
         };
         let checked = check_all(api, led, self.offsets.iter().map(Target::of_commit)).await;
-        let results = set(led, checked, |offsets| Command::Commit {
+        let results = store_offsets(led, checked, |offsets| Command::Commit {
             group: group.clone(),
             committer,
             offsets,
@@ -70,16 +70,16 @@ impl Call for CommitOffsetsRequest {
         let results = results.await.map_err(|err| command_error(led, group, err))?;
         let result = |result| CommitOffsetsResult {
             result: Some(match result {
-                Ok(Set::Committed(committed)) => Kept::Committed(committed),
-                Ok(Set::Sought(_)) => unreachable!("a commit returns committed offsets"),
-                Err(error) => Kept::Error(error),
+                Ok(Stored::Committed(committed)) => CommitResult::Committed(committed),
+                Ok(Stored::Sought(_)) => unreachable!("a commit returns committed offsets"),
+                Err(error) => CommitResult::Error(error),
             }),
         };
         failpoint!("answer", "commit", Before);
         Ok(CommitOffsetsResponse { results: results.into_iter().map(result).collect() })
     }
 
-    async fn there(
+    async fn forward(
         self,
         mut client: GroupServiceClient<Channel>,
     ) -> Result<Response<CommitOffsetsResponse>, Status> {
@@ -88,7 +88,7 @@ impl Call for CommitOffsetsRequest {
 }
 
 impl Call for SeekGroupRequest {
-    type Answer = SeekGroupResponse;
+    type Response = SeekGroupResponse;
 
     const OPERATION: Operation = Operation::Alter;
 
@@ -107,28 +107,28 @@ impl Call for SeekGroupRequest {
         Ok(())
     }
 
-    fn cast_doubt(answer: &mut SeekGroupResponse) {
-        for result in &mut answer.results {
+    fn mark_maybe_written(response: &mut SeekGroupResponse) {
+        for result in &mut response.results {
             if let Some(Sought::Error(error)) = &mut result.result {
                 error.maybe_written = true;
             }
         }
     }
 
-    async fn here(
+    async fn handle(
         &self,
         api: &Api,
-        led: &Led,
+        led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<SeekGroupResponse, Error> {
         at_most(self.targets.len(), limits::GROUP_OFFSETS_MAX, "offsets")?;
         let token =
             self.seek_id.parse::<TopicId>().map_err(|_| invalid("seek_id must be a UUID"))?;
         let mut checked = check_all(api, led, self.targets.iter().map(Target::of_seek)).await;
-        wait_for_all(&mut checked);
+        fail_all_if_retriable(&mut checked);
         let started = start_other_new_partitions(api, led, group, &checked).await;
         started.map_err(|err| command_error(led, group, err))?;
-        let results = set(led, checked, |offsets| Command::Seek {
+        let results = store_offsets(led, checked, |offsets| Command::Seek {
             group: group.clone(),
             token: token.0,
             offsets,
@@ -137,15 +137,15 @@ impl Call for SeekGroupRequest {
         log_seek(group, &self.targets, &results);
         let result = |result| SeekGroupResult {
             result: Some(match result {
-                Ok(Set::Sought(before)) => Sought::Before(before),
-                Ok(Set::Committed(_)) => unreachable!("a seek returns the previous offsets"),
+                Ok(Stored::Sought(before)) => Sought::Before(before),
+                Ok(Stored::Committed(_)) => unreachable!("a seek returns the previous offsets"),
                 Err(error) => Sought::Error(error),
             }),
         };
         Ok(SeekGroupResponse { results: results.into_iter().map(result).collect() })
     }
 
-    async fn there(
+    async fn forward(
         self,
         mut client: GroupServiceClient<Channel>,
     ) -> Result<Response<SeekGroupResponse>, Status> {
@@ -153,11 +153,11 @@ impl Call for SeekGroupRequest {
     }
 }
 
-/// Stores the start offsets of new partitions that a seek in their topic leaves out. The seek renews
-/// the commit times that tell new partitions from old ones.
+/// Stores the start offsets of new partitions that a seek in their topic leaves out. The seek
+/// renews the commit times that tell new partitions from old ones.
 async fn start_other_new_partitions(
     api: &Api,
-    led: &Led,
+    led: &LocalCoordinator,
     name: &GroupName,
     checked: &[Checked],
 ) -> Result<(), tidelog_raft::CommandError> {
@@ -176,10 +176,10 @@ async fn start_other_new_partitions(
 }
 
 /// Logs one line per topic, with the old and new offset of each partition that was moved.
-fn log_seek(group: &GroupName, targets: &[SeekTarget], results: &[Result<Set, Error>]) {
+fn log_seek(group: &GroupName, targets: &[SeekTarget], results: &[Result<Stored, Error>]) {
     let mut by_topic: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (SeekTarget { topic, partition, offset }, result) in targets.iter().zip(results) {
-        let Ok(Set::Sought(before)) = result else { continue };
+        let Ok(Stored::Sought(before)) = result else { continue };
         let before = if before.offset < 0 { "none".to_owned() } else { before.offset.to_string() };
         by_topic.entry(topic).or_default().push(format!("{partition}: {before} -> {offset}"));
     }
@@ -189,7 +189,7 @@ fn log_seek(group: &GroupName, targets: &[SeekTarget], results: &[Result<Set, Er
 }
 
 /// The result of storing one offset: the committed offset, or the offset before a reset.
-enum Set {
+enum Stored {
     Committed(CommittedOffset),
     Sought(CommittedOffset),
 }
@@ -222,7 +222,7 @@ impl<'a> Target<'a> {
     }
 
     /// Checks that the partition exists and that the offset is not beyond its high watermark.
-    async fn check(self, api: &Api, led: &Led) -> Result<OffsetChange, Error> {
+    async fn check(self, api: &Api, led: &LocalCoordinator) -> Result<OffsetChange, Error> {
         let at = led.cluster.find_fresh(self.topic, self.partition, self.topic_id).await?;
         let out_of_range = |message| Error::new(ErrorCode::OffsetOutOfRange, message);
         let offset = Offset::from_wire(self.offset).ok_or_else(|| {
@@ -265,42 +265,43 @@ type Checked = Result<OffsetChange, Error>;
 
 async fn check_all<'a>(
     api: &Api,
-    led: &Led,
+    led: &LocalCoordinator,
     targets: impl ExactSizeIterator<Item = Target<'a>>,
 ) -> Vec<Checked> {
     let checks: Vec<_> = targets.map(|target| target.check(api, led)).collect();
-    let mut checked: Vec<_> = stream::iter(checks).buffered(AT_A_TIME).collect().await;
-    refuse_repeats(&mut checked);
+    let mut checked: Vec<_> = stream::iter(checks).buffered(CONCURRENCY_MAX).collect().await;
+    reject_duplicates(&mut checked);
     checked
 }
 
 /// Fails every offset with a retriable error if any offset could not be checked yet. A seek id is
 /// applied only once, so a retry could not add the partitions that the first attempt left out.
-fn wait_for_all(checked: &mut [Checked]) {
-    let late = checked.iter().find_map(|it| it.as_ref().err().filter(|error| error.retriable));
-    if let Some(late) = late.cloned() {
-        checked.iter_mut().filter(|it| it.is_ok()).for_each(|it| *it = Err(late.clone()));
+fn fail_all_if_retriable(checked: &mut [Checked]) {
+    let retriable = checked.iter().find_map(|it| it.as_ref().err().filter(|error| error.retriable));
+    if let Some(retriable) = retriable.cloned() {
+        checked.iter_mut().filter(|it| it.is_ok()).for_each(|it| *it = Err(retriable.clone()));
     }
 }
 
 /// Proposes all valid offsets in one command, and returns one result per target, in order.
-async fn set(
-    led: &Led,
+async fn store_offsets(
+    led: &LocalCoordinator,
     checked: Vec<Checked>,
     command: impl FnOnce(Vec<OffsetChange>) -> Command,
-) -> Result<Vec<Result<Set, Error>>, tidelog_raft::CommandError> {
+) -> Result<Vec<Result<Stored, Error>>, tidelog_raft::CommandError> {
     let offsets: Vec<_> = checked.iter().filter_map(|change| change.clone().ok()).collect();
     let count = offsets.len();
     if count == 0 {
-        let refused = checked.into_iter().filter_map(Result::err);
-        return Ok(refused.map(Err).collect());
+        let rejected = checked.into_iter().filter_map(Result::err);
+        return Ok(rejected.map(Err).collect());
     }
     let mut done = match led.coordinator.propose(&command(offsets)).await? {
         Outcome::Committed(results) => {
-            let wire =
-                |refusal: tidelog_state::group::Refusal| Error::new(refusal.code, refusal.message);
+            let wire = |rejection: tidelog_state::group::Refusal| {
+                Error::new(rejection.code, rejection.message)
+            };
             let kept = results.into_iter().map(move |result| {
-                result.map(|kept| Set::Committed(spell_out(&kept))).map_err(wire)
+                result.map(|kept| Stored::Committed(committed_to_proto(&kept))).map_err(wire)
             });
             kept.collect::<Vec<_>>()
         }
@@ -314,21 +315,22 @@ async fn set(
         }
         Outcome::Sought(before) => {
             let none = || CommittedOffset { offset: -1, leader_epoch: -1, ..Default::default() };
-            let before = before.iter().map(|before| before.as_ref().map_or_else(none, spell_out));
-            before.map(|before| Ok(Set::Sought(before))).collect()
+            let before =
+                before.iter().map(|before| before.as_ref().map_or_else(none, committed_to_proto));
+            before.map(|before| Ok(Stored::Sought(before))).collect()
         }
         Outcome::Done => unreachable!("commits and seeks return one result per offset"),
     }
     .into_iter();
-    let answer = |change: Checked| match change {
+    let response = |change: Checked| match change {
         Ok(_) => done.next().expect("each valid offset has a result"),
         Err(error) => Err(error),
     };
-    Ok(checked.into_iter().map(answer).collect())
+    Ok(checked.into_iter().map(response).collect())
 }
 
 /// Rejects repeated partitions, because it is ambiguous which of two offsets should win.
-fn refuse_repeats(checked: &mut [Checked]) {
+fn reject_duplicates(checked: &mut [Checked]) {
     let mut seen = BTreeSet::new();
     for change in checked {
         let Ok(OffsetChange { topic, name, partition, .. }) = change else { continue };

@@ -19,20 +19,20 @@ use tonic::{Response, Status};
 use tracing::info;
 
 use super::super::Api;
-use super::offsets::all;
+use super::offsets::all_offsets;
 use super::route::Call;
-use super::{command_error, no_group};
+use super::{command_error, group_not_found};
 use crate::access::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::environment::ListenerName;
-use crate::groups::{Led, coordinators, new_partitions};
+use crate::groups::{LocalCoordinator, coordinators, new_partitions};
 use crate::limits;
 
 /// How long another broker may take to list the groups that it coordinates.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The delay before retrying when a coordinator has no reachable leader.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Lists all consumer groups. If the caller is another broker, lists only the groups whose
 /// coordinators this broker leads.
@@ -55,8 +55,8 @@ pub(super) async fn list(api: &Api) -> Result<ListGroupsResponse, Error> {
                 let groups = groups.into_values().collect();
                 return Ok(ListGroupsResponse { groups, led: Vec::new() });
             }
-            Err(error) if Instant::now() + AGAIN_AFTER >= deadline => return Err(error),
-            Err(_) => sleep(AGAIN_AFTER).await,
+            Err(error) if Instant::now() + RETRY_DELAY >= deadline => return Err(error),
+            Err(_) => sleep(RETRY_DELAY).await,
         }
     }
 }
@@ -79,7 +79,7 @@ async fn list_once(cluster: &Arc<Cluster>) -> Result<BTreeMap<String, GroupListi
         };
         elsewhere.entry(leader.ok_or_else(unavailable)?.broker).or_default().push(number);
     }
-    let lists = elsewhere.into_iter().map(|(broker, wanted)| list_there(cluster, broker, wanted));
+    let lists = elsewhere.into_iter().map(|(broker, wanted)| list_remote(cluster, broker, wanted));
     for listed in join_all(lists).await {
         groups.extend(listed?.into_iter().map(|group| (group.group_id.clone(), group)));
     }
@@ -87,7 +87,7 @@ async fn list_once(cluster: &Arc<Cluster>) -> Result<BTreeMap<String, GroupListi
 }
 
 /// Asks `broker` for its groups. Fails unless it leads all the coordinators in `wanted`.
-async fn list_there(
+async fn list_remote(
     cluster: &Cluster,
     broker: BrokerId,
     wanted: Vec<u32>,
@@ -111,7 +111,7 @@ async fn list_there(
     }
 }
 
-fn listings(led: &Led) -> Vec<GroupListing> {
+fn listings(led: &LocalCoordinator) -> Vec<GroupListing> {
     let listing = |(name, group): (GroupName, Arc<Group>)| GroupListing {
         group_id: name.to_string(),
         state: state(&group).into(),
@@ -129,7 +129,7 @@ fn state(group: &Group) -> GroupState {
 }
 
 impl Call for DescribeGroupRequest {
-    type Answer = DescribeGroupResponse;
+    type Response = DescribeGroupResponse;
 
     const OPERATION: Operation = Operation::Describe;
 
@@ -137,15 +137,15 @@ impl Call for DescribeGroupRequest {
         &self.group_id
     }
 
-    async fn here(
+    async fn handle(
         &self,
         api: &Api,
-        led: &Led,
+        led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<DescribeGroupResponse, Error> {
         let confirmed = led.coordinator.linearize().await;
         confirmed.map_err(|err| command_error(led, group, err))?;
-        let known = led.coordinator.group(group.as_str()).ok_or_else(|| no_group(group))?;
+        let known = led.coordinator.group(group.as_str()).ok_or_else(|| group_not_found(group))?;
         // The call may have been forwarded, so name the client listener instead of the one that
         // received it.
         let coordinator = led.cluster.hint(led.coordinator.id(), ListenerName::Client);
@@ -159,7 +159,7 @@ impl Call for DescribeGroupRequest {
         })
     }
 
-    async fn there(
+    async fn forward(
         self,
         mut client: GroupServiceClient<Channel>,
     ) -> Result<Response<DescribeGroupResponse>, Status> {
@@ -169,8 +169,12 @@ impl Call for DescribeGroupRequest {
 
 /// The group's committed offsets, and an entry without an offset for each new partition that it has
 /// yet to read. Otherwise the lag of a stopped group would leave those partitions out.
-async fn offsets(api: &Api, led: &Led, group: &Group) -> Result<Vec<GroupOffset>, Error> {
-    let mut offsets = all(led, group).await?;
+async fn offsets(
+    api: &Api,
+    led: &LocalCoordinator,
+    group: &Group,
+) -> Result<Vec<GroupOffset>, Error> {
+    let mut offsets = all_offsets(led, group).await?;
     let candidates = new_partitions::added_to_committed_topics(&led.cluster.machine(), group);
     for start in new_partitions::with_unread_records(&api.core, led, candidates).await {
         let (topic, partition) = (start.name.to_string(), start.partition.0);
@@ -201,7 +205,7 @@ fn member(group: &Group, id: &MemberId, member: &Member) -> GroupMember {
 }
 
 impl Call for DeleteGroupRequest {
-    type Answer = DeleteGroupResponse;
+    type Response = DeleteGroupResponse;
 
     const OPERATION: Operation = Operation::Delete;
 
@@ -209,10 +213,10 @@ impl Call for DeleteGroupRequest {
         &self.group_id
     }
 
-    async fn here(
+    async fn handle(
         &self,
         _: &Api,
-        led: &Led,
+        led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<DeleteGroupResponse, Error> {
         let deleted = led.coordinator.propose(&Command::Delete { group: group.clone() }).await;
@@ -221,7 +225,7 @@ impl Call for DeleteGroupRequest {
         Ok(DeleteGroupResponse {})
     }
 
-    async fn there(
+    async fn forward(
         self,
         mut client: GroupServiceClient<Channel>,
     ) -> Result<Response<DeleteGroupResponse>, Status> {

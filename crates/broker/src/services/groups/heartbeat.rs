@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::{
     AssignedPartition, CommittedOffset, Error, HeartbeatRequest, HeartbeatResponse,
-    LeaveGroupRequest, LeaveGroupResponse, Subscription as Wanted,
+    LeaveGroupRequest, LeaveGroupResponse, Subscription as SubscriptionProto,
 };
 use tidelog_raft::{CommandError, Leadership, Role};
 use tidelog_state::group::{Command, Committed, Group, Join, Member, Subscription, Topics};
@@ -24,7 +24,7 @@ use super::super::{Api, at_most, invalid, time};
 use super::route::Call;
 use super::{command_error, member_id};
 use crate::access::Operation;
-use crate::groups::{Led, check_pattern, new_partitions, not_coordinator, resolve};
+use crate::groups::{LocalCoordinator, check_pattern, new_partitions, not_coordinator, resolve};
 use crate::limits;
 
 /// The session timeout of a member that does not set one.
@@ -44,7 +44,7 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
 
 impl Call for HeartbeatRequest {
-    type Answer = HeartbeatResponse;
+    type Response = HeartbeatResponse;
 
     const OPERATION: Operation = Operation::Read;
 
@@ -65,19 +65,19 @@ impl Call for HeartbeatRequest {
         Duration::from_millis(self.max_wait_ms.into())
     }
 
-    async fn here(
+    async fn handle(
         &self,
         api: &Api,
-        led: &Led,
+        led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<HeartbeatResponse, Error> {
         let member = member_id(&self.member_id)?;
         let wait =
             time(self.max_wait_ms, Duration::ZERO, limits::HEARTBEAT_WAIT_MAX, "max_wait_ms")?;
         let (coordinator, term) = (&led.coordinator, led.leadership.term);
-        api.core.sessions.hear(coordinator.id(), term, group, &member);
-        if let Some(wanted) = &self.subscription {
-            join(api, led, group, &member, wanted).await?;
+        api.core.sessions.record_heartbeat(coordinator.id(), term, group, &member);
+        if let Some(requested) = &self.subscription {
+            join(api, led, group, &member, requested).await?;
         }
         if let Some(holdings) = &self.holdings {
             at_most(holdings.partitions.len(), PARTITIONS_MAX, "held partitions")?;
@@ -85,10 +85,10 @@ impl Call for HeartbeatRequest {
             let held = held.map(|p| (p.topic.as_str(), p.partition));
             acknowledge(led, group, &member, self.revision, held).await?;
         }
-        news(api, led, group, &member, self.revision, wait).await
+        await_assignment(api, led, group, &member, self.revision, wait).await
     }
 
-    async fn there(
+    async fn forward(
         self,
         mut client: GroupServiceClient<Channel>,
     ) -> Result<Response<HeartbeatResponse>, Status> {
@@ -97,9 +97,9 @@ impl Call for HeartbeatRequest {
 }
 
 /// Responds when the member's assignment revision differs from `revision`, or after `wait`.
-async fn news(
+async fn await_assignment(
     api: &Api,
-    led: &Led,
+    led: &LocalCoordinator,
     group: &GroupName,
     member: &MemberId,
     revision: u64,
@@ -125,7 +125,7 @@ async fn news(
             let wait = wait.min(found.session_timeout / 2);
             let deadline = *until.get_or_insert_with(|| Instant::now() + wait);
             if found.revision != revision || Instant::now() >= deadline || *stopping.borrow() {
-                return Ok(answer(known, found));
+                return Ok(heartbeat_response(known, found));
             }
             deadline
         };
@@ -148,7 +148,7 @@ async fn news(
     }
 }
 
-fn answer(group: &Group, member: &Member) -> HeartbeatResponse {
+fn heartbeat_response(group: &Group, member: &Member) -> HeartbeatResponse {
     let (mut assignment, mut revoking) = (Vec::new(), Vec::new());
     for ((topic, partition), holding) in &member.holdings {
         let Some(name) = group.topic_name(*topic) else { continue };
@@ -158,7 +158,7 @@ fn answer(group: &Group, member: &Member) -> HeartbeatResponse {
             topic_id: topic.to_string(),
             partition: partition.0,
             granted_epoch: holding.granted,
-            committed: committed.map(spell_out),
+            committed: committed.map(committed_to_proto),
         };
         if holding.revoking { revoking.push(assigned) } else { assignment.push(assigned) }
     }
@@ -172,7 +172,7 @@ fn answer(group: &Group, member: &Member) -> HeartbeatResponse {
 }
 
 /// Converts a committed offset to its protobuf message.
-pub(super) fn spell_out(committed: &Committed) -> CommittedOffset {
+pub(super) fn committed_to_proto(committed: &Committed) -> CommittedOffset {
     CommittedOffset {
         offset: committed.offset.to_wire(),
         leader_epoch: committed.leader_epoch.unwrap_or(-1),
@@ -201,12 +201,12 @@ fn unknown_member(group: &str, member: &str) -> Error {
 /// Adds the member to the group or updates its subscription. Does nothing if neither has changed.
 async fn join(
     api: &Api,
-    led: &Led,
+    led: &LocalCoordinator,
     group: &GroupName,
     member: &MemberId,
-    wanted: &Wanted,
+    requested: &SubscriptionProto,
 ) -> Result<(), Error> {
-    let join = read(member, wanted)?;
+    let join = parse_join(member, requested)?;
     let before = led.coordinator.group(group.as_str());
     let known = before.as_ref().and_then(|group| group.member(member.as_str()));
     let same = known.is_some_and(|known| {
@@ -225,10 +225,10 @@ async fn join(
     let (id, term) = (led.coordinator.id(), led.leadership.term);
     if !api.core.sessions.has_caught_up(id, term) {
         led.cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await?;
-        api.core.sessions.catch_up(id, term);
+        api.core.sessions.mark_caught_up(id, term);
     } else if !is_subscribed {
-        // With stale metadata, a partition that was created just before this subscription would later
-        // count as new. That only replays its few records, so the join goes on if this fails.
+        // With stale metadata, a partition that was created just before this subscription would
+        // later count as new. That only replays its few records, so the join goes on if this fails.
         let deadline = Instant::now() + REFRESH_TIMEOUT;
         let _ = timeout_at(deadline, led.cluster.hear_news(deadline)).await;
     }
@@ -239,7 +239,7 @@ async fn join(
     started.map_err(|err| command_error(led, group, err))?;
     let command = Command::Join { group: group.clone(), join, topics };
     led.coordinator.propose(&command).await.map_err(|err| command_error(led, group, err))?;
-    log_join(group, member, wanted, was_member);
+    log_join(group, member, requested, was_member);
     Ok(())
 }
 
@@ -253,7 +253,7 @@ fn covers(group: &Group, subscription: &Subscription) -> bool {
 /// Stores the start offsets of the new partitions that a join with these topics would assign.
 async fn start_new_partitions(
     api: &Api,
-    led: &Led,
+    led: &LocalCoordinator,
     name: &GroupName,
     machine: &Machine,
     joining: &Topics,
@@ -268,12 +268,12 @@ async fn start_new_partitions(
     new_partitions::start_added(led, name, machine).await
 }
 
-fn log_join(group: &GroupName, member: &MemberId, wanted: &Wanted, was_member: bool) {
-    // Client ids and patterns may hold control characters. The logger escapes string fields, but not
-    // fields that are formatted with `%`.
-    let (client_id, topics) = (wanted.client_id.as_str(), wanted.topics.join(","));
-    let instance = Some(wanted.instance_id.as_str()).filter(|id| !id.is_empty());
-    let pattern = Some(wanted.topic_pattern.as_str()).filter(|pattern| !pattern.is_empty());
+fn log_join(group: &GroupName, member: &MemberId, requested: &SubscriptionProto, was_member: bool) {
+    // Client ids and patterns may hold control characters. The logger escapes string fields, but
+    // not fields that are formatted with `%`.
+    let (client_id, topics) = (requested.client_id.as_str(), requested.topics.join(","));
+    let instance = Some(requested.instance_id.as_str()).filter(|id| !id.is_empty());
+    let pattern = Some(requested.topic_pattern.as_str()).filter(|pattern| !pattern.is_empty());
     if was_member {
         info!(%group, %member, client_id, instance, topics, pattern, "member changed its subscription");
     } else {
@@ -281,35 +281,36 @@ fn log_join(group: &GroupName, member: &MemberId, wanted: &Wanted, was_member: b
     }
 }
 
-fn read(member: &MemberId, wanted: &Wanted) -> Result<Join, Error> {
-    at_most(wanted.topics.len(), limits::SUBSCRIBED_TOPICS_MAX, "topics")?;
-    if wanted.topics.is_empty() && wanted.topic_pattern.is_empty() {
+fn parse_join(member: &MemberId, requested: &SubscriptionProto) -> Result<Join, Error> {
+    at_most(requested.topics.len(), limits::SUBSCRIBED_TOPICS_MAX, "topics")?;
+    if requested.topics.is_empty() && requested.topic_pattern.is_empty() {
         return Err(invalid("a subscription must have at least one topic or a topic pattern"));
     }
     let name = |name: &String| {
-        let refused = |err: tidelog_types::InvalidTopicName| {
+        let rejected = |err: tidelog_types::InvalidTopicName| {
             Error::new(ErrorCode::InvalidTopic, err.to_string())
         };
-        TopicName::new(name).map_err(refused)
+        TopicName::new(name).map_err(rejected)
     };
-    let topics = wanted.topics.iter().map(name).collect::<Result<_, _>>()?;
-    let pattern = (!wanted.topic_pattern.is_empty()).then(|| wanted.topic_pattern.clone());
+    let topics = requested.topics.iter().map(name).collect::<Result<_, _>>()?;
+    let pattern = (!requested.topic_pattern.is_empty()).then(|| requested.topic_pattern.clone());
     if let Some(pattern) = &pattern {
         check_pattern(pattern)?;
     }
-    let instance = (!wanted.instance_id.is_empty()).then(|| InstanceId::new(&wanted.instance_id));
+    let instance =
+        (!requested.instance_id.is_empty()).then(|| InstanceId::new(&requested.instance_id));
     let instance = instance.transpose().map_err(|err| invalid(err.to_string()))?;
-    if wanted.client_id.len() > GROUP_ID_BYTES_MAX {
+    if requested.client_id.len() > GROUP_ID_BYTES_MAX {
         return Err(invalid(format!("client id is longer than {GROUP_ID_BYTES_MAX} bytes")));
     }
     Ok(Join {
         member: member.clone(),
         instance,
-        client_id: wanted.client_id.clone(),
+        client_id: requested.client_id.clone(),
         subscription: Subscription { topics, pattern },
-        session_timeout: timeout(wanted.session_timeout_ms, SESSION_TIMEOUT_DEFAULT, "session")?,
+        session_timeout: timeout(requested.session_timeout_ms, SESSION_TIMEOUT_DEFAULT, "session")?,
         rebalance_timeout: timeout(
-            wanted.rebalance_timeout_ms,
+            requested.rebalance_timeout_ms,
             REBALANCE_TIMEOUT_DEFAULT,
             "rebalance",
         )?,
@@ -332,7 +333,7 @@ fn timeout(ms: u32, default: Duration, what: &str) -> Result<Duration, Error> {
 /// Ignores a member that is behind the latest assignment revision: a partition that it reports as
 /// released may have been assigned to it again since.
 async fn acknowledge<'a>(
-    led: &Led,
+    led: &LocalCoordinator,
     group: &GroupName,
     member: &MemberId,
     revision: u64,
@@ -346,8 +347,8 @@ async fn acknowledge<'a>(
         let name = known.topic_name(*topic);
         name.is_some_and(|name| held.contains(&(name.as_str(), partition.0)))
     };
-    let given_up = found.holdings.iter().any(|(at, holding)| holding.revoking && !holds(at));
-    if !given_up || revision != found.revision {
+    let has_released = found.holdings.iter().any(|(at, holding)| holding.revoking && !holds(at));
+    if !has_released || revision != found.revision {
         return Ok(());
     }
     let holdings = found.holdings.keys().filter(|at| holds(at)).copied().collect();
@@ -357,7 +358,7 @@ async fn acknowledge<'a>(
 }
 
 impl Call for LeaveGroupRequest {
-    type Answer = LeaveGroupResponse;
+    type Response = LeaveGroupResponse;
 
     const OPERATION: Operation = Operation::Read;
 
@@ -369,10 +370,10 @@ impl Call for LeaveGroupRequest {
         &self.group_id
     }
 
-    async fn here(
+    async fn handle(
         &self,
         _: &Api,
-        led: &Led,
+        led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<LeaveGroupResponse, Error> {
         let member = member_id(&self.member_id)?;
@@ -390,7 +391,7 @@ impl Call for LeaveGroupRequest {
         Ok(LeaveGroupResponse {})
     }
 
-    async fn there(
+    async fn forward(
         self,
         mut client: GroupServiceClient<Channel>,
     ) -> Result<Response<LeaveGroupResponse>, Status> {

@@ -25,7 +25,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{Api, invalid};
 use crate::counters::Place;
-use crate::groups::{Led, not_coordinator};
+use crate::groups::{LocalCoordinator, not_coordinator};
 use crate::limits;
 
 macro_rules! routed {
@@ -38,7 +38,7 @@ macro_rules! routed {
                 &self,
                 request: Request<$request>,
             ) -> Result<Response<$response>, Status> {
-                let _place = enter(self)?;
+                let _permit = enter(self)?;
                 Ok(Response::new(route::to_coordinator(self, request.into_inner()).await?))
             })*
 
@@ -46,7 +46,7 @@ macro_rules! routed {
                 &self,
                 _request: Request<ListGroupsRequest>,
             ) -> Result<Response<ListGroupsResponse>, Status> {
-                let _place = enter(self)?;
+                let _permit = enter(self)?;
                 Ok(Response::new(describe::list(self).await?))
             }
 
@@ -54,8 +54,8 @@ macro_rules! routed {
                 &self,
                 request: Request<Streaming<SubscribeRequest>>,
             ) -> Result<Response<Self::SubscribeStream>, Status> {
-                let place = enter(self)?;
-                let stream = subscribe::open(self.clone(), request.into_inner(), place).await?;
+                let permit = enter(self)?;
+                let stream = subscribe::open(self.clone(), request.into_inner(), permit).await?;
                 Ok(Response::new(Box::pin(stream)))
             }
         }
@@ -84,8 +84,8 @@ fn enter(api: &Api) -> Result<Place, Error> {
 
 /// Validates the group id of a request.
 fn group_name(id: &str) -> Result<GroupName, Error> {
-    let refused = |err: InvalidGroupText| Error::new(ErrorCode::InvalidGroupId, err.to_string());
-    GroupName::new(id).map_err(refused)
+    let rejected = |err: InvalidGroupText| Error::new(ErrorCode::InvalidGroupId, err.to_string());
+    GroupName::new(id).map_err(rejected)
 }
 
 /// Validates the member id of a request.
@@ -94,15 +94,15 @@ fn member_id(id: &str) -> Result<MemberId, Error> {
 }
 
 /// Converts a failed coordinator command into a protocol error.
-fn command_error(led: &Led, group: &GroupName, err: CommandError) -> Error {
+fn command_error(led: &LocalCoordinator, group: &GroupName, err: CommandError) -> Error {
     match err {
-        CommandError::Refused(refusal) => Error::new(refusal.code, refusal.message),
+        CommandError::Refused(rejection) => Error::new(rejection.code, rejection.message),
         // In both remaining cases, the command can safely be retried on the next leader.
         CommandError::NotLeader { .. } => not_coordinator(&led.cluster, group),
         _ => not_coordinator(&led.cluster, group).with_maybe_written(true),
     }
 }
 
-fn no_group(group: &GroupName) -> Error {
+fn group_not_found(group: &GroupName) -> Error {
     Error::new(ErrorCode::GroupIdNotFound, format!("group {group} does not exist"))
 }

@@ -18,23 +18,24 @@ use tonic::{Response, Status};
 use tracing::info;
 
 use super::super::{Api, at_most};
-use super::heartbeat::spell_out;
+use super::heartbeat::committed_to_proto;
 use super::route::Call;
-use super::{command_error, no_group};
+use super::{command_error, group_not_found};
 use crate::access::Operation;
-use crate::groups::Led;
+use crate::groups::LocalCoordinator;
 use crate::limits;
 
 /// How long to wait for this broker's metadata to catch up with the controller.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Call for FetchOffsetsRequest {
-    type Answer = FetchOffsetsResponse;
+    type Response = FetchOffsetsResponse;
 
     const OPERATION: Operation = Operation::Describe;
 
     fn without_coordinators(&self) -> Option<Result<FetchOffsetsResponse, Error>> {
-        let offsets = self.partitions.iter().map(|asked| group_offset(asked, None)).collect();
+        let offsets =
+            self.partitions.iter().map(|requested| group_offset(requested, None)).collect();
         Some(Ok(FetchOffsetsResponse { offsets }))
     }
 
@@ -46,10 +47,10 @@ impl Call for FetchOffsetsRequest {
         &self.group_id
     }
 
-    async fn here(
+    async fn handle(
         &self,
         _: &Api,
-        led: &Led,
+        led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<FetchOffsetsResponse, Error> {
         // Confirm leadership, so that the response includes all earlier commits, even those of a
@@ -59,23 +60,23 @@ impl Call for FetchOffsetsRequest {
         let known = led.coordinator.group(group.as_str());
         if self.partitions.is_empty() {
             let offsets = match known {
-                Some(known) => all(led, &known).await?,
+                Some(known) => all_offsets(led, &known).await?,
                 None => Vec::new(),
             };
             return Ok(FetchOffsetsResponse { offsets });
         }
-        let places = places(led, &self.partitions).await?;
-        let offset = |(asked, at): (&TopicPartition, Result<GroupId, Error>)| {
+        let raft_groups = find_partitions(led, &self.partitions).await?;
+        let offset = |(requested, at): (&TopicPartition, Result<GroupId, Error>)| {
             let committed = known.as_ref().zip(at.ok());
             let committed =
                 committed.and_then(|(known, at)| known.committed(at.topic, at.partition));
-            group_offset(asked, committed.map(spell_out))
+            group_offset(requested, committed.map(committed_to_proto))
         };
-        let offsets = self.partitions.iter().zip(places).map(offset).collect();
+        let offsets = self.partitions.iter().zip(raft_groups).map(offset).collect();
         Ok(FetchOffsetsResponse { offsets })
     }
 
-    async fn there(
+    async fn forward(
         self,
         mut client: GroupServiceClient<Channel>,
     ) -> Result<Response<FetchOffsetsResponse>, Status> {
@@ -84,27 +85,34 @@ impl Call for FetchOffsetsRequest {
 }
 
 fn group_offset(
-    asked: &TopicPartition,
+    requested: &TopicPartition,
     committed: Option<tidelog_proto::v1::CommittedOffset>,
 ) -> GroupOffset {
-    GroupOffset { topic: asked.topic.clone(), partition: asked.partition, committed }
+    GroupOffset { topic: requested.topic.clone(), partition: requested.partition, committed }
 }
 
 /// Resolves partitions to their Raft groups. If one is unknown, refreshes the metadata once, so
 /// that a newly created topic is not reported as missing.
-async fn places(led: &Led, asked: &[TopicPartition]) -> Result<Vec<Result<GroupId, Error>>, Error> {
-    let find = |asked: &TopicPartition| led.cluster.find(&asked.topic, asked.partition, "");
-    let found: Vec<_> = asked.iter().map(find).collect();
+async fn find_partitions(
+    led: &LocalCoordinator,
+    requested: &[TopicPartition],
+) -> Result<Vec<Result<GroupId, Error>>, Error> {
+    let find =
+        |requested: &TopicPartition| led.cluster.find(&requested.topic, requested.partition, "");
+    let found: Vec<_> = requested.iter().map(find).collect();
     if found.iter().all(Result::is_ok) {
         return Ok(found);
     }
     led.cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await?;
-    Ok(asked.iter().map(find).collect())
+    Ok(requested.iter().map(find).collect())
 }
 
 /// Returns the group's offsets in topics that still exist. A topic that was deleted and re-created
 /// does not inherit the old offsets.
-pub(super) async fn all(led: &Led, group: &Group) -> Result<Vec<GroupOffset>, Error> {
+pub(super) async fn all_offsets(
+    led: &LocalCoordinator,
+    group: &Group,
+) -> Result<Vec<GroupOffset>, Error> {
     let machine = led.cluster.machine();
     if group.offsets().any(|((topic, _), _)| machine.topic(*topic).is_none()) {
         led.cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await?;
@@ -114,7 +122,7 @@ pub(super) async fn all(led: &Led, group: &Group) -> Result<Vec<GroupOffset>, Er
         let (topic, partition) = *at;
         let topic = machine.topic(topic).filter(|topic| topic.state == TopicState::Live)?;
         let (topic, PartitionId(partition)) = (topic.name.to_string(), partition);
-        Some(GroupOffset { topic, partition, committed: Some(spell_out(committed)) })
+        Some(GroupOffset { topic, partition, committed: Some(committed_to_proto(committed)) })
     };
     let mut offsets: Vec<_> = group.offsets().filter_map(offset).collect();
     offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
@@ -122,7 +130,7 @@ pub(super) async fn all(led: &Led, group: &Group) -> Result<Vec<GroupOffset>, Er
 }
 
 impl Call for DeleteOffsetsRequest {
-    type Answer = DeleteOffsetsResponse;
+    type Response = DeleteOffsetsResponse;
 
     const OPERATION: Operation = Operation::Delete;
 
@@ -130,15 +138,15 @@ impl Call for DeleteOffsetsRequest {
         &self.group_id
     }
 
-    async fn here(
+    async fn handle(
         &self,
         _: &Api,
-        led: &Led,
+        led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<DeleteOffsetsResponse, Error> {
         at_most(self.partitions.len(), limits::GROUP_OFFSETS_MAX, "partitions")?;
-        let known = led.coordinator.group(group.as_str()).ok_or_else(|| no_group(group))?;
-        let mut forgotten = BTreeSet::new();
+        let known = led.coordinator.group(group.as_str()).ok_or_else(|| group_not_found(group))?;
+        let mut deleted = BTreeSet::new();
         let check = |at: Result<GroupId, Error>| {
             let at = at?;
             let name = known.topic_name(at.topic);
@@ -149,13 +157,14 @@ impl Call for DeleteOffsetsRequest {
                 );
                 return Err(Error::new(ErrorCode::GroupSubscribedToTopic, message));
             }
-            forgotten.insert((at.topic, at.partition));
+            deleted.insert((at.topic, at.partition));
             Ok(())
         };
-        let checked: Vec<_> = places(led, &self.partitions).await?.into_iter().map(check).collect();
+        let checked: Vec<_> =
+            find_partitions(led, &self.partitions).await?.into_iter().map(check).collect();
         // Use one command: deleting the last offset also deletes an empty group, so later commands
         // would fail.
-        let done = if forgotten.is_empty() { Ok(()) } else { forget(led, group, forgotten).await };
+        let done = if deleted.is_empty() { Ok(()) } else { delete(led, group, deleted).await };
         if done.is_ok() {
             log_deletion(group, &self.partitions, &checked);
         }
@@ -165,7 +174,7 @@ impl Call for DeleteOffsetsRequest {
         Ok(DeleteOffsetsResponse { results: checked.into_iter().map(result).collect() })
     }
 
-    async fn there(
+    async fn forward(
         self,
         mut client: GroupServiceClient<Channel>,
     ) -> Result<Response<DeleteOffsetsResponse>, Status> {
@@ -174,10 +183,10 @@ impl Call for DeleteOffsetsRequest {
 }
 
 /// Logs one line per topic whose offsets were deleted.
-fn log_deletion(group: &GroupName, asked: &[TopicPartition], checked: &[Result<(), Error>]) {
+fn log_deletion(group: &GroupName, requested: &[TopicPartition], checked: &[Result<(), Error>]) {
     let mut by_topic: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
-    for (asked, _) in asked.iter().zip(checked).filter(|(_, checked)| checked.is_ok()) {
-        by_topic.entry(&asked.topic).or_default().push(asked.partition);
+    for (requested, _) in requested.iter().zip(checked).filter(|(_, checked)| checked.is_ok()) {
+        by_topic.entry(&requested.topic).or_default().push(requested.partition);
     }
     for (topic, partitions) in by_topic {
         info!(%group, %topic, ?partitions, "group offsets deleted");
@@ -185,15 +194,15 @@ fn log_deletion(group: &GroupName, asked: &[TopicPartition], checked: &[Result<(
 }
 
 /// Deletes the offsets atomically.
-async fn forget(
-    led: &Led,
+async fn delete(
+    led: &LocalCoordinator,
     group: &GroupName,
     partitions: BTreeSet<(TopicId, PartitionId)>,
 ) -> Result<(), Error> {
     let command = Command::DeleteOffsets { group: group.clone(), partitions };
     match led.coordinator.propose(&command).await {
         Ok(_) => Ok(()),
-        Err(CommandError::Refused(refusal)) => Err(Error::new(refusal.code, refusal.message)),
+        Err(CommandError::Refused(rejection)) => Err(Error::new(rejection.code, rejection.message)),
         Err(err) => Err(command_error(led, group, err)),
     }
 }

@@ -1,8 +1,9 @@
 //! Admission of produced batches: checks leadership, reserves memory and validates the batch.
 //!
 //! A batch takes its share of the in-flight budget first, so batches that wait for validation count
-//! against the broker's memory limit. Uncompressed batches are validated on the spot. Compressed ones are
-//! validated on the blocking threads, because decompression can take longer than Raft heartbeats can wait.
+//! against the broker's memory limit. Uncompressed batches are validated on the spot. Compressed
+//! ones are validated on the blocking threads, because decompression can take longer than Raft
+//! heartbeats can wait.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::budget::Permit;
 use crate::cluster::Cluster;
 use crate::hosted::{Replica, Takes};
 use crate::limits;
-use crate::services::{Api, unfinished};
+use crate::services::{Api, task_failed};
 
 /// A batch that has a memory reservation on the partition's leader, but is not validated yet.
 pub(super) struct Reserved {
@@ -34,8 +35,8 @@ pub(super) struct Reserved {
 }
 
 impl Reserved {
-    /// Checks that this broker leads `group` and accepts a batch of this size and codec, and reserves
-    /// memory for it.
+    /// Checks that this broker leads `group` and accepts a batch of this size and codec, and
+    /// reserves memory for it.
     pub(super) fn new(
         api: &Api,
         cluster: Arc<Cluster>,
@@ -121,7 +122,7 @@ impl Reserved {
             let _slot = slot;
             batch::validate(batch, &rules)
         });
-        validated.await.map_err(unfinished)
+        validated.await.map_err(task_failed)
     }
 }
 
@@ -135,12 +136,12 @@ fn rules(Takes { batch_bytes_max, needs_keys }: Takes) -> Rules {
     rules
 }
 
-/// Older brokers replicate gzip and snappy batches but cannot decompress them. As leaders they could not
-/// serve such records to `FetchRecords` or `Subscribe`, and they could not compact them.
+/// Older brokers replicate gzip and snappy batches but cannot decompress them. As leaders they
+/// could not serve such records to `FetchRecords` or `Subscribe`, and they could not compact them.
 fn require_feature_level(cluster: &Cluster, codec: Codec) -> Result<(), Error> {
     if !matches!(codec, Codec::Gzip | Codec::Snappy) {
         return Ok(());
     }
     let required = cluster.machine().require(FeatureLevel::CODECS, codec.name());
-    required.map_err(|refusal| Error::new(ErrorCode::UnsupportedCompression, refusal.message))
+    required.map_err(|rejection| Error::new(ErrorCode::UnsupportedCompression, rejection.message))
 }

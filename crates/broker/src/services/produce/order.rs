@@ -1,8 +1,9 @@
 //! Keeps the batches of a produce stream in order while some of them are being validated.
 //!
-//! Each waiting batch has a task, which validates the batch, waits for the previous task, and then queues
-//! the batch at its partition. The tasks do not depend on the stream being polled. Otherwise a client that
-//! stops reading responses would hold on to validation slots and to the in-flight budget.
+//! Each waiting batch has a task, which validates the batch, waits for the previous task, and then
+//! queues the batch at its partition. The tasks do not depend on the stream being polled. Otherwise
+//! a client that stops reading responses would hold on to validation slots and to the in-flight
+//! budget.
 
 use std::task::{Context, Poll};
 
@@ -11,10 +12,10 @@ use tidelog_proto::v1::Error;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::Taken;
+use super::QueuedBatch;
 use super::admission::Reserved;
 use crate::limits;
-use crate::services::{Api, unfinished};
+use crate::services::{Api, task_failed};
 
 /// The batches of one stream that have a memory reservation but are not queued at their partitions
 /// yet.
@@ -28,8 +29,8 @@ pub(super) struct Validations {
 
 /// The result of admitting a batch.
 pub(super) enum Admitted {
-    Now(Taken),
-    Later(oneshot::Receiver<Result<Taken, Error>>),
+    Now(QueuedBatch),
+    Later(oneshot::Receiver<Result<QueuedBatch, Error>>),
 }
 
 impl Validations {
@@ -47,7 +48,7 @@ impl Validations {
     pub(super) fn admit(&mut self, api: &Api, reserved: Reserved) -> Result<Admitted, Error> {
         if self.tasks.is_empty() && !reserved.is_compressed() {
             let batch = reserved.validate_uncompressed()?;
-            return Taken::enqueue(api, reserved, batch).map(Admitted::Now);
+            return QueuedBatch::enqueue(api, reserved, batch).map(Admitted::Now);
         }
         let (done, newest_done) = oneshot::channel();
         let previous_done = self.newest_done.replace(newest_done);
@@ -60,7 +61,7 @@ impl Validations {
                 // The sender signals by being dropped.
                 let _ = previous_done.await;
             }
-            let taken = validated.and_then(|batch| Taken::enqueue(&api, reserved, batch));
+            let taken = validated.and_then(|batch| QueuedBatch::enqueue(&api, reserved, batch));
             drop(done);
             // The stream may have ended.
             let _ = result.send(taken);
@@ -71,12 +72,12 @@ impl Validations {
 
 impl Admitted {
     /// The batch, once it is queued at its partition.
-    pub(super) async fn taken(self) -> Result<Taken, Error> {
+    pub(super) async fn taken(self) -> Result<QueuedBatch, Error> {
         match self {
             Self::Now(taken) => Ok(taken),
             Self::Later(later) => later.await.unwrap_or_else(|_| {
                 let failed = std::io::Error::other("the task that validated the batch failed");
-                Err(unfinished(failed).with_maybe_written(true))
+                Err(task_failed(failed).with_maybe_written(true))
             }),
         }
     }

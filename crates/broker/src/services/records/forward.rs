@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tidelog_proto::v1::produce_records_result::Result as Written;
-use tidelog_proto::v1::produce_response::Result as Answer;
+use tidelog_proto::v1::produce_response::Result as ProduceResult;
 use tidelog_proto::v1::{Error, ProduceRecordsRequest, ProduceRequest, Record};
 use tidelog_types::{ErrorCode, GroupId};
 use tokio::time::{Instant, timeout_at};
@@ -44,8 +44,8 @@ impl Forward<'_> {
 
     /// Forwards an encoded batch through `Produce`. Returns its base offset.
     ///
-    /// Idempotent writes go this way. An older leader would ignore `ProduceRecordsRequest.sequence` and
-    /// append a retry twice, but every version deduplicates by the batch header.
+    /// Idempotent writes go this way. An older leader would ignore `ProduceRecordsRequest.sequence`
+    /// and append a retry twice, but every version deduplicates by the batch header.
     pub(super) async fn batch(mut self, batch: Bytes) -> Result<i64, Error> {
         let request = ProduceRequest {
             correlation_id: 0,
@@ -64,8 +64,8 @@ impl Forward<'_> {
             Ok(response)
         };
         match within(self.deadline, call).await?.and_then(|response| response.result) {
-            Some(Answer::Appended(appended)) => Ok(appended.base_offset),
-            Some(Answer::Error(error)) => Err(error),
+            Some(ProduceResult::Appended(appended)) => Ok(appended.base_offset),
+            Some(ProduceResult::Error(error)) => Err(error),
             None => Err(outcome_unknown("the leader stopped before it responded")),
         }
     }

@@ -6,25 +6,25 @@ use std::collections::{BTreeSet, VecDeque};
 use prost::Message;
 use tidelog_proto::v1::{AssignedPartition, FetchRecordsResponse, FetchedRecord};
 
-use super::puller::{Puller, Room};
+use super::puller::{Puller, Reservation};
 
 /// A partition that is assigned to the subscription.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct OwnedPartition {
     /// The epoch in which the partition was assigned.
     pub(super) granted: u32,
     /// The topic's id, which distinguishes a re-created topic of the same name.
     pub(super) topic_id: String,
     pub(super) puller: Puller,
     /// Whether a chunk has been requested and has not arrived yet.
-    asked: bool,
+    requested: bool,
     /// `None` while the start offset is being looked up.
     progress: Option<Progress>,
     /// The end offset and memory reservation of each chunk that is not completely sent.
-    rooms: VecDeque<(i64, Room)>,
+    reservations: VecDeque<(i64, Reservation)>,
 }
 
-impl Held {
+impl OwnedPartition {
     /// Resumes at the committed offset. If there is none, `puller` reports the start offset later.
     pub(super) fn new(assigned: &AssignedPartition, puller: Puller) -> Self {
         let committed = assigned.committed.as_ref();
@@ -32,9 +32,9 @@ impl Held {
             granted: assigned.granted_epoch,
             topic_id: assigned.topic_id.clone(),
             puller,
-            asked: false,
+            requested: false,
             progress: committed.map(|committed| Progress::new(committed.offset, true)),
-            rooms: VecDeque::new(),
+            reservations: VecDeque::new(),
         }
     }
 
@@ -50,13 +50,13 @@ impl Held {
     }
 
     /// Buffers a chunk, and keeps its memory reservation until its records are sent.
-    pub(super) fn arrive(&mut self, read: FetchRecordsResponse, room: Room) {
-        self.asked = false;
+    pub(super) fn receive(&mut self, read: FetchRecordsResponse, reservation: Reservation) {
+        self.requested = false;
         if let Some(progress) = &mut self.progress {
-            self.rooms.push_back((read.next_offset, room));
-            progress.arrive(read);
+            self.reservations.push_back((read.next_offset, reservation));
+            progress.receive(read);
         }
-        self.give_back();
+        self.release_sent();
     }
 
     /// Takes up to `records_max` records and `bytes_max` bytes to send, and returns them with their
@@ -67,16 +67,16 @@ impl Held {
         bytes_max: usize,
     ) -> (Vec<FetchedRecord>, usize) {
         let sent = self.progress.as_mut().map(|progress| progress.send(records_max, bytes_max));
-        self.give_back();
+        self.release_sent();
         sent.unwrap_or_default()
     }
 
     /// Releases the reservations of chunks that are completely sent.
-    fn give_back(&mut self) {
+    fn release_sent(&mut self) {
         let Some(progress) = &self.progress else { return };
         let (sent_end, all) = (progress.sent_end, progress.pending.is_empty());
-        while self.rooms.front().is_some_and(|(end, _)| all || *end <= sent_end) {
-            self.rooms.pop_front();
+        while self.reservations.front().is_some_and(|(end, _)| all || *end <= sent_end) {
+            self.reservations.pop_front();
         }
     }
 
@@ -94,8 +94,8 @@ impl Held {
     /// Requests the next chunk, unless a request is already in flight.
     pub(super) fn read_ahead(&mut self) {
         let begun = self.progress.as_ref().is_some_and(Progress::has_begun);
-        if begun && !self.asked {
-            self.asked = true;
+        if begun && !self.requested {
+            self.requested = true;
             self.puller.next();
         }
     }
@@ -170,7 +170,7 @@ impl Progress {
     }
 
     /// Buffers the records of a chunk.
-    fn arrive(&mut self, read: FetchRecordsResponse) {
+    fn receive(&mut self, read: FetchRecordsResponse) {
         self.pending_bytes += read.records.iter().map(Message::encoded_len).sum::<usize>();
         self.pending.extend(read.records);
         self.pending_end = read.next_offset;
@@ -236,9 +236,9 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_done_without_a_gap_is_due() {
+    fn only_the_acknowledged_prefix_is_committed() {
         let mut progress = Progress::new(10, true);
-        progress.arrive(read(10..20));
+        progress.receive(read(10..20));
         assert_eq!(progress.due(), None, "nothing was sent");
         assert_eq!(progress.send(4, MANY).0.len(), 4);
         assert_eq!(progress.due(), None, "nothing is acknowledged");
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_position_is_due_at_once() {
+    fn a_start_offset_is_committed_at_once() {
         let mut progress = Progress::new(7, false);
         assert!(!progress.has_begun());
         assert_eq!(progress.due(), Some(7));
@@ -266,32 +266,32 @@ mod tests {
     }
 
     #[test]
-    fn what_nothing_is_left_of_is_done() {
+    fn a_range_without_records_counts_as_acknowledged() {
         let mut progress = Progress::new(50, true);
-        progress.arrive(FetchRecordsResponse { next_offset: 60, ..Default::default() });
+        progress.receive(FetchRecordsResponse { next_offset: 60, ..Default::default() });
         assert_eq!(progress.due(), Some(60));
-        progress.arrive(read(60..62));
+        progress.receive(read(60..62));
         progress.send(1, MANY);
-        progress.arrive(FetchRecordsResponse { next_offset: 70, ..Default::default() });
+        progress.receive(FetchRecordsResponse { next_offset: 70, ..Default::default() });
         progress.acknowledge(&[60]);
         assert_eq!(progress.due(), Some(61), "61 is still to be sent");
     }
 
     #[test]
-    fn holes_in_the_offsets_are_done_with_what_is_before_them() {
+    fn offset_gaps_are_committed_with_the_preceding_records() {
         let mut progress = Progress::new(0, true);
         let mut sparse = read(0..2);
         sparse.next_offset = 50;
-        progress.arrive(sparse);
+        progress.receive(sparse);
         progress.send(2, MANY);
         progress.acknowledge(&[0, 1]);
         assert_eq!(progress.due(), Some(50));
     }
 
     #[test]
-    fn what_is_sent_at_once_is_bounded_in_bytes_and_at_least_one_record() {
+    fn a_response_is_limited_in_bytes_but_has_at_least_one_record() {
         let mut progress = Progress::new(0, true);
-        progress.arrive(read(0..100));
+        progress.receive(read(0..100));
         let one = FetchedRecord { offset: 99, record: None }.encoded_len();
         let (records, bytes) = progress.send(1, 0);
         assert_eq!((records.len(), progress.pending.len()), (1, 99));
@@ -309,8 +309,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_piece_is_asked_for_at_a_time_and_none_before_the_first_commit() {
-        let mut held = Held::new(&assigned(4, None), Puller::idle());
+    async fn one_chunk_is_requested_at_a_time_and_none_before_the_first_commit() {
+        let mut held = OwnedPartition::new(&assigned(4, None), Puller::idle());
         held.read_ahead();
         held.begin(7);
         held.read_ahead();
@@ -322,8 +322,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_commit_of_an_earlier_grant_says_nothing() {
-        let mut held = Held::new(&assigned(4, None), Puller::idle());
+    async fn a_commit_from_an_earlier_assignment_is_ignored() {
+        let mut held = OwnedPartition::new(&assigned(4, None), Puller::idle());
         held.begin(7);
         held.commit(3, 50);
         assert_eq!(held.due(), Some(7));

@@ -19,12 +19,12 @@ const WAIT_MS_MAX: u32 = 3_000;
 const WAITS_PER_SESSION: u32 = 3;
 
 /// A topic name and partition number.
-pub(super) type Name = (String, u32);
+pub(super) type PartitionKey = (String, u32);
 
 /// An offset to commit: the first unacknowledged offset of a partition.
 #[derive(Debug)]
-pub(super) struct Due {
-    pub(super) name: Name,
+pub(super) struct DueOffset {
+    pub(super) name: PartitionKey,
     /// The commit is rejected if the topic was re-created with another id.
     pub(super) topic_id: String,
     /// The epoch in which the partition was assigned.
@@ -33,10 +33,10 @@ pub(super) struct Due {
 }
 
 /// The committed offset of each partition after a commit, or `None` if its commit was rejected.
-pub(super) type Kept = Vec<(Due, Option<i64>)>;
+pub(super) type CommitResults = Vec<(DueOffset, Option<i64>)>;
 
 /// A commit in flight.
-pub(super) type Commit = BoxFuture<'static, Result<Kept, Error>>;
+pub(super) type Commit = BoxFuture<'static, Result<CommitResults, Error>>;
 
 /// A heartbeat in flight.
 pub(super) type Heartbeat = BoxFuture<'static, Result<HeartbeatResponse, Error>>;
@@ -61,8 +61,8 @@ impl Membership {
 
     /// Builds the next heartbeat. `holdings` lists all owned partitions, so omitting a revoked
     /// partition acknowledges its revocation.
-    pub(super) fn heartbeat(&self, holdings: Option<&BTreeSet<Name>>) -> Heartbeat {
-        let partition = |(topic, partition): &Name| TopicPartition {
+    pub(super) fn heartbeat(&self, holdings: Option<&BTreeSet<PartitionKey>>) -> Heartbeat {
+        let partition = |(topic, partition): &PartitionKey| TopicPartition {
             topic: topic.clone(),
             partition: *partition,
         };
@@ -81,7 +81,7 @@ impl Membership {
     }
 
     /// Updates the membership from a heartbeat response.
-    pub(super) fn heard(&mut self, response: &HeartbeatResponse) {
+    pub(super) fn update(&mut self, response: &HeartbeatResponse) {
         self.revision = response.revision;
         self.epoch = response.member_epoch;
         self.session_timeout_ms = response.session_timeout_ms;
@@ -89,8 +89,8 @@ impl Membership {
 
     /// Commits offsets in the current member epoch. A rejected offset yields `None`, and the next
     /// heartbeat delivers the assignment change that caused the rejection.
-    pub(super) fn commit(&self, dues: Vec<Due>) -> Commit {
-        let commit = |due: &Due| OffsetCommit {
+    pub(super) fn commit(&self, dues: Vec<DueOffset>) -> Commit {
+        let commit = |due: &DueOffset| OffsetCommit {
             topic: due.name.0.clone(),
             topic_id: due.topic_id.clone(),
             partition: due.name.1,
@@ -105,8 +105,8 @@ impl Membership {
         };
         let api = self.api.clone();
         Box::pin(async move {
-            let answer = to_coordinator(&api, request).await?;
-            let kept = answer.results.into_iter().map(|result| match result.result {
+            let response = to_coordinator(&api, request).await?;
+            let kept = response.results.into_iter().map(|result| match result.result {
                 Some(Committed::Committed(committed)) => Some(committed.offset),
                 Some(Committed::Error(_)) | None => None,
             });

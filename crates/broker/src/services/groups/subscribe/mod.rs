@@ -16,7 +16,7 @@ mod session;
 use futures_util::StreamExt;
 use futures_util::stream::{Stream, unfold};
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::subscribe_request::Request as Asked;
+use tidelog_proto::v1::subscribe_request::Request as ClientRequest;
 use tidelog_proto::v1::{Error, OffsetBound, SubscribeOpen, SubscribeRequest, SubscribeResponse};
 use tidelog_types::ErrorCode;
 use tokio::sync::{mpsc, oneshot};
@@ -41,28 +41,30 @@ type Sent = (Result<SubscribeResponse, Status>, Option<Loan>);
 pub(super) async fn open(
     api: Api,
     mut requests: Streaming<SubscribeRequest>,
-    place: Place,
+    call_permit: Place,
 ) -> Result<impl Stream<Item = Result<SubscribeResponse, Status>> + Send + 'static, Status> {
     let first = timeout(limits::SUBSCRIBE_OPEN_TIMEOUT, requests.next()).await;
     let first = first.map_err(|_| {
         let message = "timed out waiting for the first request of the subscription";
         Error::new(ErrorCode::RequestTimedOut, message)
     })?;
-    let Some(Asked::Open(open)) = first.transpose()?.and_then(|first| first.request) else {
+    let Some(ClientRequest::Open(open)) = first.transpose()?.and_then(|first| first.request) else {
         return Err(invalid("the first request of a subscription must be an `open` request").into());
     };
     let start = check(&api, &open)?;
     let subscriptions = &api.core.counters.subscriptions;
-    let one_of = subscriptions.enter(limits::SUBSCRIPTIONS_MAX as u64).ok_or_else(|| {
-        let message = "too many subscriptions on this broker: retry later or use another broker";
-        Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
-    })?;
+    let subscription_permit =
+        subscriptions.enter(limits::SUBSCRIPTIONS_MAX as u64).ok_or_else(|| {
+            let message =
+                "too many subscriptions on this broker: retry later or use another broker";
+            Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
+        })?;
     let (responses, stream) = mpsc::channel(RESPONSES_MAX);
     let (joined, join) = oneshot::channel();
     let session = Session::new(api, open, start, responses.clone());
     // Join inside the spawned task, so that a cancelled call still leaves the group.
     tokio::spawn(async move {
-        let _places = (place, one_of);
+        let _permits = (call_permit, subscription_permit);
         if let Err(error) = session.run(requests, joined).await {
             // The client may have disconnected.
             let _ = responses.send((Err(error.into()), None)).await;

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::super::super::offsets::find_offset;
 use super::super::super::{Api, records};
-use super::membership::Name;
+use super::membership::PartitionKey;
 use crate::budget::Loan;
 use crate::limits;
 
@@ -26,16 +26,16 @@ const RECORDS_MAX: u32 = 500;
 const WAIT_MS: u32 = 2_000;
 
 /// The delay before retrying a failed read.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The retry delay if the topic was deleted. The coordinator will soon revoke the partition.
-const GONE_AGAIN_AFTER: Duration = Duration::from_secs(2);
+const DELETED_TOPIC_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The result of one read, which a puller sends to its session.
 #[derive(Debug)]
-pub(super) struct Piece {
+pub(super) struct Chunk {
     /// The topic and partition.
-    pub(super) partition: Name,
+    pub(super) partition: PartitionKey,
     /// The id of the puller that read the chunk.
     pub(super) by: u64,
     /// The data, or the error that stopped the puller.
@@ -48,26 +48,26 @@ pub(super) enum Read {
     /// The start offset of a partition that has no committed offset.
     Begins(i64),
     /// Records, and their memory reservation until they are sent.
-    Records(FetchRecordsResponse, Room),
+    Records(FetchRecordsResponse, Reservation),
 }
 
 /// The resources that a chunk holds: memory, and one of its subscription's chunk permits.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct Reservation {
     loan: Loan,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// The partition that a puller reads, and where it starts.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) api: Api,
-    pub(super) partition: Name,
+    pub(super) partition: PartitionKey,
     /// The topic's id, which distinguishes a re-created topic of the same name.
     pub(super) topic_id: String,
     pub(super) start: Spec,
     /// Limits how many chunks the subscription buffers.
-    pub(super) places: Arc<Semaphore>,
+    pub(super) chunk_permits: Arc<Semaphore>,
 }
 
 /// A handle to the task that reads a partition. Dropping it aborts the task.
@@ -83,11 +83,11 @@ pub(super) struct Puller {
 
 impl Puller {
     /// Spawns a task that looks up the start offset if needed, and then reads chunks on request.
-    pub(super) fn start(source: Source, pieces: mpsc::Sender<Piece>) -> Self {
+    pub(super) fn start(source: Source, chunks: mpsc::Sender<Chunk>) -> Self {
         static STARTED: AtomicU64 = AtomicU64::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
         let wanted = Arc::new(Semaphore::new(0));
-        let task = tokio::spawn(source.pull(number, pieces, Arc::clone(&wanted)));
+        let task = tokio::spawn(source.pull(number, chunks, Arc::clone(&wanted)));
         Self { number, wanted, task }
     }
 
@@ -117,18 +117,18 @@ impl Drop for Puller {
 }
 
 impl Source {
-    async fn pull(self, by: u64, pieces: mpsc::Sender<Piece>, wanted: Arc<Semaphore>) {
-        let piece = |read| Piece { partition: self.partition.clone(), by, read };
+    async fn pull(self, by: u64, chunks: mpsc::Sender<Chunk>, wanted: Arc<Semaphore>) {
+        let chunk = |read| Chunk { partition: self.partition.clone(), by, read };
         let mut next = match self.start {
             Spec::Offset(offset) => offset,
             _ => {
-                let first = self.first_position().await;
+                let first = self.start_offset().await;
                 let Ok(offset) = first.clone() else {
                     // The task ends whether or not the session receives the error.
-                    let _ = pieces.send(piece(first.map(Read::Begins))).await;
+                    let _ = chunks.send(chunk(first.map(Read::Begins))).await;
                     return;
                 };
-                if pieces.send(piece(Ok(Read::Begins(offset)))).await.is_err() {
+                if chunks.send(chunk(Ok(Read::Begins(offset)))).await.is_err() {
                     return;
                 }
                 offset
@@ -143,15 +143,15 @@ impl Source {
             if let Ok((records, _)) = &read {
                 next = records.next_offset;
             }
-            let read = read.map(|(records, room)| Read::Records(records, room));
-            if pieces.send(piece(read)).await.is_err() || ended {
+            let read = read.map(|(records, reservation)| Read::Records(records, reservation));
+            if chunks.send(chunk(read)).await.is_err() || ended {
                 return;
             }
         }
     }
 
     /// Resolves the start policy for a partition that has no committed offset.
-    async fn first_position(&self) -> Result<i64, Error> {
+    async fn start_offset(&self) -> Result<i64, Error> {
         let (topic, partition) = &self.partition;
         loop {
             let find = async {
@@ -161,45 +161,45 @@ impl Source {
             };
             match find.await {
                 Ok(found) => return Ok(found.to_wire()),
-                Err(error) => sleep(pause_after(&error).ok_or(error)?).await,
+                Err(error) => sleep(retry_delay(&error).ok_or(error)?).await,
             }
         }
     }
 
     /// Waits, without a timeout, for records at or after `next`.
-    async fn records_from(&self, next: i64) -> Result<(FetchRecordsResponse, Room), Error> {
+    async fn records_from(&self, next: i64) -> Result<(FetchRecordsResponse, Reservation), Error> {
         loop {
             let read = self.read(next, limits::SUBSCRIBE_PIECE_BYTES_MAX, WAIT_MS).await?;
             if read.next_offset == next {
                 continue;
             }
-            if let Some(room) = self.room_at_once(read.encoded_len()) {
-                return Ok((read, room));
+            if let Some(reservation) = self.try_reserve(read.encoded_len()) {
+                return Ok((read, reservation));
             }
             // Drop the records and read them again later, so that a waiting puller holds no memory.
             drop(read);
-            let mut room = self.room().await?;
-            let read = self.read(next, room.loan.bytes(), 0).await?;
+            let mut reservation = self.reserve().await?;
+            let read = self.read(next, reservation.loan.bytes(), 0).await?;
             if read.next_offset > next {
-                room.loan.settle(read.encoded_len());
-                return Ok((read, room));
+                reservation.loan.settle(read.encoded_len());
+                return Ok((read, reservation));
             }
         }
     }
 
     /// Reserves a chunk permit and `bytes` of memory, if both are available now.
-    fn room_at_once(&self, bytes: usize) -> Option<Room> {
-        let place = Arc::clone(&self.places).try_acquire_owned().ok()?;
+    fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
+        let permit = Arc::clone(&self.chunk_permits).try_acquire_owned().ok()?;
         let loan = self.loan(bytes);
-        (loan.bytes() >= bytes).then_some(Room { loan, _place: place })
+        (loan.bytes() >= bytes).then_some(Reservation { loan, _permit: permit })
     }
 
     /// Waits for a chunk permit, then reserves as much memory as is available for one chunk.
-    async fn room(&self) -> Result<Room, Error> {
-        let place = Arc::clone(&self.places).acquire_owned().await;
-        let place = place
+    async fn reserve(&self) -> Result<Reservation, Error> {
+        let permit = Arc::clone(&self.chunk_permits).acquire_owned().await;
+        let permit = permit
             .map_err(|_| Error::new(ErrorCode::BrokerNotAvailable, "the subscription has ended"))?;
-        Ok(Room { loan: self.loan(limits::SUBSCRIBE_PIECE_BYTES_MAX), _place: place })
+        Ok(Reservation { loan: self.loan(limits::SUBSCRIBE_PIECE_BYTES_MAX), _permit: permit })
     }
 
     fn loan(&self, bytes: usize) -> Loan {
@@ -224,19 +224,19 @@ impl Source {
             max_wait_ms: wait_ms,
         };
         loop {
-            match records::fetch_piece(&self.api, request.clone(), &self.topic_id).await {
+            match records::fetch_chunk(&self.api, request.clone(), &self.topic_id).await {
                 Ok(read) if read.next_offset >= next => return Ok(read),
                 Ok(read) => {
-                    let answered = read.next_offset;
+                    let returned = read.next_offset;
                     let message = format!(
                         "a fetch of {topic}/{partition} at offset {next} returned the lower \
-                     next offset {answered}"
+                     next offset {returned}"
                     );
                     return Err(Error::new(ErrorCode::UnknownServerError, message));
                 }
-                Err(error) => match pause_after(&error) {
+                Err(error) => match retry_delay(&error) {
                     Some(pause) => sleep(pause).await,
-                    None => return Err(located(error, &self.partition, next)),
+                    None => return Err(with_position(error, &self.partition, next)),
                 },
             }
         }
@@ -244,18 +244,18 @@ impl Source {
 }
 
 /// The delay before a retry, or `None` if the error is permanent.
-fn pause_after(error: &Error) -> Option<Duration> {
+fn retry_delay(error: &Error) -> Option<Duration> {
     match error.error_code() {
         // Don't end the stream for a deleted topic: it may be subscribed to other topics too.
         Ok(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
-            Some(GONE_AGAIN_AFTER)
+            Some(DELETED_TOPIC_RETRY_DELAY)
         }
-        _ => error.retriable.then_some(AGAIN_AFTER),
+        _ => error.retriable.then_some(RETRY_DELAY),
     }
 }
 
 /// Adds the partition and offset to the error's message.
-fn located(mut error: Error, (topic, partition): &Name, next: i64) -> Error {
+fn with_position(mut error: Error, (topic, partition): &PartitionKey, next: i64) -> Error {
     error.message = format!("read {topic}/{partition} at offset {next}: {}", error.message);
     error
 }
@@ -265,20 +265,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_cannot_change_ends_a_subscription() {
-        let pause = |code| pause_after(&Error::new(code, "x"));
-        assert_eq!(pause(ErrorCode::UnknownTopicOrPartition), Some(GONE_AGAIN_AFTER));
-        assert_eq!(pause(ErrorCode::UnknownTopicId), Some(GONE_AGAIN_AFTER));
-        assert_eq!(pause(ErrorCode::NotLeader), Some(AGAIN_AFTER));
+    fn only_permanent_errors_end_a_subscription() {
+        let pause = |code| retry_delay(&Error::new(code, "x"));
+        assert_eq!(pause(ErrorCode::UnknownTopicOrPartition), Some(DELETED_TOPIC_RETRY_DELAY));
+        assert_eq!(pause(ErrorCode::UnknownTopicId), Some(DELETED_TOPIC_RETRY_DELAY));
+        assert_eq!(pause(ErrorCode::NotLeader), Some(RETRY_DELAY));
         assert_eq!(pause(ErrorCode::OffsetOutOfRange), None);
         assert_eq!(pause(ErrorCode::CorruptMessage), None);
     }
 
     #[test]
-    fn an_error_tells_where_it_happened() {
+    fn an_error_names_its_partition_and_offset() {
         let error = Error::new(ErrorCode::OffsetOutOfRange, "it begins at 9");
-        let located = located(error, &("orders".to_owned(), 3), 7);
-        assert_eq!(located.message, "read orders/3 at offset 7: it begins at 9");
-        assert_eq!(located.error_code(), Ok(ErrorCode::OffsetOutOfRange));
+        let error = with_position(error, &("orders".to_owned(), 3), 7);
+        assert_eq!(error.message, "read orders/3 at offset 7: it begins at 9");
+        assert_eq!(error.error_code(), Ok(ErrorCode::OffsetOutOfRange));
     }
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::subscribe_request::Request as Asked;
-use tidelog_proto::v1::subscribe_response::Response as News;
+use tidelog_proto::v1::subscribe_request::Request as ClientRequest;
+use tidelog_proto::v1::subscribe_response::Response as ResponseBody;
 use tidelog_proto::v1::{
     AssignedPartition, Error, HeartbeatResponse, SubscribeAck, SubscribeAssignment, SubscribeOpen,
     SubscribeOpened, SubscribeRecords, SubscribeRequest, SubscribeResponse, TopicPartition,
@@ -24,28 +24,28 @@ use tracing::debug;
 
 use super::super::super::{Api, at_most, invalid};
 use super::Sent;
-use super::held::Held;
-use super::membership::{Commit, Due, Heartbeat, Kept, Membership, Name};
-use super::puller::{Piece, Puller, Read, Source};
+use super::held::OwnedPartition;
+use super::membership::{Commit, CommitResults, DueOffset, Heartbeat, Membership, PartitionKey};
+use super::puller::{Chunk, Puller, Read, Source};
 use crate::limits;
 
 /// The interval between commits.
-const COMMIT_EVERY: Duration = Duration::from_secs(1);
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The initial retry delay for a commit that a starting or revoked partition is waiting for. It
 /// doubles up to `COMMIT_INTERVAL`.
-const COMMIT_AGAIN: Duration = Duration::from_millis(50);
+const COMMIT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The timeout for the final commit of a revoked partition or a closing stream, and for leaving the
 /// group.
-const FAREWELL: Duration = Duration::from_secs(2);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a closing stream waits for start offsets that are still being looked up.
-const LAST_LOOKUP: Duration = Duration::from_secs(1);
+const FINAL_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The capacity of the channel from the pullers to the session. Each puller queues at most one
 /// chunk.
-const PIECES_MAX: usize = 16;
+const CHUNKS_MAX: usize = 16;
 
 /// The maximum number of records in a response.
 const RESPONSE_RECORDS_MAX: usize = 500;
@@ -53,8 +53,8 @@ const RESPONSE_RECORDS_MAX: usize = 500;
 /// A revoked partition whose acknowledged offsets are being committed. Heartbeats still list it as
 /// owned, so that the next owner does not start before the commit.
 #[derive(Debug)]
-struct Leaving {
-    held: Held,
+struct Revoking {
+    held: OwnedPartition,
     until: Instant,
 }
 
@@ -63,22 +63,22 @@ pub(super) struct Session {
     api: Api,
     membership: Membership,
     start: Spec,
-    held: BTreeMap<Name, Held>,
-    leaving: BTreeMap<Name, Leaving>,
+    held: BTreeMap<PartitionKey, OwnedPartition>,
+    leaving: BTreeMap<PartitionKey, Revoking>,
     /// The partition that sent last. Partitions send round-robin, so that none is starved.
-    turn: Option<Name>,
+    turn: Option<PartitionKey>,
     credit: u32,
     outstanding: usize,
     /// Queued responses other than records: the member id first, then the latest assignment.
-    news: Vec<News>,
+    queued: Vec<ResponseBody>,
     responses: mpsc::Sender<Sent>,
-    pieces: mpsc::Receiver<Piece>,
-    pieces_to: mpsc::Sender<Piece>,
+    chunks: mpsc::Receiver<Chunk>,
+    chunk_sender: mpsc::Sender<Chunk>,
     /// Limits how many chunks are read but not sent.
-    places: Arc<Semaphore>,
+    chunk_permits: Arc<Semaphore>,
     commit: Option<Commit>,
     commit_due: Instant,
-    commit_again: Duration,
+    commit_retry_delay: Duration,
     heartbeat: Heartbeat,
     stopping: watch::Receiver<bool>,
 }
@@ -86,13 +86,13 @@ pub(super) struct Session {
 /// An event that wakes the session's loop.
 enum Event {
     Heartbeat(Result<HeartbeatResponse, Error>),
-    Asked(Option<Result<SubscribeRequest, Status>>),
-    Piece(Piece),
-    Committed(Result<Kept, Error>),
+    ClientRequest(Option<Result<SubscribeRequest, Status>>),
+    Chunk(Chunk),
+    Committed(Result<CommitResults, Error>),
     CommitDue,
     /// The final commit of a revoked partition timed out.
     Overdue,
-    Room,
+    Writable,
     Gone,
     Stopping,
 }
@@ -107,9 +107,9 @@ impl Session {
     ) -> Self {
         let member = TopicId(api.core.env.random_uuid()).to_string();
         let subscription = open.subscription.unwrap_or_default();
-        let opened = News::Opened(SubscribeOpened { member_id: member.clone() });
+        let opened = ResponseBody::Opened(SubscribeOpened { member_id: member.clone() });
         let membership = Membership::new(api.clone(), open.group_id, member, subscription);
-        let (pieces_to, pieces) = mpsc::channel(PIECES_MAX);
+        let (chunk_sender, chunks) = mpsc::channel(CHUNKS_MAX);
         Self {
             stopping: api.core.stopping.subscribe(),
             api,
@@ -121,14 +121,14 @@ impl Session {
             turn: None,
             credit: open.credit_records.min(limits::SUBSCRIBE_CREDIT_MAX),
             outstanding: 0,
-            news: vec![opened],
+            queued: vec![opened],
             responses,
-            pieces,
-            pieces_to,
-            places: Arc::new(Semaphore::new(limits::SUBSCRIPTION_PIECES_MAX)),
+            chunks,
+            chunk_sender,
+            chunk_permits: Arc::new(Semaphore::new(limits::SUBSCRIPTION_PIECES_MAX)),
             commit: None,
-            commit_due: Instant::now() + COMMIT_EVERY,
-            commit_again: COMMIT_AGAIN,
+            commit_due: Instant::now() + COMMIT_INTERVAL,
+            commit_retry_delay: COMMIT_RETRY_DELAY,
         }
     }
 
@@ -142,30 +142,30 @@ impl Session {
         // If `joined` has no receiver, the response channel is closed too, and `serve` returns.
         let ended = match (&mut self.heartbeat).await {
             Ok(first) => {
-                self.follow(&first);
+                self.apply_assignment(&first);
                 let _ = joined.send(Ok(()));
                 self.serve(requests).await
             }
             Err(error) => {
-                let refused = !error.retriable;
+                let rejected = !error.retriable;
                 let _ = joined.send(Err(error));
-                if refused {
+                if rejected {
                     return Ok(());
                 }
                 // The join may have succeeded despite the error, so leave the group below.
                 Ok(())
             }
         };
-        // A partition whose leader does not answer in time stays without a committed offset.
-        let _ = timeout(LAST_LOOKUP, self.await_first_positions()).await;
+        // A partition whose leader does not respond in time stays without a committed offset.
+        let _ = timeout(FINAL_LOOKUP_TIMEOUT, self.await_start_offsets()).await;
         let due = self.due();
         if !due.is_empty()
-            && let Ok(done) = timeout(FAREWELL, self.membership.commit(due)).await
+            && let Ok(done) = timeout(RELEASE_TIMEOUT, self.membership.commit(due)).await
         {
-            self.note(done);
+            self.record_commit(done);
         }
         // Leaving has its own timeout, so that a stuck commit does not delay the rebalance.
-        match timeout(FAREWELL, self.membership.leave()).await {
+        match timeout(RELEASE_TIMEOUT, self.membership.leave()).await {
             Ok(Ok(())) => {}
             // The session timeout will remove the member instead.
             Ok(Err(err)) => {
@@ -178,12 +178,12 @@ impl Session {
         ended
     }
 
-    /// Waits until every partition has a first position to commit. Without one, the next stream would
+    /// Waits until every partition has a start offset to commit. Without one, the next stream would
     /// apply its start policy again and skip the records that were written in between.
-    async fn await_first_positions(&mut self) {
-        while self.held.values().any(Held::is_starting) {
-            let Some(piece) = self.pieces.recv().await else { return };
-            if self.arrive(piece).is_err() {
+    async fn await_start_offsets(&mut self) {
+        while self.held.values().any(OwnedPartition::is_starting) {
+            let Some(chunk) = self.chunks.recv().await else { return };
+            if self.receive(chunk).is_err() {
                 return;
             }
         }
@@ -195,25 +195,25 @@ impl Session {
             let full = self.send();
             self.read_ahead();
             match self.next(&mut requests, full).await {
-                Event::Gone | Event::Asked(None | Some(Err(_))) => return Ok(()),
+                Event::Gone | Event::ClientRequest(None | Some(Err(_))) => return Ok(()),
                 Event::Stopping => {
                     return Err(Error::new(
                         ErrorCode::BrokerNotAvailable,
                         "the broker is stopping",
                     ));
                 }
-                Event::Room | Event::Overdue => {}
-                Event::Heartbeat(response) => self.follow(&response?),
-                Event::Asked(Some(Ok(request))) => self.take(request)?,
-                Event::Piece(piece) => self.arrive(piece)?,
+                Event::Writable | Event::Overdue => {}
+                Event::Heartbeat(response) => self.apply_assignment(&response?),
+                Event::ClientRequest(Some(Ok(request))) => self.handle_request(request)?,
+                Event::Chunk(chunk) => self.receive(chunk)?,
                 Event::CommitDue => {
-                    self.commit_due = Instant::now() + COMMIT_EVERY;
+                    self.commit_due = Instant::now() + COMMIT_INTERVAL;
                     let due = self.due();
                     self.commit = (!due.is_empty()).then(|| self.membership.commit(due));
                 }
                 Event::Committed(done) => {
                     self.commit = None;
-                    self.note(done);
+                    self.record_commit(done);
                 }
             }
         }
@@ -221,7 +221,7 @@ impl Session {
 
     async fn next(&mut self, requests: &mut Streaming<SubscribeRequest>, full: bool) -> Event {
         let overdue = self.leaving.values().map(|leaving| leaving.until).min();
-        let Self { responses, stopping, commit, commit_due, pieces, heartbeat, .. } = self;
+        let Self { responses, stopping, commit, commit_due, chunks, heartbeat, .. } = self;
         let committing = commit.is_some();
         let committed = async {
             match commit {
@@ -235,30 +235,30 @@ impl Session {
             // A closed channel also means that the broker is stopping.
             _ = stopping.wait_for(|stopping| *stopping) => Event::Stopping,
             response = heartbeat => Event::Heartbeat(response),
-            asked = requests.next() => Event::Asked(asked),
+            asked = requests.next() => Event::ClientRequest(asked),
             done = committed => Event::Committed(done),
             () = sleep_until(*commit_due), if !committing => Event::CommitDue,
             () = sleep_until(overdue.unwrap_or_else(Instant::now)), if overdue.is_some() => {
                 Event::Overdue
             }
             // Drop the permit: `send` reserves again when it has chosen what to send.
-            _ = responses.reserve(), if full => Event::Room,
-            Some(piece) = pieces.recv(), if !full => Event::Piece(piece),
+            _ = responses.reserve(), if full => Event::Writable,
+            Some(chunk) = chunks.recv(), if !full => Event::Chunk(chunk),
         }
     }
 
     /// Applies an assignment: revokes and starts partitions, then sends the next heartbeat.
-    fn follow(&mut self, response: &HeartbeatResponse) {
-        self.membership.heard(response);
+    fn apply_assignment(&mut self, response: &HeartbeatResponse) {
+        self.membership.update(response);
         let name = |assigned: &AssignedPartition| (assigned.topic.clone(), assigned.partition);
-        let wanted: BTreeMap<Name, &AssignedPartition> =
+        let wanted: BTreeMap<PartitionKey, &AssignedPartition> =
             response.assignment.iter().map(|assigned| (name(assigned), assigned)).collect();
-        let revoking: BTreeMap<Name, u32> =
+        let revoking: BTreeMap<PartitionKey, u32> =
             response.revoking.iter().map(|held| (name(held), held.granted_epoch)).collect();
-        let before: Vec<Name> = self.held.keys().cloned().collect();
-        let until = Instant::now() + FAREWELL;
+        let before: Vec<PartitionKey> = self.held.keys().cloned().collect();
+        let until = Instant::now() + RELEASE_TIMEOUT;
         let known = std::mem::take(&mut self.held);
-        let known = known.into_iter().map(|(name, held)| (name, Leaving { held, until }));
+        let known = known.into_iter().map(|(name, held)| (name, Revoking { held, until }));
         // A revoked partition may be assigned again before it has been released.
         for (name, was) in known.chain(std::mem::take(&mut self.leaving)).collect::<Vec<_>>() {
             match wanted.get(&name) {
@@ -278,26 +278,27 @@ impl Session {
         }
         for (name, assigned) in wanted {
             if !self.held.contains_key(&name) {
-                self.take_up(name, assigned);
+                self.start_partition(name, assigned);
             }
         }
         if !self.leaving.is_empty() {
             self.commit_due = Instant::now();
         }
-        self.outstanding = self.held.values().map(Held::outstanding).sum();
+        self.outstanding = self.held.values().map(OwnedPartition::outstanding).sum();
         if !before.iter().eq(self.held.keys()) {
             let named = self.held.keys().cloned();
             let partitions =
                 named.map(|(topic, partition)| TopicPartition { topic, partition }).collect();
-            self.news.retain(|news| !matches!(news, News::Assignment(_)));
-            self.news.push(News::Assignment(SubscribeAssignment { partitions }));
+            self.queued.retain(|queued| !matches!(queued, ResponseBody::Assignment(_)));
+            self.queued.push(ResponseBody::Assignment(SubscribeAssignment { partitions }));
         }
-        self.beat();
+        self.send_heartbeat();
     }
 
     /// Sends a heartbeat, which lists partitions that are being revoked as still owned.
-    fn beat(&mut self) {
-        let held: BTreeSet<Name> = self.held.keys().chain(self.leaving.keys()).cloned().collect();
+    fn send_heartbeat(&mut self) {
+        let held: BTreeSet<PartitionKey> =
+            self.held.keys().chain(self.leaving.keys()).cloned().collect();
         self.heartbeat = self.membership.heartbeat(Some(&held));
     }
 
@@ -307,42 +308,44 @@ impl Session {
         let (before, now) = (self.leaving.len(), Instant::now());
         self.leaving.retain(|_, leaving| leaving.held.due().is_some() && now < leaving.until);
         if self.leaving.len() < before {
-            self.beat();
+            self.send_heartbeat();
         }
     }
 
-    fn take_up(&mut self, name: Name, assigned: &AssignedPartition) {
+    fn start_partition(&mut self, name: PartitionKey, assigned: &AssignedPartition) {
         let committed = assigned.committed.as_ref().map(|committed| committed.offset);
         let source = Source {
             api: self.api.clone(),
             partition: name.clone(),
             topic_id: assigned.topic_id.clone(),
             start: committed.map_or(self.start, Spec::Offset),
-            places: Arc::clone(&self.places),
+            chunk_permits: Arc::clone(&self.chunk_permits),
         };
-        let puller = Puller::start(source, self.pieces_to.clone());
-        self.held.insert(name, Held::new(assigned, puller));
+        let puller = Puller::start(source, self.chunk_sender.clone());
+        self.held.insert(name, OwnedPartition::new(assigned, puller));
     }
 
     /// Finds a partition that is assigned or being revoked.
-    fn find(&mut self, name: &Name) -> Option<&mut Held> {
+    fn find(&mut self, name: &PartitionKey) -> Option<&mut OwnedPartition> {
         let leaving = self.leaving.get_mut(name).map(|leaving| &mut leaving.held);
         self.held.get_mut(name).or(leaving)
     }
 
     // Requests from the client and responses to it.
 
-    fn take(&mut self, request: SubscribeRequest) -> Result<(), Error> {
+    fn handle_request(&mut self, request: SubscribeRequest) -> Result<(), Error> {
         match request.request {
-            Some(Asked::Credit(credit)) => {
+            Some(ClientRequest::Credit(credit)) => {
                 let credit = self.credit.saturating_add(credit.records);
                 self.credit = credit.min(limits::SUBSCRIBE_CREDIT_MAX);
                 Ok(())
             }
-            Some(Asked::Ack(SubscribeAck { topic, partition, offsets, granted_epoch })) => {
+            Some(ClientRequest::Ack(SubscribeAck { topic, partition, offsets, granted_epoch })) => {
                 at_most(offsets.len(), limits::SUBSCRIBE_CREDIT_MAX as usize, "offsets")?;
                 let name = (topic, partition);
-                let counts = |held: &&mut Held| granted_epoch == 0 || granted_epoch == held.granted;
+                let counts = |held: &&mut OwnedPartition| {
+                    granted_epoch == 0 || granted_epoch == held.granted
+                };
                 if let Some(held) = self.held.get_mut(&name) {
                     let held = Some(held).filter(counts);
                     self.outstanding -= held.map_or(0, |held| held.acknowledge(&offsets));
@@ -353,7 +356,7 @@ impl Session {
                 }
                 Ok(())
             }
-            Some(Asked::Open(_)) => Err(invalid("the subscription is already open")),
+            Some(ClientRequest::Open(_)) => Err(invalid("the subscription is already open")),
             None => {
                 Err(invalid("the request is empty: it must grant credit or acknowledge records"))
             }
@@ -365,9 +368,9 @@ impl Session {
     fn send(&mut self) -> bool {
         loop {
             let Ok(permit) = self.responses.try_reserve() else {
-                return !self.news.is_empty() || self.next_to_send().is_some();
+                return !self.queued.is_empty() || self.next_to_send().is_some();
             };
-            let (news, loan) = if self.news.is_empty() {
+            let (body, loan) = if self.queued.is_empty() {
                 let Some((name, most)) = self.next_to_send() else { return false };
                 let held = self.held.get_mut(&name).expect("it was just found");
                 let (records, bytes) = held.send(most, limits::SUBSCRIBE_PIECE_BYTES_MAX);
@@ -379,71 +382,71 @@ impl Session {
                 let (topic, partition) = name.clone();
                 self.turn = Some(name);
                 let sent = SubscribeRecords { topic, partition, records, granted_epoch };
-                (News::Records(sent), Some(loan))
+                (ResponseBody::Records(sent), Some(loan))
             } else {
-                (self.news.remove(0), None)
+                (self.queued.remove(0), None)
             };
-            permit.send((Ok(SubscribeResponse { response: Some(news) }), loan));
+            permit.send((Ok(SubscribeResponse { response: Some(body) }), loan));
         }
     }
 
     /// The next partition with buffered records, and how many records it may send.
-    fn next_to_send(&self) -> Option<(Name, usize)> {
+    fn next_to_send(&self) -> Option<(PartitionKey, usize)> {
         let most = self.may_send();
         if most == 0 {
             return None;
         }
-        let has = |(_, held): &(&Name, &Held)| held.can_send();
+        let has = |(_, held): &(&PartitionKey, &OwnedPartition)| held.can_send();
         let after = self.turn.as_ref().and_then(|turn| {
             let behind = (std::ops::Bound::Excluded(turn), std::ops::Bound::Unbounded);
-            self.held.range::<Name, _>(behind).find(has)
+            self.held.range::<PartitionKey, _>(behind).find(has)
         });
         after.or_else(|| self.held.iter().find(has)).map(|(name, _)| (name.clone(), most))
     }
 
     /// The maximum number of records in the next response.
     fn may_send(&self) -> usize {
-        let room = (limits::SUBSCRIBE_CREDIT_MAX as usize).saturating_sub(self.outstanding);
-        (self.credit as usize).min(room).min(RESPONSE_RECORDS_MAX)
+        let window = (limits::SUBSCRIBE_CREDIT_MAX as usize).saturating_sub(self.outstanding);
+        (self.credit as usize).min(window).min(RESPONSE_RECORDS_MAX)
     }
 
     /// Requests more chunks if the client has credit and less than one chunk is buffered, so that
     /// reading overlaps with sending.
     fn read_ahead(&mut self) {
-        let pending: usize = self.held.values().map(Held::pending_bytes).sum();
+        let pending: usize = self.held.values().map(OwnedPartition::pending_bytes).sum();
         if self.may_send() > 0 && pending < limits::SUBSCRIBE_PIECE_BYTES_MAX {
-            self.held.values_mut().for_each(Held::read_ahead);
+            self.held.values_mut().for_each(OwnedPartition::read_ahead);
         }
     }
 
-    fn arrive(&mut self, piece: Piece) -> Result<(), Error> {
+    fn receive(&mut self, chunk: Chunk) -> Result<(), Error> {
         // Discard chunks from the puller of an earlier assignment.
-        let is_of = |held: &&mut Held| held.puller.number == piece.by;
-        if self.find(&piece.partition).filter(is_of).is_none() {
+        let is_of = |held: &&mut OwnedPartition| held.puller.number == chunk.by;
+        if self.find(&chunk.partition).filter(is_of).is_none() {
             return Ok(());
         }
-        if piece.read.is_err() && self.leaving.remove(&piece.partition).is_some() {
+        if chunk.read.is_err() && self.leaving.remove(&chunk.partition).is_some() {
             // Don't fail the stream for a partition that is being revoked anyway.
-            self.beat();
+            self.send_heartbeat();
             return Ok(());
         }
-        let Some(held) = self.find(&piece.partition) else { return Ok(()) };
-        match piece.read? {
+        let Some(held) = self.find(&chunk.partition) else { return Ok(()) };
+        match chunk.read? {
             Read::Begins(offset) => {
                 held.begin(offset);
                 self.commit_due = Instant::now();
             }
-            Read::Records(records, room) => held.arrive(records, room),
+            Read::Records(records, reservation) => held.receive(records, reservation),
         }
         Ok(())
     }
 
     // Commits.
 
-    fn due(&self) -> Vec<Due> {
+    fn due(&self) -> Vec<DueOffset> {
         let leaving = self.leaving.iter().map(|(name, leaving)| (name, &leaving.held));
-        let due = |(name, held): (&Name, &Held)| {
-            Some(Due {
+        let due = |(name, held): (&PartitionKey, &OwnedPartition)| {
+            Some(DueOffset {
                 name: name.clone(),
                 topic_id: held.topic_id.clone(),
                 granted: held.granted,
@@ -453,7 +456,7 @@ impl Session {
         self.held.iter().chain(leaving).filter_map(due).collect()
     }
 
-    fn note(&mut self, done: Result<Kept, Error>) {
+    fn record_commit(&mut self, done: Result<CommitResults, Error>) {
         match done {
             Ok(kept) => {
                 for (due, offset) in kept {
@@ -465,12 +468,14 @@ impl Session {
             // The next commit includes these offsets again.
             Err(err) => debug!(%err, member = self.membership.member, "commit failed"),
         }
-        let leaves = |leaving: &Leaving| leaving.held.due().is_some();
-        if self.held.values().any(Held::waits_for_commit) || self.leaving.values().any(leaves) {
-            self.commit_due = self.commit_due.min(Instant::now() + self.commit_again);
-            self.commit_again = (self.commit_again * 2).min(COMMIT_EVERY);
+        let leaves = |leaving: &Revoking| leaving.held.due().is_some();
+        if self.held.values().any(OwnedPartition::waits_for_commit)
+            || self.leaving.values().any(leaves)
+        {
+            self.commit_due = self.commit_due.min(Instant::now() + self.commit_retry_delay);
+            self.commit_retry_delay = (self.commit_retry_delay * 2).min(COMMIT_INTERVAL);
         } else {
-            self.commit_again = COMMIT_AGAIN;
+            self.commit_retry_delay = COMMIT_RETRY_DELAY;
         }
     }
 }
