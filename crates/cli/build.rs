@@ -1,7 +1,7 @@
-//! Tells the binary which commit it was built from, as `TIDELOG_COMMIT`: from the variable of that name if
-//! it is set, as packagers do who build without a repository, else from git, else `unknown`.
+//! Sets `TIDELOG_COMMIT` to the commit being built: from the environment variable of that name (for
+//! packagers without a repository), else from git, else `unknown`.
 //!
-//! Only this package asks, the one that all others stand below, so that a commit rebuilds nothing else.
+//! Only this top-level crate embeds the commit, so that a new commit rebuilds no other crate.
 
 use std::process::Command;
 
@@ -10,7 +10,7 @@ fn main() {
     println!("cargo::rerun-if-env-changed=TIDELOG_COMMIT");
     let given = std::env::var("TIDELOG_COMMIT").ok().filter(|commit| !commit.is_empty());
     let commit = given.or_else(|| {
-        // Written whenever what is checked out becomes another commit; a shallow clone may have none.
+        // Git appends to this file whenever HEAD moves. A shallow clone may not have it.
         let moved = git(&["rev-parse", "--path-format=absolute", "--git-path", "logs/HEAD"]);
         if let Some(moved) = moved.filter(|path| std::path::Path::new(path).exists()) {
             println!("cargo::rerun-if-changed={moved}");

@@ -1,4 +1,4 @@
-//! Bootstrap addresses as people type them.
+//! Parses the bootstrap addresses that users type.
 
 use std::net::Ipv6Addr;
 
@@ -9,10 +9,10 @@ use crate::Failure;
 /// The client port of a broker with the default configuration.
 const DEFAULT_PORT: u16 = 7071;
 
-/// Turns addresses into `host:port`: drops spaces and empty entries, and adds the default port.
+/// Normalizes addresses to `host:port`: drops spaces and empty entries, and adds the default port.
 ///
 /// # Errors
-/// When an entry is not an address, or none is left.
+/// If an entry is not an address, or the list is empty.
 pub(crate) fn normalize(list: &[impl AsRef<str>]) -> Result<Vec<String>, Failure> {
     let entries = list.iter().flat_map(|entry| entry.as_ref().split(',')).map(str::trim);
     let normalized = entries.filter(|entry| !entry.is_empty()).map(|entry| {
@@ -32,7 +32,7 @@ fn parse(text: &str) -> Option<HostPort> {
     }
     let is_ipv6 = |text: &str| text.parse::<Ipv6Addr>().is_ok();
     if is_ipv6(text) {
-        // In `::1:7071`, the last group could be a port. Only brackets can tell.
+        // In `::1:7071`, the last component could be a port. Require brackets to disambiguate.
         let ambiguous = text.rsplit_once(':').is_some_and(|(host, _)| is_ipv6(host));
         return (!ambiguous).then(|| HostPort { host: text.to_owned(), port: DEFAULT_PORT });
     }

@@ -1,10 +1,9 @@
-//! `tidelog apply` and `tidelog diff`: topics as a file declares them.
+//! `tidelog apply` and `tidelog diff`: manage topics declaratively from a file.
 //!
-//! ```text
-//! file  what is wanted    cluster  what is there    difference  what that leaves to do
-//! ```
-//! Everything that can be refused is refused before anything is changed: by the file alone, by what the
-//! cluster has, and by the cluster itself, which is asked to check each change first.
+//! `file` parses the declared topics, `cluster` fetches their current state, and `difference`
+//! compares the two. `apply` validates everything before it changes anything: first the file alone,
+//! then the file against the current state, and finally each change with a validate-only request to
+//! the cluster.
 
 mod args;
 mod cluster;
@@ -28,7 +27,7 @@ use crate::runtime::block_on;
 use crate::topic::warn_if_ignored;
 use crate::{Exit, Failure, Page};
 
-/// Shows what differs between file and cluster.
+/// Shows the differences between the file and the cluster.
 pub(crate) fn diff(globals: &Globals, args: &DiffArgs) -> Result<ExitCode, Failure> {
     let declared = file::read(&args.file)?;
     block_on(async {
@@ -54,7 +53,7 @@ pub(crate) fn apply(globals: &Globals, args: &ApplyArgs) -> Result<ExitCode, Fai
         if args.dry_run {
             let differences = pairs.iter().flat_map(Pair::differences);
             let differences: Vec<_> = differences.map(|one| one.applied(false)).collect();
-            let title = "Would be changed; nothing was";
+            let title = "Planned changes (dry run)";
             print(globals, "apply", Some(title), &differences)?;
             return Ok(ExitCode::SUCCESS);
         }
@@ -114,7 +113,7 @@ fn added_partitions(pairs: &[Pair]) -> Option<String> {
         Some(format!("{more} to {}", pair.declared.name))
     };
     let grown: Vec<String> = pairs.iter().filter_map(grown).collect();
-    let moves = "for good, and records of a key may go to another partition than before";
+    let moves = "permanently, so existing keys may map to different partitions";
     (!grown.is_empty()).then(|| format!("adds {} {moves}", grown.join(", ")))
 }
 

@@ -1,4 +1,4 @@
-//! The command line: every word of it, and nothing of what it does.
+//! The top-level command-line definition. Each command defines its own arguments.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::{
     partition, produce, server, tail, topic,
 };
 
-/// A partitioned log cluster: server, command line and local cluster
+/// A replicated, partitioned log: server, admin tool and local cluster
 #[derive(Debug, Parser)]
 #[command(
     name = "tidelog",
@@ -19,24 +19,24 @@ use crate::{
     subcommand_required = true,
     arg_required_else_help = true,
     max_term_width = 100,
-    after_help = "Exit codes: 0 ok, 1 failure, 2 wrong usage, 3 some of several items failed, \
-                  4 diff found differences, 10 the cluster is not healthy, or doctor found why a broker \
-                  cannot run."
+    after_help = "Exit codes: 0 ok, 1 failure, 2 usage error, 3 partial failure, 4 diff found \
+        differences, 10 the cluster is unhealthy or doctor found a problem that prevents a broker \
+        from running."
 )]
 pub(crate) struct Cli {
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// What all commands share.
+    /// Options that apply to every command.
     #[command(flatten)]
     pub(crate) globals: Globals,
 }
 
-/// What all commands share.
+/// Options that apply to every command.
 #[derive(Args, Clone, Debug)]
 pub struct Globals {
-    /// Brokers to ask first, separated by commas; the port defaults to 7071. Without it:
-    /// TIDELOG_BOOTSTRAP, the context, 127.0.0.1:7071
+    /// Comma-separated bootstrap brokers; the port defaults to 7071. Falls back to
+    /// TIDELOG_BOOTSTRAP, then the context, then 127.0.0.1:7071
     #[arg(
         short,
         long,
@@ -47,14 +47,15 @@ pub struct Globals {
         help_heading = "Global options"
     )]
     pub bootstrap: Vec<String>,
-    /// Cluster to talk to, by the name of `context add`; else TIDELOG_CONTEXT, `context use`
+    /// Named cluster to use (see `context add`). Falls back to TIDELOG_CONTEXT, then the current
+    /// context
     #[arg(long, global = true, value_name = "NAME", help_heading = "Global options")]
     pub context: Option<String>,
-    /// Form of results; a table on a terminal, else tab-separated
-    #[arg(short, long, global = true, value_name = "FORM", help_heading = "Global options")]
+    /// Output format; the default is a table on a terminal and tab-separated values otherwise
+    #[arg(short, long, global = true, value_name = "FORMAT", help_heading = "Global options")]
     pub output: Option<Format>,
-    /// How long one request may take (10s); also a record of produce (2m), and with consume the wait for
-    /// a partition without a leader (1m)
+    /// Request timeout (default 10s). Also sets the delivery timeout of produce (2m), and how long
+    /// consume waits for a partition without a leader (1m)
     #[arg(
         long,
         global = true,
@@ -63,28 +64,29 @@ pub struct Globals {
         help_heading = "Global options"
     )]
     pub timeout: Option<Duration>,
-    /// Answer yes to every question
+    /// Skip confirmation prompts
     #[arg(short, long, global = true, help_heading = "Global options")]
     pub yes: bool,
-    /// Never color the output
+    /// Disable colored output
     #[arg(long, global = true, help_heading = "Global options")]
     pub no_color: bool,
-    /// Show and read times in the zone of this machine instead of UTC
+    /// Print and parse times in the local time zone instead of UTC
     #[arg(long, global = true, help_heading = "Global options")]
     pub local: bool,
 }
 
-/// How long one request may take when nobody says.
+/// The default for `--timeout`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Globals {
-    /// How long one request may take.
+    /// Returns the timeout of a single request.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
         self.timeout.unwrap_or(REQUEST_TIMEOUT)
     }
 
-    /// The words by which another command finds the same cluster, with a space before them.
+    /// Returns the flags that select the same cluster, with a leading space, for suggested
+    /// commands.
     #[must_use]
     pub fn place(&self) -> String {
         match (&self.bootstrap[..], &self.context) {
@@ -94,78 +96,78 @@ impl Globals {
         }
     }
 
-    /// Where results go, and in which form.
+    /// Returns the writer for results, in the selected format.
     #[must_use]
     pub fn output(&self) -> Output {
         Output::new(self.output, self.color(), self.zone())
     }
 
-    /// The zone of times.
+    /// Returns the time zone for printing and parsing times.
     #[must_use]
     pub const fn zone(&self) -> Zone {
         if self.local { Zone::Local } else { Zone::Utc }
     }
 
-    /// Whether terminals get colors.
+    /// Returns whether terminal output may be colored.
     #[must_use]
     pub const fn color(&self) -> Color {
         if self.no_color { Color::Never } else { Color::Auto }
     }
 }
 
-/// What to do.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a broker
     Server(server::ServerArgs),
-    /// Say what keeps a broker from running on this machine, before one is started
+    /// Check whether this machine and configuration can run a broker
     Doctor(doctor::DoctorArgs),
-    /// Run a whole cluster on this machine, for development
+    /// Run a local cluster for development
     Dev(local::DevArgs),
-    /// Kill brokers under load and show that nothing is lost
+    /// Kill brokers under load and verify that no acknowledged record is lost
     Demo(demo::Args),
-    /// Measure how fast a cluster is
+    /// Measure a cluster's throughput and latency
     #[command(subcommand)]
     Bench(bench::BenchCommand),
     /// Create, list, describe, configure and delete topics
     #[command(subcommand)]
     Topic(TopicSubcommand),
-    /// Make topics what a file declares: create them, add partitions, change configs
+    /// Create and update topics to match a file
     Apply(apply::ApplyArgs),
-    /// Show how topics differ from what a file declares
+    /// Show how topics differ from a file
     Diff(apply::DiffArgs),
-    /// Produce records from stdin, one value a line
+    /// Produce records from stdin, one value per line
     Produce(produce::ProduceArgs),
-    /// Print the records of topics, one value a line
+    /// Print the records of topics, one value per line
     Consume(consume::ConsumeArgs),
-    /// Print the last records of a topic, then new ones as they come
+    /// Print the last records of a topic, then follow new ones
     Tail(tail::TailArgs),
-    /// Look at consumer groups, move and delete them
+    /// Inspect and delete consumer groups, and reset their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),
-    /// Look at the cluster and its brokers
+    /// Inspect the cluster and manage its brokers
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Look at partitions and move their leaders
+    /// Inspect, move and repair partitions
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
-    /// Name clusters, and choose the one that commands talk to
+    /// Save clusters under names and switch between them
     #[command(subcommand)]
     Context(context::ContextCommand),
-    /// Gather what somebody needs who looks for a fault
+    /// Collect diagnostics for a bug report
     #[command(subcommand)]
     Debug(debug::DebugCommand),
-    /// Read files of a data directory, without a broker
+    /// Inspect the files of a data directory without running a broker
     #[command(subcommand)]
     Dump(dump::DumpCommand),
-    /// Print version, commit, feature levels and the versions of all formats
+    /// Print the version, commit, feature levels and file format versions
     Version,
     /// Print a completion script for a shell
     Completion {
-        /// The shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
-    /// Write manual pages of all commands into a directory
+    /// Write man pages for all commands to a directory
     Man(man::ManArgs),
 }
 
@@ -184,7 +186,7 @@ pub(crate) enum TopicSubcommand {
 
 #[cfg(test)]
 impl Globals {
-    /// What holds when nothing is given.
+    /// Returns the default options.
     pub(crate) fn for_tests() -> Self {
         Cli::parse_from(["tidelog", "version"]).globals
     }

@@ -1,10 +1,10 @@
-//! Keeps the arrows between the crates pointing down, as ARCHITECTURE.md draws them.
+//! Checks that the dependencies between crates match the layering in ARCHITECTURE.md.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What each crate may use of the others. `tidelog` stands above all.
+/// The workspace crates that each crate may depend on.
 const ARROWS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("log", &["types"]),
@@ -15,11 +15,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("client", &["proto", "types"]),
     ("testing", &["broker", "types"]),
     ("cli", &["broker", "client", "log", "types"]),
-    // It judges the others, so it uses none.
+    // The checker verifies the other crates, so it must not share code with them.
     ("checker", &[]),
 ];
 
-/// Crates that decide, store or judge, and so have no runtime and no wire.
+/// Crates that must not depend on an async runtime or on networking.
 const WITHOUT_RUNTIME: &[&str] = &["types", "state", "log", "checker"];
 const RUNTIME: &[&str] = &["tokio", "tokio-stream", "tonic", "prost", "futures-util", "openraft"];
 
@@ -42,7 +42,7 @@ impl Manifest {
         folders.into_iter().map(read).collect()
     }
 
-    /// What is linked into the crate: neither dev-dependencies nor what is only for tests.
+    /// Returns the crate's dependencies, excluding dev-dependencies.
     fn dependencies(&self) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         let sections = ["dependencies", "build-dependencies"];
@@ -72,12 +72,12 @@ impl Manifest {
 #[test]
 fn arrows_point_down_only() {
     let manifests = Manifest::all();
-    assert_eq!(manifests.len(), ARROWS.len(), "a new crate has a place in the map");
+    assert_eq!(manifests.len(), ARROWS.len(), "every crate must be listed here");
     for manifest in manifests {
         let (_, allowed) = ARROWS
             .iter()
             .find(|(folder, _)| *folder == manifest.folder)
-            .unwrap_or_else(|| panic!("{} has no place in the map", manifest.folder));
+            .unwrap_or_else(|| panic!("{} is not listed here", manifest.folder));
         for used in manifest.ours() {
             assert!(allowed.contains(&used.as_str()), "{} uses {used}", manifest.folder);
         }

@@ -1,4 +1,4 @@
-//! `docs/cli.md`, made from the command line itself: every visible command with its arguments.
+//! Generates `docs/cli.md` from the command-line definition, and checks that it is up to date.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -10,12 +10,12 @@ use crate::args::Cli;
 const HEAD: &str = "\
 # Command line
 
-One binary, `tidelog`, is server, command line and local cluster. `tidelog COMMAND --help` shows the
-same as this page, which is generated from the code. `tidelog man DIR` writes it as manual pages,
-`tidelog completion SHELL` what completes it.
+The `tidelog` binary is the server, the admin tool and a local cluster for development. This page is
+generated from the code and matches `tidelog COMMAND --help`. `tidelog man DIR` writes man pages, and
+`tidelog completion SHELL` prints a shell completion script.
 ";
 
-/// The whole page.
+/// Renders the whole page.
 fn page() -> String {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
@@ -36,14 +36,14 @@ fn describe(command: &Command, name: &str, page: &mut String) {
     };
     let arguments: Vec<&Arg> = command.get_arguments().filter(own).collect();
     if !arguments.is_empty() {
-        write(page, "\n| argument | what it is |\n|---|---|\n");
+        write(page, "\n| Argument | Description |\n|---|---|\n");
         for argument in arguments {
             write(page, &row(argument));
         }
     }
     let visible = || command.get_subcommands().filter(|sub| !sub.is_hide_set());
     if visible().next().is_some() {
-        write(page, "\n| command | what it does |\n|---|---|\n");
+        write(page, "\n| Command | Description |\n|---|---|\n");
         for sub in visible() {
             let about = sub.get_about().map(ToString::to_string).unwrap_or_default();
             let (full, sub) = (format!("{name} {}", sub.get_name()), sub.get_name());
@@ -51,7 +51,7 @@ fn describe(command: &Command, name: &str, page: &mut String) {
         }
     }
     if let Some(more) = command.get_after_help().map(ToString::to_string) {
-        // What is set in lines, as an example of a file is, stays so.
+        // Preserve the layout of multi-line text, such as an example file.
         match more.contains('\n') {
             true => write(page, &format!("\n```text\n{}\n```\n", more.trim_end())),
             false => write(page, &format!("\n{more}\n")),
@@ -62,7 +62,7 @@ fn describe(command: &Command, name: &str, page: &mut String) {
     }
 }
 
-/// One argument: its forms, then what is said of it.
+/// Renders the table row of one argument: its syntax, then its help.
 fn row(argument: &Arg) -> String {
     let form = match argument.get_short() {
         Some(short) if !argument.is_positional() => format!("-{short}, {argument}"),
@@ -91,18 +91,18 @@ fn row(argument: &Arg) -> String {
     format!("| `{}` | {} |\n", cell(&form), cell(&text))
 }
 
-/// Text that does not end its cell early.
+/// Escapes text for a Markdown table cell.
 fn cell(text: &str) -> String {
     text.replace('|', "\\|").replace('\n', " ")
 }
 
-/// What a heading is linked by.
+/// Returns the link anchor of a heading.
 fn anchor(heading: &str) -> String {
     heading.replace(' ', "-")
 }
 
 fn write(page: &mut String, text: &str) {
-    page.write_str(text).expect("a string takes all that is written");
+    page.write_str(text).expect("writing to a String cannot fail");
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn the_page_has_what_help_has() {
     ] {
         assert!(page.contains(words), "{words} is not in\n{page}");
     }
-    // What is hidden stays so, and what all commands share stands once.
+    // Hidden options must not appear, and global options must appear only once.
     for words in ["--exit-with-parent", "--read-back", "tidelog help"] {
         assert!(!page.contains(words), "{words}");
     }

@@ -1,4 +1,4 @@
-//! `tidelog cluster`: looks at the cluster and its brokers, and has them come and go.
+//! `tidelog cluster`: inspects the cluster, and drains, removes and upgrades brokers.
 
 mod brokers;
 mod can_stop;
@@ -24,32 +24,32 @@ use crate::Failure;
 use crate::args::Globals;
 use crate::runtime::block_on;
 
-/// Look at the cluster and its brokers, and empty or remove some.
+/// Inspect the cluster and manage its brokers.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Show the cluster's id, controller and size
+    /// Show the cluster's ID, controller and size
     Info,
-    /// Tell whether anything is wrong; exit with 10 if so
+    /// Check the cluster's health; exit with 10 if it is unhealthy
     Health(health::HealthArgs),
-    /// Tell whether a broker may be stopped without harm; exit with 10 if it is needed
+    /// Check whether a broker can be stopped safely; exit with 10 if not
     CanStop(can_stop::CanStopArgs),
     /// List the brokers
     #[command(visible_alias = "ls")]
     Brokers,
-    /// Move all replicas of a broker to others, while they are used
+    /// Move all replicas off a broker while its partitions stay online
     Drain(drain::DrainArgs),
-    /// Take a drained broker out of the cluster, for good
+    /// Permanently remove a drained broker from the cluster
     #[command(visible_alias = "rm")]
     Remove(remove::RemoveArgs),
-    /// Spread replicas and leaders evenly over the brokers
+    /// Spread replicas and leaders evenly across the brokers
     Rebalance(rebalance::RebalanceArgs),
-    /// Raise the feature level once all brokers run a new version, for good
+    /// Raise the feature level after upgrading all brokers; this cannot be undone
     FinalizeUpgrade(finalize_upgrade::FinalizeUpgradeArgs),
-    /// Change what brokers log while they run
+    /// Change the log filter of running brokers
     LogLevel(log_level::LogLevelArgs),
 }
 
-/// Runs one of the commands.
+/// Runs a `cluster` subcommand.
 pub(crate) fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode, Failure> {
     block_on(async {
         match command {

@@ -1,4 +1,4 @@
-//! Asks before something is destroyed.
+//! Confirmation prompts for destructive commands.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
@@ -8,10 +8,11 @@ use crate::Failure;
 use crate::args::Globals;
 use crate::target::Target;
 
-/// Shows `consequence` with the cluster that it affects, and returns only when the user wants it, here or with `-y`.
+/// Shows `consequence` and the cluster that it affects, and asks for confirmation unless `-y` is
+/// set.
 ///
 /// # Errors
-/// When the answer is not yes, or there is nobody to ask.
+/// If the user declines, or there is no terminal to prompt on.
 pub(crate) fn confirm(globals: &Globals, consequence: &str) -> Result<(), Failure> {
     confirm_local(globals, &format!("on {}, {consequence}", Target::find(globals)?))
 }
@@ -25,8 +26,10 @@ pub(crate) fn confirm_local(globals: &Globals, consequence: &str) -> Result<(), 
         return Ok(());
     }
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return Err(Failure::usage(format!("{consequence}, and there is no terminal to ask on"))
-            .next_step("pass -y to do it"));
+        return Err(Failure::usage(format!(
+            "{consequence}; cannot ask for confirmation without a terminal"
+        ))
+        .next_step("pass -y to confirm"));
     }
     ask(consequence, &mut io::stdin().lock(), &mut io::stderr())
 }
@@ -36,13 +39,13 @@ fn ask(
     answers: &mut impl BufRead,
     screen: &mut impl Write,
 ) -> Result<(), Failure> {
-    write!(screen, "{}. Go on? [y/N] ", escape_controls(consequence))?;
+    write!(screen, "{}. Continue? [y/N] ", escape_controls(consequence))?;
     screen.flush()?;
     let mut answer = String::new();
     answers.read_line(&mut answer)?;
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(Failure::new("nothing was done")),
+        _ => Err(Failure::new("cancelled; nothing was changed")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Connecting to a cluster, and saying what to do when it refuses.
+//! Connects to a cluster, and turns client errors into messages with a suggested next step.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use crate::args::Globals;
 use crate::target::Target;
 use crate::{Exit, Failure, chain};
 
-/// The longest time that finding a broker may take: who waits longer has mistyped the address.
+/// The bootstrap timeout. It is short because a mistyped address is the most likely cause.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// What the client calls a broker when one answer stands for whichever was asked.
+/// The client's placeholder address for an error that does not come from a specific broker.
 const ANY_BROKER: &str = "any";
 
-/// Connects to the cluster that the command line names.
+/// Connects to the cluster selected by the flags, the environment or the context.
 pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
     let target = Target::find(globals)?;
     let within = globals.request_timeout();
@@ -27,7 +27,8 @@ pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
     }
     builder.connect().await.map_err(|error| match error {
         Error::Unreachable { .. } | Error::Unavailable { .. } => Failure::from(error).next_step(
-            "start a broker (`tidelog dev` runs three), or name the client ports of others with -b",
+            "start a broker (`tidelog dev` runs three), or pass your brokers' client addresses \
+             with -b",
         ),
         Error::Setting { .. } => Failure::from(error).exit(Exit::Usage),
         error => error.into(),
@@ -60,8 +61,8 @@ impl From<Error> for Failure {
     }
 }
 
-/// The units for the topic config that a broker refused. Brokers take plain numbers and cannot list
-/// them: the CLI converts units before it sends a value.
+/// Returns the units to suggest for a topic config that a broker rejected. Brokers only accept
+/// plain numbers and don't know the units: the CLI converts them before it sends a value.
 fn units(refusal: &str) -> Option<&'static str> {
     match refusal.split_once("=\"")?.0.rsplit_once('.')?.1 {
         "ms" => Some(DURATION_UNITS),
@@ -70,29 +71,25 @@ fn units(refusal: &str) -> Option<&'static str> {
     }
 }
 
-/// What a user can do about an error.
+/// Suggests what the user can do about an error.
 fn next_step(error: &Error) -> Option<String> {
     let step = match error {
-        // A broker was there a moment ago.
+        // The initial connection succeeded, so the request may have reached a broker.
         Error::Unreachable { .. } | Error::Unavailable { .. } => {
-            "look at `tidelog cluster health`; what was asked for may happen all the same"
+            "check `tidelog cluster health`; the request may still take effect"
         }
-        Error::TimedOut { .. } => {
-            "look at `tidelog cluster health`, or give more time with --timeout"
-        }
+        Error::TimedOut { .. } => "check `tidelog cluster health`, or raise --timeout",
         Error::UnknownTopic { topic } => {
             return Some(format!("create it: tidelog topic create {topic}"));
         }
         Error::TopicRecreated { .. } => "run the command again to use the new topic",
         Error::UnknownPartition { topic, .. } => {
-            return Some(format!("look at them: tidelog topic describe {topic}"));
+            return Some(format!("list its partitions: tidelog topic describe {topic}"));
         }
-        Error::OtherCluster { .. } => {
-            "see which brokers the context names, and why: tidelog context show"
-        }
-        Error::NotFormed { .. } => "start the brokers that it waits for",
+        Error::OtherCluster { .. } => "check which brokers are selected: tidelog context show",
+        Error::NotFormed { .. } => "start the remaining initial brokers",
         _ => match error.code()? {
-            ErrorCode::TopicAlreadyExists => "pass --if-not-exists to accept that",
+            ErrorCode::TopicAlreadyExists => "pass --if-not-exists to ignore this",
             ErrorCode::InvalidReplicationFactor => "see the brokers: tidelog cluster brokers",
             ErrorCode::NotController
             | ErrorCode::NotLeader
@@ -102,22 +99,24 @@ fn next_step(error: &Error) -> Option<String> {
             | ErrorCode::CoordinatorNotAvailable
             | ErrorCode::NotCoordinator
             | ErrorCode::RequestTimedOut
-            | ErrorCode::OffsetNotAvailable => "look at `tidelog cluster health`, then try again",
+            | ErrorCode::OffsetNotAvailable => "check `tidelog cluster health`, then try again",
             ErrorCode::MessageTooLarge => {
-                "raise the topic's max.message.bytes (tidelog topic config TOPIC --set …) or send less"
+                "raise the topic's max.message.bytes (tidelog topic config TOPIC --set …) or send \
+                 smaller records"
             }
             ErrorCode::StorageError | ErrorCode::StorageFull | ErrorCode::ReplicaQuarantined => {
-                "look at the broker's log and disk"
+                "check the broker's log and disk"
             }
-            ErrorCode::OffsetOutOfRange => "read from where records begin: --from start",
-            ErrorCode::GroupIdNotFound => "see which groups there are: tidelog group list",
+            ErrorCode::OffsetOutOfRange => "read from the earliest offset: --from start",
+            ErrorCode::GroupIdNotFound => "list the groups: tidelog group list",
             ErrorCode::NonEmptyGroup => {
-                "stop its members first; see who they are: tidelog group describe GROUP"
+                "stop its members first; list them: tidelog group describe GROUP"
             }
             ErrorCode::GroupSubscribedToTopic => {
-                "stop the members that subscribe to it; see them: tidelog group describe GROUP"
+                "stop the members that subscribe to the topic; list them: tidelog group describe \
+                 GROUP"
             }
-            ErrorCode::FencedInstanceId => "give each consumer an instance id of its own",
+            ErrorCode::FencedInstanceId => "give each consumer a unique instance id",
             ErrorCode::ResourceExhausted => "try again in a moment",
             _ => return None,
         },

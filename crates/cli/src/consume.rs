@@ -32,7 +32,8 @@ pub(crate) fn run(globals: &Globals, args: ConsumeArgs) -> Result<ExitCode, Fail
 async fn consume(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Failure> {
     let membership = Membership::of(args, globals.zone())?;
     let client = connect(globals).await?;
-    // Who wants all up to an end must hear that not all was read.
+    // With `--until`, a closed stdout must not count as an interrupt: the caller has to learn
+    // whether all records were read.
     let mut interrupt = match args.until {
         None => Interrupt::listen_to_reader()?,
         Some(_) => Interrupt::listen()?,

@@ -1,4 +1,4 @@
-//! `tidelog context`: names for clusters.
+//! `tidelog context`: saves cluster addresses under names.
 
 mod file;
 
@@ -17,34 +17,34 @@ use crate::confirm::confirm_local;
 use crate::target::Target;
 use crate::{Column, Failure, Page, address, warn};
 
-/// The longest name of a context.
+/// The maximum length of a context name.
 const NAME_BYTES_MAX: usize = 64;
 
-/// Name clusters, and choose the one that commands talk to.
+/// Save clusters under names and switch between them.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
-    /// Give a cluster a name; the first one becomes the current context
+    /// Save a cluster under a name; the first context becomes the current one
     Add(AddArgs),
     /// List all contexts
     #[command(visible_alias = "ls")]
     List,
-    /// Make a context the current one
+    /// Set the current context
     Use(NameArgs),
-    /// Show a context, or without a name what commands talk to now, and why
+    /// Show a context, or without a name, which cluster commands use and why
     Show(ShowArgs),
-    /// Forget a context; the cluster stays as it is
+    /// Delete a context; the cluster is not affected
     #[command(visible_alias = "rm")]
     Delete(NameArgs),
 }
 
 /// Arguments of `context add`.
 #[derive(Args, Debug)]
-#[command(after_help = "The brokers are those of -b: tidelog context add staging -b 10.0.0.1:7071")]
+#[command(after_help = "Pass the brokers with -b: tidelog context add staging -b 10.0.0.1:7071")]
 pub(crate) struct AddArgs {
     /// Name of the context: a-z A-Z 0-9 . _ -
     #[arg(value_parser = name)]
     name: String,
-    /// Id of the cluster; commands refuse to talk to another one
+    /// Expected cluster ID; commands fail if they reach a different cluster
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
 }
@@ -63,14 +63,14 @@ pub(crate) struct ShowArgs {
     name: Option<String>,
 }
 
-/// A context, or what commands talk to without one.
+/// A context, or the cluster that is selected without one.
 #[derive(Debug, Serialize)]
 struct View {
     name: Option<String>,
     current: bool,
     bootstrap: Vec<String>,
     cluster: Option<String>,
-    /// What decided; only where commands are asked about, not a context.
+    /// What selected this cluster. Only set by `context show` without a name.
     #[serde(skip_serializing_if = "Option::is_none")]
     chosen_by: Option<String>,
 }
@@ -82,13 +82,13 @@ const COLUMNS: &[Column] = &[
     Column::text("CLUSTER"),
 ];
 
-/// Runs one of the commands.
+/// Runs a `context` subcommand.
 pub(crate) fn run(globals: &Globals, command: ContextCommand) -> Result<ExitCode, Failure> {
     if let ContextCommand::Show(ShowArgs { name: None }) = &command {
         return show_target(globals);
     }
     let path = path(|name| std::env::var_os(name)).ok_or_else(|| {
-        Failure::new("no place for the configuration is known")
+        Failure::new("cannot locate the contexts file")
             .next_step("set TIDELOG_CONFIG to the path of a file")
     })?;
     let store = Store { contexts: Contexts::read(&path)?, path };
@@ -101,7 +101,7 @@ pub(crate) fn run(globals: &Globals, command: ContextCommand) -> Result<ExitCode
     }
 }
 
-/// What commands talk to now, and why.
+/// Shows which cluster commands currently use, and why.
 fn show_target(globals: &Globals) -> Result<ExitCode, Failure> {
     let target = Target::find(globals)?;
     let view = View {
@@ -115,7 +115,7 @@ fn show_target(globals: &Globals) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The contexts and the file that keeps them.
+/// The contexts and the path of their file.
 struct Store {
     path: PathBuf,
     contexts: Contexts,
@@ -125,11 +125,11 @@ impl Store {
     fn add(mut self, globals: &Globals, args: AddArgs) -> Result<ExitCode, Failure> {
         let AddArgs { name, cluster } = args;
         if self.contexts.by_name.contains_key(&name) {
-            return Err(Failure::new(format!("context {name} exists"))
+            return Err(Failure::new(format!("context {name} already exists"))
                 .next_step(format!("delete it first: tidelog context delete {name}")));
         }
         if globals.bootstrap.is_empty() {
-            return Err(Failure::usage("a context needs a broker to ask")
+            return Err(Failure::usage("a context needs at least one bootstrap broker")
                 .next_step("name one or more with -b HOST:PORT"));
         }
         let context = Context { bootstrap: address::normalize(&globals.bootstrap)?, cluster };
@@ -157,7 +157,7 @@ impl Store {
 
     fn make_current(mut self, globals: &Globals, name: String) -> Result<ExitCode, Failure> {
         let addresses = self.contexts.find(&name)?.bootstrap.join(",");
-        let sentence = format!("commands talk to {name} ({addresses}) now");
+        let sentence = format!("switched to context {name} ({addresses})");
         self.contexts.current = Some(name);
         self.contexts.write(&self.path)?;
         if self.warn_if_overridden(globals) {
@@ -191,7 +191,7 @@ impl Store {
         let addresses = self.contexts.find(name)?.bootstrap.join(",");
         let current = self.contexts.current.as_deref() == Some(name);
         let after = if current { ", the current one" } else { "" };
-        confirm_local(globals, &format!("this forgets context {name} ({addresses}){after}"))?;
+        confirm_local(globals, &format!("this deletes context {name} ({addresses}){after}"))?;
         self.contexts.by_name.remove(name);
         if current {
             self.contexts.current = None;
@@ -230,7 +230,7 @@ impl View {
     }
 }
 
-/// What was done is no result for programs: it goes to stderr.
+/// Prints a status message on stderr, since stdout is reserved for results.
 fn say(sentence: &str) -> Result<ExitCode, Failure> {
     writeln!(std::io::stderr(), "{}", escape_controls(sentence))?;
     Ok(ExitCode::SUCCESS)
@@ -241,5 +241,5 @@ fn name(text: &str) -> Result<String, String> {
     if (1..=NAME_BYTES_MAX).contains(&text.len()) && text.chars().all(allowed) {
         return Ok(text.to_owned());
     }
-    Err(format!("expected 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 . _ -"))
+    Err(format!("expected 1 to {NAME_BYTES_MAX} characters from a-z A-Z 0-9 . _ -"))
 }

@@ -1,4 +1,4 @@
-//! How a command ends when it does not end well.
+//! Command errors and exit codes.
 
 use std::error::Error;
 use std::fmt;
@@ -8,18 +8,18 @@ use std::process::ExitCode;
 use tidelog_broker::logging::escape_controls;
 use tidelog_types::ErrorCode;
 
-/// The exit codes besides 0. Scripts depend on them.
+/// The non-zero exit codes. Scripts depend on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     /// The command failed.
     Failed = 1,
-    /// The command line, or a file it names, is wrong.
+    /// The command line, or a file that it names, is invalid.
     Usage = 2,
     /// Some items succeeded, others did not.
     Partial = 3,
-    /// File and cluster were compared, and differ. Not 1, as with `diff(1)`: that is a failure here.
+    /// `diff` found differences. Unlike in `diff(1)`, this is not 1, which means failure here.
     Differs = 4,
-    /// The cluster answered, and is not healthy; or a broker cannot run on this machine.
+    /// The cluster is unhealthy, or `doctor` found that a broker cannot run on this machine.
     Unhealthy = 10,
 }
 
@@ -29,10 +29,10 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// What went wrong, and what to do next: one line on stderr, or one for each item that failed.
+/// A command's error and a suggested next step, printed on stderr as one line per failed item.
 ///
-/// The message names the facts, causes included; the next step is a command or a sentence. A quiet
-/// failure is printed nowhere and exits with 0: the reader of our output went away.
+/// The message includes the error's causes. A broken pipe is a quiet failure: it prints nothing and
+/// exits with 0, because the reader of our output (such as `head`) has exited.
 #[derive(Debug)]
 pub struct Failure {
     exit: Exit,
@@ -44,7 +44,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// A failure that exits with 1.
+    /// Creates a failure with exit code 1.
     pub fn new(message: impl Into<String>) -> Self {
         Self {
             exit: Exit::Failed,
@@ -56,63 +56,63 @@ impl Failure {
         }
     }
 
-    /// A wrong command line or file: exits with 2.
+    /// Creates a failure with exit code 2, for an invalid command line or file.
     pub fn usage(message: impl Into<String>) -> Self {
         Self::new(message).exit(Exit::Usage)
     }
 
-    /// `doing` failed because of `source`, whose own causes are named too.
+    /// Creates a failure whose message is `doing`, followed by `source` and its causes.
     pub fn because(doing: impl fmt::Display, source: &(dyn Error + 'static)) -> Self {
         Self::new(format!("{doing}: {}", chain(source)))
     }
 
-    /// The same failure with another exit code.
+    /// Sets the exit code.
     #[must_use]
     pub fn exit(mut self, exit: Exit) -> Self {
         self.exit = exit;
         self
     }
 
-    /// The same failure with what to do next.
+    /// Sets the suggested next step.
     #[must_use]
     pub fn next_step(mut self, next_step: impl Into<String>) -> Self {
         self.next_step = Some(next_step.into());
         self
     }
 
-    /// The same failure with the code that a broker gave.
+    /// Sets the error code that a broker returned.
     #[must_use]
     pub(crate) fn code(mut self, code: Option<ErrorCode>) -> Self {
         self.code = code;
         self
     }
 
-    /// The same failure with its message put into another one.
+    /// Rewrites the message, typically to add context.
     #[must_use]
     pub(crate) fn at(mut self, place: impl FnOnce(&str) -> String) -> Self {
         self.message = place(&self.message);
         self
     }
 
-    /// Whether a topic or partition is not there.
+    /// Returns whether the error is an unknown topic or partition.
     pub(crate) fn is_unknown_topic(&self) -> bool {
         self.is(ErrorCode::UnknownTopicOrPartition)
     }
 
-    /// Whether a broker gave this code.
+    /// Returns whether a broker returned `code`.
     pub(crate) fn is(&self, code: ErrorCode) -> bool {
         self.code == Some(code)
     }
 
-    /// This failure and another one, a line each.
+    /// Appends another failure, which is printed on its own line.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
         self.more.push(other);
         self
     }
 
-    /// What is to be printed, line by line. Control characters are escaped, because messages quote
-    /// text from users and clients.
+    /// Returns the lines to print. Control characters are escaped, because messages quote text from
+    /// users and clients.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let own = match &self.next_step {
@@ -124,7 +124,7 @@ impl Failure {
         own.into_iter().chain(self.more.iter().flat_map(Self::lines)).collect()
     }
 
-    /// What the process exits with.
+    /// Returns the process exit code.
     #[must_use]
     pub fn exit_code(&self) -> ExitCode {
         if self.quiet { ExitCode::SUCCESS } else { self.exit.into() }
@@ -147,7 +147,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// An error and its causes on one line. A cause that its effect already quotes is left out.
+/// Formats an error and its causes on one line. Skips a cause that the message already ends with.
 #[must_use]
 pub fn chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();

@@ -1,4 +1,4 @@
-//! `tidelog group`: looks at consumer groups, moves and deletes them.
+//! `tidelog group`: inspects and deletes consumer groups, and resets their offsets.
 
 mod args;
 mod delete;
@@ -24,14 +24,14 @@ use crate::Failure;
 use crate::args::Globals;
 use crate::runtime::block_on;
 
-/// A group as it is, how far it is in its partitions, and what leaders did not tell of that.
+/// Returns a group's description, its lag per partition, and the errors from fetching that lag.
 pub(crate) fn views(facts: GroupFacts) -> (GroupView, Vec<PartitionLag>, Vec<Failure>) {
     let group = GroupView::from(&facts);
     let Lag { partitions, untold, .. } = Lag::from(facts);
     (group, partitions, untold)
 }
 
-/// Runs one of the commands.
+/// Runs a `group` subcommand.
 pub(crate) fn run(globals: &Globals, command: GroupCommand) -> Result<ExitCode, Failure> {
     block_on(async {
         match command {

@@ -1,4 +1,4 @@
-//! SIGINT and SIGTERM, and a reader who has gone.
+//! Graceful shutdown on SIGINT, SIGTERM or a closed stdout.
 
 use std::{io, process, thread};
 
@@ -8,29 +8,30 @@ use tokio::sync::watch;
 
 use crate::Failure;
 
-/// What a process exits with when it is interrupted twice: 128 and the number of SIGINT.
+/// The exit code after a second signal: 128 plus the number of SIGINT.
 const INTERRUPTED: i32 = 130;
 
-/// Tells that the user wants the command to end.
+/// Notifies a command that it should stop.
 ///
-/// The first signal asks for an orderly end, the second ends the process on the spot.
+/// The first signal requests a graceful stop. The second exits the process immediately.
 #[derive(Clone, Debug)]
 pub(crate) struct Interrupt {
     asked: watch::Receiver<bool>,
 }
 
 impl Interrupt {
-    /// Listens from now on. Wants a runtime.
+    /// Starts listening for signals. Must be called within a Tokio runtime.
     pub(crate) fn listen() -> Result<Self, Failure> {
         Self::listen_and(|_| {})
     }
 
-    /// The same for a command that may have nothing to print for hours: it is also to end once nobody reads what it
-    /// prints, as with `| head`, and not at the next line.
+    /// Like [`Self::listen`], but also triggers when the reader of stdout exits, as with `| head`.
+    /// An idle command would otherwise only notice at its next write, possibly hours later.
     pub(crate) fn listen_to_reader() -> Result<Self, Failure> {
         Self::listen_and(|ask| {
             let ask = ask.clone();
-            // A thread, as the descriptor may be shared with processes that want it as it is.
+            // Poll on a thread. Async I/O would make stdout non-blocking for all processes that
+            // share it.
             thread::spawn(move || {
                 wait_until_unread();
                 ask.send_replace(true);
@@ -39,8 +40,10 @@ impl Interrupt {
     }
 
     fn listen_and(more: impl FnOnce(&watch::Sender<bool>)) -> Result<Self, Failure> {
-        let listen =
-            |kind| signal(kind).map_err(|error| Failure::because("listen for signals", &error));
+        let listen = |kind| {
+            signal(kind)
+                .map_err(|error| Failure::because("cannot install the signal handlers", &error))
+        };
         let mut interrupt = listen(SignalKind::interrupt())?;
         let mut terminate = listen(SignalKind::terminate())?;
         let (ask, asked) = watch::channel(false);
@@ -56,21 +59,21 @@ impl Interrupt {
 
     /// Waits for the first signal. Cancel safe.
     pub(crate) async fn asked(&mut self) {
-        // The sender lives in a task that never ends, so an error means that the runtime stops.
+        // The sender's task never finishes, so an error means that the runtime is shutting down.
         let _ = self.asked.wait_for(|asked| *asked).await;
     }
 
-    /// Whether the first signal has come.
+    /// Returns whether a stop has been requested.
     pub(crate) fn was_asked(&self) -> bool {
         *self.asked.borrow()
     }
 }
 
-/// Blocks while somebody may read stdout; for ever where it is a file.
+/// Blocks until the reader of stdout closes it. Never returns if stdout is a file.
 fn wait_until_unread() {
     let stdout = io::stdout();
     loop {
-        // Errors are told without being asked for.
+        // poll() reports errors and hangups even if no events are requested.
         let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
         match poll(&mut polled, None) {
             Ok(_) | Err(rustix::io::Errno::INTR) if polled[0].revents().is_empty() => {}

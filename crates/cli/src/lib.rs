@@ -1,7 +1,37 @@
-//! The `tidelog` command: server, admin command line and local cluster.
+//! The `tidelog` binary: the broker, the admin command line and a local cluster for development.
 //!
-//! Results go to stdout, everything else to stderr. A command returns its exit code or a
-//! [`Failure`], which is printed here and nowhere else.
+//! # Layout
+//!
+//! - [`args`] defines the top-level command line, and [`main`] dispatches it.
+//! - `commands` has one module per command. `server` runs a broker in this process, and `doctor`
+//!   and `dump` inspect the local machine. The admin commands reach the cluster only through the
+//!   public `tidelog-client` API, so any program can do what they do.
+//! - `lab` drives clusters instead of administering them: `dev`, `demo` and `bench`. The end-to-end
+//!   tests reuse its [`local`] cluster, [`demo`] workload and [`audit`].
+//! - `connection` selects the cluster (flag, then environment, then context), connects to it, and
+//!   adds a suggested next step to client errors.
+//! - `terminal` has what all commands share: global options, output formats, errors, signals, and
+//!   the parsers for times, positions and records.
+//! - `repository_tests` checks the documentation and the crate layering against the code.
+//!
+//! Imports only point down this list.
+//!
+//! # How a command runs
+//!
+//! An admin command connects, validates its request (with a dry run on the broker where there is
+//! one), asks for confirmation if it is destructive, and then applies it. It builds a serializable
+//! result and passes it to [`Output`], which prints JSON or a human-readable [`Page`].
+//!
+//! # Rules
+//!
+//! - Results go to stdout. Progress, prompts, warnings and errors go to stderr.
+//! - Scripts depend on the JSON fields, the tab-separated columns and the [`Exit`] codes, so these
+//!   stay compatible across releases.
+//! - A command returns an exit code or a [`Failure`], which [`main`] prints. A command on several
+//!   items continues after an item fails, and exits with 3 if only some succeeded.
+//! - Text from users and clients has its control characters escaped, so that it cannot forge a row
+//!   or an error line. Record contents are printed unchanged.
+//! - Without a terminal, a command that needs confirmation fails unless `-y` is set.
 
 mod address;
 mod apply;
@@ -61,12 +91,12 @@ pub use output::{Color, Column, Format, Output, Page};
 
 use args::{Cli, Command, TopicSubcommand};
 
-/// Runs the command line of this process.
+/// Parses this process's arguments, runs the command, and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
     let cli = Cli::try_parse().unwrap_or_else(|error| escape_arguments(error).exit());
     let color = cli.globals.color();
-    // A broker reports them in its log, which may be JSON.
+    // A broker reports unknown variables in its own log instead, which may be JSON.
     if !matches!(&cli.command, Command::Server(args) if args.starts_broker()) {
         ignored_variables().iter().for_each(|variable| warn(color, &variable.to_string()));
     }
@@ -148,6 +178,6 @@ fn print_labeled(label: &str, hue: AnsiColor, color: Color, line: &str) {
         true => hue.on_default().bold(),
         false => Style::new(),
     };
-    // When stderr is gone as well, the exit code is all that is left.
+    // If stderr is closed too, only the exit code can report the error.
     let _ = writeln!(io::stderr(), "{style}{label}{style:#}: {line}");
 }

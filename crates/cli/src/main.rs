@@ -1,4 +1,4 @@
-//! The `tidelog` binary. All of it is in the library, where the tests reach it.
+//! The `tidelog` binary. The code is in the library so that tests can use it.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `tidelog man`: manual pages of all commands, for who packages them.
+//! `tidelog man`: generates man pages for packagers.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,25 +12,25 @@ use crate::args::Cli;
 /// Arguments of `tidelog man`.
 #[derive(Args, Debug)]
 pub(crate) struct ManArgs {
-    /// Directory for tidelog.1, tidelog-topic.1 and so on; made if it does not exist
+    /// Directory for tidelog.1, tidelog-topic.1 and so on; created if missing
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 }
 
-/// Writes the pages.
+/// Writes the man pages.
 pub(crate) fn run(args: &ManArgs) -> Result<ExitCode, Failure> {
     let written = fs::create_dir_all(&args.dir).and_then(|()| write(&args.dir));
     match written {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error) => {
-            let doing = format!("write manual pages into {}", args.dir.display());
-            Err(Failure::because(doing, &error).next_step("name a directory that can be written"))
+            let doing = format!("cannot write man pages to {}", args.dir.display());
+            Err(Failure::because(doing, &error).next_step("choose a writable directory"))
         }
     }
 }
 
 fn write(dir: &Path) -> std::io::Result<()> {
-    // `help` of each command would be a page of its own, and says nothing that the others do not.
+    // Omit the `help` subcommands, which would each get a redundant page.
     clap_mangen::generate_to(Cli::command().disable_help_subcommand(true), dir)
 }
 
@@ -59,7 +59,7 @@ mod tests {
             written.map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
         assert_eq!(written, expected);
         let page = fs::read_to_string(dir.join("tidelog-cluster-can-stop.1")).unwrap();
-        for words in ["TIDELOG_BROKER_ID", "SYNOPSIS", "Id of the broker that is to stop"] {
+        for words in ["TIDELOG_BROKER_ID", "SYNOPSIS", "ID of the broker to stop"] {
             assert!(page.contains(words), "{words} is not in\n{page}");
         }
     }

@@ -1,4 +1,4 @@
-//! Times and durations as people write and read them.
+//! Parses and formats times and durations.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,25 +12,26 @@ use tidelog_types::Timestamp;
 
 use crate::epoch;
 
-/// The clock that times are shown and read in.
+/// The time zone for printing and parsing times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Zone {
     /// Coordinated universal time.
     #[default]
     Utc,
-    /// The machine's own.
+    /// The machine's local time zone.
     Local,
 }
 
 impl Zone {
-    /// The time in RFC 3339 with milliseconds; out of the years that it can write, the number.
+    /// Formats a timestamp as RFC 3339 with milliseconds, or as a number if its year is out of
+    /// range.
     #[must_use]
     pub fn show(self, timestamp: Timestamp) -> String {
         let Ok(time) = jiff::Timestamp::from_millisecond(timestamp.0) else {
             return timestamp.to_string();
         };
         let zoned = time.to_zoned_datetime(self.time_zone());
-        // It has four digits for the year and no sign: what has one is read by nobody, not even here.
+        // RFC 3339 years have four digits and no sign, so a negative year could not be parsed back.
         if zoned.year() < 0 {
             return timestamp.to_string();
         }
@@ -48,31 +49,32 @@ impl Zone {
     }
 }
 
-/// The present time by the machine's clock.
+/// Returns the current system time.
 #[must_use]
 pub(crate) fn now() -> Timestamp {
     Timestamp(jiff::Timestamp::now().as_millisecond())
 }
 
-/// A time as given on the command line, behind the `@`.
+/// A time on the command line, after the `@`.
 ///
-/// One of: RFC 3339 (`2026-11-02T10:00:00Z`), the same without zone or without clock time (read in
-/// the zone of `--local`), Unix time (see [`epoch`]), `now`, or a span back or ahead (`-1h`, `+5m`).
+/// Accepts RFC 3339 (`2026-11-02T10:00:00Z`), the same without a zone or time of day (interpreted
+/// as UTC, or local time with `--local`), Unix time (see [`epoch`]), `now`, or a relative time
+/// (`-1h`, `+5m`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Moment {
-    /// A time that says its zone.
+    /// An absolute time.
     At(Timestamp),
-    /// A time on the clock that the zone decides.
+    /// A date and time without a zone.
     Clock(civil::DateTime),
-    /// So far from now.
+    /// A time relative to now.
     Shifted(SignedDuration),
 }
 
 impl Moment {
-    /// The time that is meant.
+    /// Converts the moment to a timestamp.
     ///
     /// # Errors
-    /// When it lies outside the years that can be written.
+    /// If the year is out of range.
     pub(crate) fn resolve(&self, now: Timestamp, zone: Zone) -> Result<Timestamp, InvalidMoment> {
         let out_of_range = |_| InvalidMoment { message: format!("{self:?} is out of range") };
         match self {
@@ -124,7 +126,7 @@ impl FromStr for Moment {
     }
 }
 
-/// A text that is no time.
+/// A time that could not be parsed or is out of range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InvalidMoment {
     message: String,
@@ -138,15 +140,15 @@ impl fmt::Display for InvalidMoment {
 
 impl std::error::Error for InvalidMoment {}
 
-/// Reads a duration such as `5s`, `1m30s`, `250ms` or `7d`. A day has 24 hours.
+/// Parses a duration such as `5s`, `1m30s`, `250ms` or `7d`. A day has 24 hours.
 ///
 /// # Errors
-/// A sentence for the user.
+/// A message for the user, if `text` is not a duration.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     config::parse_duration(text).map_err(|error| error.to_string())
 }
 
-/// The duration that follows a sign.
+/// Parses the duration that follows a sign.
 fn signed(text: &str) -> Option<SignedDuration> {
     parse_duration(text).ok().filter(|_| !text.starts_with('+'))?.try_into().ok()
 }

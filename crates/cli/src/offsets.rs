@@ -1,4 +1,4 @@
-//! Looks offsets up.
+//! Offset lookups that several commands share.
 
 mod compacted;
 mod last_records;
@@ -12,10 +12,10 @@ pub(crate) use last_records::last_records;
 
 use crate::Failure;
 
-/// One offset of each partition, in their order.
+/// Returns the offset at `at` for each partition, in the order of `partitions`.
 ///
 /// # Errors
-/// When one partition's leader does not tell.
+/// If the lookup fails for any partition.
 pub(crate) async fn list(
     client: &Client,
     partitions: &[TopicPartition],

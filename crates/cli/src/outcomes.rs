@@ -1,10 +1,10 @@
-//! Commands on several items, each of which may fail alone.
+//! Collects the results of a command whose items can fail independently.
 
 use std::process::ExitCode;
 
 use crate::{Exit, Failure};
 
-/// Counts what became of the items of a command and says what failed.
+/// Counts the successful items and keeps the errors of the failed ones.
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
     succeeded: usize,
@@ -12,17 +12,17 @@ pub(crate) struct Outcomes {
 }
 
 impl Outcomes {
-    /// Notes that an item is done.
+    /// Records a successful item.
     pub(crate) fn succeed(&mut self) {
         self.succeeded += 1;
     }
 
-    /// Notes that an item failed.
+    /// Records a failed item.
     pub(crate) fn fail(&mut self, failure: Failure) {
         self.failed.push(failure);
     }
 
-    /// The end of the command: 0, the failures, or 3 with the failures when something was done.
+    /// Returns success, or all failures. Their exit code is 3 if at least one item succeeded.
     pub(crate) fn finish(self) -> Result<ExitCode, Failure> {
         let Some(mut failure) = self.failed.into_iter().reduce(Failure::and) else {
             return Ok(ExitCode::SUCCESS);

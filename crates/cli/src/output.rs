@@ -1,11 +1,12 @@
-//! What commands print on stdout: text for people, JSON with a stable shape for programs.
+//! Prints results on stdout, as text for people or as JSON with a stable schema for programs.
 //!
 //! - `json`: one object, `{"kind": …, "version": 1, "item": {…}}` or `"items": […]`.
-//! - `jsonl`: each item alone on a line, without the object around it.
-//! - `table`, `wide`: for eyes. The default on a terminal.
-//! - Elsewhere the default is the cells of the tables, separated by tabs, without titles.
+//! - `jsonl`: one item per line, without the enclosing object.
+//! - `table`, `wide`: aligned columns. `table` is the default on a terminal.
+//! - Without a terminal, the default is tab-separated values without headings.
 //!
-//! The version is raised when a field changes its meaning or goes; new fields may come at any time.
+//! The version increases when a field is removed or changes meaning. Fields may be added at any
+//! time.
 
 mod page;
 
@@ -18,23 +19,23 @@ pub use page::{Column, Page};
 
 use crate::moment::Zone;
 
-/// The version of the JSON shapes.
+/// The version of the JSON schema.
 const VERSION: u32 = 1;
 
-/// A form of output, as chosen with `-o`.
+/// An output format, as selected with `-o`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     /// Aligned columns
     Table,
-    /// Aligned columns, all of them
+    /// Aligned columns, including extra details
     Wide,
     /// One JSON object with kind and version
     Json,
-    /// One JSON object a line
+    /// One JSON object per line
     Jsonl,
 }
 
-/// Writes results to stdout in the form that was asked for.
+/// Writes results to stdout in the selected format.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
     form: Form,
@@ -42,7 +43,7 @@ pub struct Output {
     zone: Zone,
 }
 
-/// The form after looking at where stdout goes.
+/// The effective format, after checking whether stdout is a terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Table { wide: bool },
@@ -66,7 +67,7 @@ struct Item<'a, T> {
 }
 
 impl Output {
-    /// The output for a choice of the user; without one, what stdout is decides.
+    /// Creates the writer. Without a `format`, the default depends on whether stdout is a terminal.
     #[must_use]
     pub fn new(format: Option<Format>, color: Color, zone: Zone) -> Self {
         let terminal = io::stdout().is_terminal();
@@ -81,28 +82,28 @@ impl Output {
         Self { form, colored: terminal && color.is_allowed(), zone }
     }
 
-    /// The zone that times are shown in.
+    /// Returns the time zone for printing times.
     #[must_use]
     pub const fn zone(&self) -> Zone {
         self.zone
     }
 
-    /// Whether a program reads along: JSON was asked for.
+    /// Returns whether the format is `json` or `jsonl`.
     #[must_use]
     pub const fn is_json(&self) -> bool {
         matches!(self.form, Form::Json | Form::Jsonl)
     }
 
-    /// Whether each item is to come alone on a line.
+    /// Returns whether the format is `jsonl`.
     #[must_use]
     pub const fn is_jsonl(&self) -> bool {
         matches!(self.form, Form::Jsonl)
     }
 
-    /// Prints a list; `page` draws it for people.
+    /// Prints a list. `page` renders it for the text formats.
     ///
     /// # Errors
-    /// When stdout takes no more.
+    /// If writing to stdout fails. A broken pipe is ignored.
     pub fn items<T: Serialize>(
         &self,
         kind: &'static str,
@@ -116,10 +117,10 @@ impl Output {
         })
     }
 
-    /// Prints one thing; `page` draws it for people.
+    /// Prints a single item. `page` renders it for the text formats.
     ///
     /// # Errors
-    /// When stdout takes no more.
+    /// If writing to stdout fails. A broken pipe is ignored.
     pub fn item<T: Serialize>(
         &self,
         kind: &'static str,
@@ -137,7 +138,7 @@ impl Output {
         let mut out = io::BufWriter::new(io::stdout().lock());
         let written = write(self.form, &mut out).and_then(|()| out.flush());
         match written {
-            // Whoever read it wants no more. How the command ends is another matter.
+            // The reader has exited. Ignore that, so that the exit code still reports the result.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             written => written,
         }
@@ -152,14 +153,14 @@ impl Output {
     }
 }
 
-/// One thing in JSON, as [`Output::item`] prints it.
+/// Serializes an item as [`Output::item`] does with `-o json`.
 pub(crate) fn json_item<T: Serialize>(kind: &'static str, item: &T) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     object(&mut bytes, &Item { kind, version: VERSION, item })?;
     Ok(bytes)
 }
 
-/// A list in JSON, as [`Output::items`] prints it.
+/// Serializes a list as [`Output::items`] does with `-o json`.
 pub(crate) fn json_items<T: Serialize>(kind: &'static str, items: &[T]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     object(&mut bytes, &Items { kind, version: VERSION, items })?;
@@ -176,22 +177,22 @@ fn line(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
     out.write_all(b"\n")
 }
 
-/// A count with its noun.
+/// Formats a count with its noun, such as `1 topic` or `2 topics`.
 pub(crate) fn plural(count: u64, noun: &str) -> String {
     if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
 }
 
-/// Whether the user lets us color what goes to a terminal.
+/// Whether terminal output may be colored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Color {
-    /// On a terminal, unless `NO_COLOR` is set (no-color.org).
+    /// Use colors on a terminal, unless `NO_COLOR` is set (no-color.org).
     Auto,
-    /// Nowhere.
+    /// Never use colors.
     Never,
 }
 
 impl Color {
-    /// Whether a terminal may get colors.
+    /// Returns whether colors may be used on a terminal.
     #[must_use]
     pub fn is_allowed(self) -> bool {
         let asked_not_to = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());

@@ -1,4 +1,4 @@
-//! `tidelog partition`: looks at partitions, moves their leaders and replicas, and mends them.
+//! `tidelog partition`: inspects partitions, moves their leaders and replicas, and repairs them.
 
 mod args;
 mod list;
@@ -17,7 +17,7 @@ use crate::Failure;
 use crate::args::Globals;
 use crate::runtime::block_on;
 
-/// Runs one of the commands.
+/// Runs a `partition` subcommand.
 pub(crate) fn run(globals: &Globals, command: PartitionCommand) -> Result<ExitCode, Failure> {
     block_on(async {
         match command {

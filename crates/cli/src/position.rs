@@ -1,4 +1,4 @@
-//! Where reading begins and ends: `--from`, `--until` and `--to`.
+//! Parses the positions of `--from`, `--until` and `--to`.
 
 use std::str::FromStr;
 
@@ -6,42 +6,42 @@ use tidelog_types::Offset;
 
 use crate::moment::Moment;
 
-/// Where to begin in each partition.
+/// Where to start reading in each partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum From {
-    /// At the first record that is retained.
+    /// At the earliest retained record.
     Start,
-    /// Behind the last record.
+    /// After the last record.
     End,
     /// At an offset.
     Offset(Offset),
-    /// So many records before the end.
+    /// This many records before the end.
     Last(u64),
-    /// At the first record that is as new as a time.
+    /// At the first record with this timestamp or a later one.
     Time(Moment),
 }
 
-/// Where to end in each partition; none of it is read.
+/// Where to stop reading in each partition (exclusive).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Until {
-    /// At what is the end when reading begins.
+    /// At the end offset as of the start of the command.
     End,
     /// At an offset.
     Offset(Offset),
-    /// At the first record that is as new as a time.
+    /// At the first record with this timestamp or a later one.
     Time(Moment),
 }
 
-/// Where a group goes on in each partition.
+/// The target of an offset reset or a trim in each partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum To {
-    /// At the first record that is retained.
+    /// At the earliest retained record.
     Start,
-    /// Behind the last record.
+    /// After the last record.
     End,
-    /// At an offset as it was written: it may be negative, and is refused then.
+    /// At an offset. The command, not the parser, rejects a negative one.
     Offset(i64),
-    /// At the first record that is as new as a time.
+    /// At the first record with this timestamp or a later one.
     Time(Moment),
 }
 
@@ -60,7 +60,9 @@ impl FromStr for From {
                 Ok(Self::Last(back.unwrap_or_default().parse().map_err(display)?))
             }
             _ => offset(text).map(Self::Offset).ok_or_else(|| {
-                format!("{text:?} is no position: write start, end, an offset, -N, @TIME or @-1h")
+                format!(
+                    "{text:?} is not a position: expected start, end, an offset, -N, @TIME or @-1h"
+                )
             }),
         }
     }
@@ -76,7 +78,7 @@ impl FromStr for Until {
         match text {
             "end" | "latest" | "newest" => Ok(Self::End),
             _ => offset(text).map(Self::Offset).ok_or_else(|| {
-                format!("{text:?} is no position: write end, an offset, @TIME or @-1h")
+                format!("{text:?} is not a position: expected end, an offset, @TIME or @-1h")
             }),
         }
     }
@@ -95,13 +97,14 @@ impl FromStr for To {
             "start" | "earliest" | "beginning" | "oldest" => Ok(Self::Start),
             "end" | "latest" | "newest" => Ok(Self::End),
             _ => number().flatten().map(Self::Offset).ok_or_else(|| {
-                format!("{text:?} is no position: write start, end, an offset, @TIME or @-1h")
+                format!("{text:?} is not a position: expected start, end, an offset, @TIME or @-1h")
             }),
         }
     }
 }
 
-/// The time in a position. A date needs no `@`, so a printed timestamp can be pasted as it is.
+/// Returns the time in a position, if any. A date needs no `@`, so a printed timestamp can be
+/// pasted.
 fn time(text: &str) -> Option<&str> {
     let is_date = text.split_once('-').is_some_and(|(year, _)| year.len() == 4 && is_number(year));
     text.strip_prefix('@').or(is_date.then_some(text))

@@ -1,4 +1,4 @@
-//! `tidelog produce`: records from stdin.
+//! `tidelog produce`: produces records from stdin.
 
 mod args;
 mod records;
@@ -23,10 +23,10 @@ use crate::interrupt::Interrupt;
 use crate::runtime::block_on;
 use crate::topic::limits;
 
-/// Records that wait for their acks; more if a single one may be larger.
+/// The size of the buffer for unacknowledged records. It is raised if one record may be larger.
 const BUFFER_BYTES_MIN: usize = 32 << 20;
 
-/// Produces what stdin holds and prints where it went.
+/// Produces the records on stdin and prints their partitions and offsets.
 pub(crate) fn run(globals: &Globals, args: ProduceArgs) -> Result<ExitCode, Failure> {
     let shape = args.shape().map_err(Failure::usage)?;
     block_on(produce(globals, &args, shape))
@@ -35,7 +35,7 @@ pub(crate) fn run(globals: &Globals, args: ProduceArgs) -> Result<ExitCode, Fail
 async fn produce(globals: &Globals, args: &ProduceArgs, shape: Shape) -> Result<ExitCode, Failure> {
     let output = globals.output();
     let client = connect(globals).await?;
-    // Before anything is read, so that a mistyped name costs no input.
+    // Describe the topic before reading stdin, so that a mistyped name does not consume any input.
     let limits = limits(&client, &args.topic).await?;
     let mut builder = client.producer().compression(args.compression.into());
     if let Some(bytes) = limits.message_bytes {

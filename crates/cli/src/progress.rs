@@ -1,14 +1,14 @@
-//! What a long command shows while it runs: bars on a terminal, lines elsewhere, always on stderr.
+//! Progress reports on stderr: a progress bar on a terminal, and plain lines otherwise.
 
 use std::io::{IsTerminal, stderr};
 use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// How often a bar may move; a tick costs a write to the terminal.
+/// Limits redraws, since each one is a write to the terminal.
 const REDRAWS_PER_SECOND: u8 = 10;
 
-/// A bar that counts to `total`; hidden where nobody would see it move.
+/// Creates a progress bar, which is hidden if stderr is not a terminal.
 pub(crate) fn bar(what: &'static str, total: u64) -> ProgressBar {
     if !stderr().is_terminal() {
         return ProgressBar::hidden();
@@ -20,7 +20,7 @@ pub(crate) fn bar(what: &'static str, total: u64) -> ProgressBar {
     bar.with_style(style.progress_chars("=> ")).with_prefix(what)
 }
 
-/// A line that is drawn over and over: how far a load has come, and how fast it is now.
+/// A progress bar that also shows the current throughput.
 #[derive(Debug)]
 pub(crate) struct Live {
     bar: ProgressBar,
@@ -28,7 +28,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// `None` where nobody would see it.
+    /// Returns `None` if stderr is not a terminal.
     pub(crate) fn new(what: &'static str, total: u64) -> Option<Self> {
         let bar = bar(what, total);
         if bar.is_hidden() {
@@ -40,7 +40,7 @@ impl Live {
         Some(Self { bar, seen: (Instant::now(), 0, 0) })
     }
 
-    /// So many records and bytes are done; the rates are those since the last call.
+    /// Updates the totals, and shows the throughput since the previous call.
     pub(crate) fn reach(&mut self, records: u64, bytes: u64) {
         let (before, records_then, bytes_then) = self.seen;
         let seconds = before.elapsed().as_secs_f64();
@@ -61,7 +61,7 @@ impl Drop for Live {
     }
 }
 
-/// Tells how far a step has come.
+/// Reports the progress of a command's steps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Teller {
     terminal: bool,
@@ -72,12 +72,12 @@ impl Teller {
         Self { terminal: stderr().is_terminal() }
     }
 
-    /// One thing that happened.
+    /// Prints a status line.
     pub(crate) fn say(self, line: &str) {
         eprintln!("{line}");
     }
 
-    /// A step of `total` records; nothing is shown before the first [`Step::reach`].
+    /// Starts a step of `total` items. Nothing is shown before the first [`Step::reach`].
     pub(crate) fn step(self, what: &'static str, total: u64) -> Step {
         let bar = bar(what, total);
         Step { bar, plain: !self.terminal, what, total, told: 0, began: Instant::now() }
@@ -91,24 +91,24 @@ pub(crate) struct Step {
     plain: bool,
     what: &'static str,
     total: u64,
-    /// Quarters told in lines.
+    /// The number of quarters reported so far, when printing plain lines.
     told: u64,
     began: Instant,
 }
 
 impl Step {
-    /// `done` of the total are done.
+    /// Reports that `done` items are complete.
     pub(crate) fn reach(&mut self, done: u64) {
         self.bar.set_position(done);
         let quarter = done * 4 / self.total.max(1);
-        // The last quarter is told by the end.
+        // `end` reports the last quarter.
         if self.plain && quarter > self.told && done < self.total {
             self.told = quarter;
             eprintln!("{}: {} of {}", self.what, thousands(done), thousands(self.total));
         }
     }
 
-    /// One thing that happened meanwhile; a bar stays below it.
+    /// Prints a status line above the progress bar.
     pub(crate) fn say(&self, line: &str) {
         if self.plain { eprintln!("{line}") } else { self.bar.suspend(|| eprintln!("{line}")) }
     }
@@ -121,7 +121,7 @@ impl Step {
     }
 }
 
-/// `1234567` as `1,234,567`.
+/// Formats `1234567` as `1,234,567`.
 pub(crate) fn thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut grouped = String::with_capacity(digits.len() + digits.len() / 3);

@@ -1,4 +1,4 @@
-//! Records on their way through stdin and stdout.
+//! The text and JSON formats of records on stdin and stdout.
 
 mod format;
 mod input;
@@ -15,10 +15,10 @@ pub(crate) use splitter::Splitter;
 use bytes::Bytes;
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
-/// The parts of a record that its producer decides.
+/// The key, value and headers of a record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Content {
-    /// The key; `None` is no key, which is not the empty one.
+    /// `None` means no key, which differs from an empty key.
     pub(crate) key: Option<Bytes>,
     /// The value; `None` is a tombstone.
     pub(crate) value: Option<Bytes>,
@@ -29,25 +29,19 @@ pub(crate) struct Content {
 /// A record to produce.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Input {
-    /// What it holds.
     pub(crate) content: Content,
-    /// The partition, if it is given.
+    /// The partition, if the input specifies one.
     pub(crate) partition: Option<PartitionId>,
-    /// The time, if it is given.
+    /// The timestamp, if the input specifies one.
     pub(crate) timestamp: Option<Timestamp>,
 }
 
-/// A record that was read.
+/// A record that was read from a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Consumed {
-    /// Its topic.
     pub(crate) topic: TopicName,
-    /// Its partition.
     pub(crate) partition: PartitionId,
-    /// Its offset.
     pub(crate) offset: Offset,
-    /// Its time.
     pub(crate) timestamp: Timestamp,
-    /// What it holds.
     pub(crate) content: Content,
 }

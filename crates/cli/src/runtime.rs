@@ -1,4 +1,4 @@
-//! The runtimes that commands run on.
+//! The Tokio runtimes of commands and of the broker.
 
 use std::future::Future;
 use std::thread;
@@ -7,19 +7,20 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::Failure;
 
-/// Up to so many cores, a broker gets two worker threads: several of them share a small machine.
+/// With at most this many cores, a broker gets two worker threads, since several brokers often
+/// share a small machine.
 const SMALL_MACHINE_CORES: usize = 4;
 
-/// Runs a command that talks to a cluster, on one worker beside the caller's thread.
+/// Runs a client command on the calling thread, with one worker thread for background tasks.
 pub(crate) fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = build(1)?;
     let result = runtime.block_on(command);
-    // A thread that waits for stdin would hold up a plain drop for as long as nothing is typed.
+    // Dropping the runtime would wait for blocking tasks, and a stdin read can block forever.
     runtime.shutdown_background();
     result
 }
 
-/// The runtime of a server with `workers` threads; by default, what suits the machine.
+/// Builds a broker's runtime with `workers` threads. The default depends on the number of cores.
 pub(crate) fn server(workers: Option<usize>) -> Result<Runtime, Failure> {
     build(workers.unwrap_or_else(|| workers_for(cores())))
 }
@@ -37,7 +38,7 @@ fn build(workers: usize) -> Result<Runtime, Failure> {
         .worker_threads(workers)
         .enable_all()
         .build()
-        .map_err(|error| Failure::because("start the runtime", &error))
+        .map_err(|error| Failure::because("cannot start the async runtime", &error))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `tidelog server`: one broker, until it is told to stop.
+//! `tidelog server`: runs one broker until it receives a signal.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -19,28 +19,28 @@ use crate::{Failure, chain, local, parse_duration, runtime};
 /// Arguments of `tidelog server`.
 #[derive(Args, Debug)]
 pub(crate) struct ServerArgs {
-    /// Configuration file; each key can also come from a variable TIDELOG_…
+    /// Configuration file; every key can also be set with a TIDELOG_* environment variable
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Check the configuration and end
+    /// Validate the configuration and exit
     #[arg(long)]
     check: bool,
-    /// Print the effective configuration and end
+    /// Print the effective configuration and exit
     #[arg(long)]
     print_config: bool,
-    /// Form of the log on stderr
-    #[arg(long, value_name = "FORM")]
+    /// Format of the log on stderr
+    #[arg(long, value_name = "FORMAT")]
     log_format: Option<LogForm>,
-    /// Filter of the log: info, or info,tidelog_raft=debug
+    /// Log filter, such as info or info,tidelog_raft=debug
     #[arg(long, value_name = "FILTER")]
     log_level: Option<String>,
-    /// Worker threads; 2 on machines of up to 4 cores, else half the cores
+    /// Number of worker threads; the default is 2 with up to 4 cores, and half the cores otherwise
     #[arg(long, value_name = "N")]
     worker_threads: Option<usize>,
-    /// How long a stop may take; leadership is handed over first
+    /// Time limit for a graceful shutdown, which first transfers partition leadership
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "10s")]
     stop_timeout: Duration,
-    /// End when stdin closes
+    /// Exit when stdin closes
     #[arg(long, hide = true)]
     exit_with_parent: bool,
 }
@@ -48,19 +48,19 @@ pub(crate) struct ServerArgs {
 /// How log lines are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogForm {
-    /// For people
+    /// Human-readable text
     Text,
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
 }
 
-/// How long a process waits for what it is still doing once the broker has stopped.
+/// How long the process waits for blocking tasks after the broker has stopped.
 const LAST_WRITES: Duration = Duration::from_secs(2);
 
 /// macOS reports no hard limit on open files, but may refuse a soft limit above `OPEN_MAX`.
 const MACOS_OPEN_MAX: u64 = 10_240;
 
-/// Runs a broker, or only looks at its configuration.
+/// Runs a broker, or only validates or prints its configuration.
 pub(crate) fn run(args: &ServerArgs) -> Result<ExitCode, Failure> {
     let config = args.load()?;
     if !args.starts_broker() {
@@ -82,13 +82,13 @@ pub(crate) fn run(args: &ServerArgs) -> Result<ExitCode, Failure> {
     allow_open_files();
     let runtime = runtime::server(args.worker_threads)?;
     let ended = runtime.block_on(serve(config, filter, args.stop_timeout));
-    // What is being written gets its time; whoever looks a name up that nobody answers for may take for ever.
+    // Let pending disk writes finish, but don't wait for a DNS lookup that may hang forever.
     runtime.shutdown_timeout(LAST_WRITES);
     ended
 }
 
-/// Lets this process open as many files as it may at all: what it is allowed at first is often 1,024, for the sake of
-/// programs that this one is none of.
+/// Raises the soft limit on open files to the hard limit. The soft limit is often only 1,024, for
+/// programs that use `select()`.
 fn allow_open_files() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
@@ -97,7 +97,7 @@ fn allow_open_files() {
         _ => Err(err),
     });
     if let Err(err) = raised {
-        warn!(%err, "the limit of open files stays as it is");
+        warn!(%err, "cannot raise the open file limit");
     }
 }
 
@@ -107,7 +107,7 @@ impl ServerArgs {
         !self.check && !self.print_config
     }
 
-    /// The configuration of the file, the environment and the flags, the later ones first.
+    /// Loads the configuration. Flags override the environment, which overrides the file.
     fn load(&self) -> Result<Config, Failure> {
         let mut config = load(self.config.as_deref())
             .map_err(|error| self.with_hint(Failure::usage(chain(&error))))?;
@@ -123,15 +123,16 @@ impl ServerArgs {
         match self.config {
             Some(_) => failure,
             None => failure.next_step(
-                "name a configuration file with -c FILE, or set the key's variable: docs/config.md",
+                "pass a configuration file with -c FILE, or set the key's environment variable \
+                 (see docs/config.md)",
             ),
         }
     }
 }
 
-/// The configuration of the file and of this process's environment.
+/// Loads the configuration from `file` and this process's environment.
 pub(crate) fn load(file: Option<&Path>) -> Result<Config, ConfigError> {
-    // A variable that is not UTF-8 is not ours: our keys and values are ASCII.
+    // Skip variables that are not UTF-8: Tidelog's keys and values are ASCII.
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     Config::load(file, variables)
@@ -144,10 +145,10 @@ async fn serve(
 ) -> Result<ExitCode, Failure> {
     let mut interrupt = Interrupt::listen()?;
     let mut environment = Environment::system(&config)
-        .map_err(|error| Failure::because("the broker's threads do not start", &error))?;
+        .map_err(|error| Failure::because("cannot start the broker's threads", &error))?;
     environment.log_filter = Some(filter);
     environment.software = tidelog_broker::software(COMMIT);
-    // A broker without an id waits here for one.
+    // A broker without a configured ID blocks here until the cluster assigns one.
     let broker = tokio::select! {
         biased;
         () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
@@ -158,10 +159,10 @@ async fn serve(
         () = interrupt.asked() => {}
         ended = broker.wait() => {
             let failure = match ended {
-                Ok(()) => Failure::new("the broker ended by itself"),
-                Err(error) => Failure::because("the broker gave up", &error),
+                Ok(()) => Failure::new("the broker stopped unexpectedly"),
+                Err(error) => Failure::because("the broker failed", &error),
             };
-            error!(err = %failure, "broker ended");
+            error!(err = %failure, "broker terminated");
             return Err(failure);
         }
     }
@@ -170,11 +171,11 @@ async fn serve(
 }
 
 fn not_started(error: &StartError) -> Failure {
-    let failure = Failure::because("the broker does not start", error);
+    let failure = Failure::because("cannot start the broker", error);
     match error {
-        StartError::Bind { .. } => {
-            failure.next_step("stop what listens there, or change the listener's bind address")
-        }
+        StartError::Bind { .. } => failure.next_step(
+            "stop the process that uses the address, or change the listener's bind address",
+        ),
         StartError::Locked(_) => failure.next_step("stop that process, or choose another data_dir"),
         StartError::DataDir { .. } => {
             failure.next_step("make it writable, or choose another data_dir")

@@ -1,4 +1,4 @@
-//! `tidelog tail`: the last records of a topic, then new ones as they come.
+//! `tidelog tail`: prints the last records of a topic, then follows new ones.
 
 mod newest;
 
@@ -18,7 +18,7 @@ use crate::record::Consumed;
 use crate::runtime::block_on;
 use crate::topic::partition_count;
 
-/// The most records that can be asked for: they are kept in memory until the last is read.
+/// The maximum for `-n`. The records are kept in memory until all partitions have been read.
 const NUMBER_MAX: u64 = 10_000;
 
 /// Arguments of `tidelog tail`.
@@ -26,7 +26,7 @@ const NUMBER_MAX: u64 = 10_000;
 pub(crate) struct TailArgs {
     /// Name of the topic
     topic: TopicName,
-    /// How many of the last records to print first, over all partitions, by their times
+    /// Number of existing records to print first: the newest by timestamp across all partitions
     #[arg(
         short = 'n',
         long = "number",
@@ -35,12 +35,12 @@ pub(crate) struct TailArgs {
         value_parser = clap::value_parser!(u64).range(..=NUMBER_MAX)
     )]
     number: u64,
-    /// How records are printed.
+    /// The output format of records.
     #[command(flatten)]
     shown: Shown,
 }
 
-/// Prints the end of a topic and stays there.
+/// Prints the last records of a topic and follows it.
 pub(crate) fn run(globals: &Globals, args: TailArgs) -> Result<ExitCode, Failure> {
     block_on(tail(globals, &args))
 }
@@ -65,7 +65,8 @@ async fn tail(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
             () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
             read = read(&client, partition, range.start, range.end) => read?,
         };
-        // What is not among the newest of some partitions is not among those of all.
+        // Merge after each partition to bound memory: a record dropped here cannot be among the
+        // newest overall.
         last = newest::newest(vec![last, read], number);
     }
     let mut sink = Sink::stdout(&args.shown, globals.output().is_json(), globals.zone());
@@ -82,7 +83,7 @@ async fn tail(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
     pour(follow, sink, None, false, &mut interrupt).await
 }
 
-/// The records of a partition between two offsets.
+/// Reads the records of a partition in `start..end`.
 async fn read(
     client: &Client,
     partition: &TopicPartition,

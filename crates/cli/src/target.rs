@@ -1,4 +1,4 @@
-//! Which cluster a command talks to: flag, then environment, then context, then default.
+//! Selects the cluster for a command: by flag, then environment, then context, then the default.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -8,25 +8,25 @@ use crate::args::Globals;
 use crate::context::{Contexts, path};
 use crate::{Failure, address};
 
-/// Where a broker listens when nobody says otherwise.
+/// The client address of a broker with the default configuration.
 const DEFAULT: &str = "127.0.0.1:7071";
 const BOOTSTRAP: &str = "TIDELOG_BOOTSTRAP";
 const CONTEXT: &str = "TIDELOG_CONTEXT";
 
-/// The cluster that a command talks to.
+/// The cluster that a command connects to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// Brokers to ask first.
+    /// The bootstrap brokers.
     pub(crate) bootstrap: Vec<String>,
-    /// The id that the cluster must have, when that was said.
+    /// The expected cluster ID, if the context specifies one.
     pub(crate) cluster: Option<String>,
-    /// The context that said so, if one did.
+    /// The name of the context, if one was used.
     pub(crate) context: Option<String>,
-    /// What decided.
+    /// What selected this cluster.
     pub(crate) because: Because,
 }
 
-/// What decided which cluster it is.
+/// The setting that selected the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Because {
     /// `-b`.
@@ -39,7 +39,7 @@ pub(crate) enum Because {
     ContextVariable,
     /// `context use`.
     Current,
-    /// Nobody.
+    /// Nothing was set.
     Default,
 }
 
@@ -77,7 +77,7 @@ impl Target {
         }
     }
 
-    /// The cluster that the command line and the environment of this process mean.
+    /// Selects the cluster from the command line and this process's environment.
     pub(crate) fn find(globals: &Globals) -> Result<Self, Failure> {
         Self::choose(globals, |name| std::env::var_os(name))
     }
@@ -104,7 +104,8 @@ impl Target {
         if let Some(name) = text(&variable, CONTEXT)? {
             return Self::named(file, name.trim(), Because::ContextVariable);
         }
-        // The file is read only when it can matter: a broken one must not stop who names a broker.
+        // Read the contexts file last, so that a broken file does not affect users who pass
+        // brokers.
         let contexts = file.as_deref().map(Contexts::read).transpose()?.unwrap_or_default();
         match contexts.current.clone() {
             Some(name) => Self::of(&contexts, &name, Because::Current),
@@ -128,7 +129,7 @@ impl Target {
     }
 }
 
-/// A variable; one that is empty is not set.
+/// Reads an environment variable, treating an empty one as unset.
 fn text(
     variable: impl Fn(&str) -> Option<OsString>,
     name: &str,
@@ -191,6 +192,6 @@ mod tests {
         globals.context = Some("nowhere".to_owned());
         let variable = |name: &str| (name == "TIDELOG_CONFIG").then(|| file.clone().into());
         let error = Target::choose(&globals, variable).unwrap_err().to_string();
-        assert_eq!(error, "there is no context nowhere; there are away, home");
+        assert_eq!(error, "context nowhere does not exist; available contexts: away, home");
     }
 }

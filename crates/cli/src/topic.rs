@@ -1,5 +1,5 @@
-//! `tidelog topic`: creates, lists, describes, configures and deletes topics; backups are in their own
-//! room.
+//! `tidelog topic`: creates, lists, describes, configures and deletes topics. Export and import are
+//! in the `backup` module.
 
 mod add_partitions;
 mod args;
@@ -29,7 +29,7 @@ use crate::args::Globals;
 use crate::runtime::block_on;
 use crate::{Failure, backup};
 
-/// Runs one of the commands.
+/// Runs a `topic` subcommand.
 pub(crate) fn run(globals: &Globals, command: TopicCommand) -> Result<ExitCode, Failure> {
     block_on(async {
         match command {

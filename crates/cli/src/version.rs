@@ -1,4 +1,4 @@
-//! `tidelog version`: what this binary is, and what it reads and writes.
+//! `tidelog version`: prints the build's version, feature levels and file format versions.
 
 use std::io;
 use std::process::ExitCode;
@@ -35,7 +35,7 @@ struct Levels {
     max: u32,
 }
 
-/// The newest version of a format that is read and written; older ones are read.
+/// The newest version of a format that this build reads and writes. It also reads older ones.
 #[derive(Debug, Serialize)]
 struct FormatView {
     name: &'static str,
@@ -48,7 +48,7 @@ pub(crate) fn run(globals: &Globals) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The same in JSON.
+/// Returns the output of `tidelog version -o json`.
 pub(crate) fn json() -> io::Result<Vec<u8>> {
     json_item(KIND, &Version::of_this_build())
 }

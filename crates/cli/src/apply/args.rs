@@ -1,4 +1,4 @@
-//! The words of `tidelog apply` and `tidelog diff`.
+//! Arguments of `tidelog apply` and `tidelog diff`.
 
 use clap::Args;
 
@@ -6,10 +6,10 @@ use clap::Args;
 #[derive(Args, Debug)]
 #[command(after_help = FILE_HELP)]
 pub(crate) struct ApplyArgs {
-    /// File that declares topics; - is stdin
+    /// TOML file that declares the topics, or - for stdin
     #[arg(short, long, value_name = "FILE")]
     pub(super) file: String,
-    /// Ask the cluster whether it takes the changes, show them, and make none
+    /// Validate and show the changes without applying them
     #[arg(long)]
     pub(super) dry_run: bool,
 }
@@ -18,13 +18,13 @@ pub(crate) struct ApplyArgs {
 #[derive(Args, Debug)]
 #[command(after_help = FILE_HELP)]
 pub(crate) struct DiffArgs {
-    /// File that declares topics; - is stdin
+    /// TOML file that declares the topics, or - for stdin
     #[arg(short, long, value_name = "FILE")]
     pub(super) file: String,
 }
 
 const FILE_HELP: &str = "\
-The file, in TOML; all but the name may be left out:
+The file is TOML. Only the name is required:
 
   [[topic]]
   name = \"orders\"
@@ -32,6 +32,7 @@ The file, in TOML; all but the name may be left out:
   replication_factor = 3
   configs = { \"retention.ms\" = \"7d\" }
 
-Topics that the file does not name are left alone and not reported. A number that is left out is not \
-compared; a config that is left out is reset to its default: apply warns, and on a terminal asks. \
-No topic is ever deleted, and no partition. diff ends with 0 when nothing differs and with 4 when something does.";
+Topics that are not in the file are ignored. An omitted partition count or replication factor is \
+not compared. An omitted config is reset to its default: apply warns about this, and asks for \
+confirmation on a terminal. Topics and partitions are never deleted. diff exits with 0 if there \
+are no differences and with 4 if there are.";

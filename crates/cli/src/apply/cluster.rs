@@ -1,4 +1,4 @@
-//! What the cluster has, whether it takes changes, and the changes.
+//! The admin requests of `apply`: describe the topics, validate the changes, and apply them.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use super::reset::Inherited;
 use crate::Failure;
 use crate::outcomes::Outcomes;
 
-/// The most topics of one call; brokers refuse more.
+/// Brokers reject a request that names more topics than this.
 const CALL_TOPICS_MAX: usize = 100;
 
-/// Looks up what is there of the declared topics, in their order.
+/// Pairs each declared topic with its current state in the cluster, in file order.
 pub(super) async fn pairs(client: &Client, declared: Vec<Declared>) -> Result<Vec<Pair>, Failure> {
     // Older brokers cannot report the defaults. They only improve messages, so go on without them.
     let defaults = client.admin().topic_defaults().await.unwrap_or_default();
@@ -34,7 +34,7 @@ pub(super) async fn pairs(client: &Client, declared: Vec<Declared>) -> Result<Ve
     Ok(declared.into_iter().map(pair).collect())
 }
 
-/// Asks the cluster whether it takes all changes, and makes none.
+/// Asks the cluster to validate all changes without applying them.
 pub(super) async fn check(client: &Client, pairs: &[Pair]) -> Result<(), Failure> {
     let admin = client.admin();
     let mut refused = Vec::new();
@@ -60,7 +60,7 @@ pub(super) async fn check(client: &Client, pairs: &[Pair]) -> Result<(), Failure
     refused.into_iter().reduce(Failure::and).map_or(Ok(()), Err)
 }
 
-/// Makes all changes; what fails does not stop the others.
+/// Applies all changes. A failed change does not stop the others.
 pub(super) async fn change(
     client: &Client,
     pairs: &[Pair],
@@ -89,7 +89,7 @@ pub(super) async fn change(
     Ok((changes.differences, changes.outcomes))
 }
 
-/// What became of the changes.
+/// The results of the changes applied so far.
 #[derive(Default)]
 struct Changes {
     differences: Vec<Difference>,
@@ -133,7 +133,7 @@ impl Found {
         let own = facts.configs.into_iter().filter(|config| config.source == ConfigSource::Topic);
         Self {
             replication_factor,
-            // Fits: a broker counts them in 32 bits.
+            // The cast is lossless: partition numbers are 32 bits.
             partitions: facts.partitions.len() as u32,
             configs: own.map(|config| (config.name, config.value)).collect(),
             inherited: defaults

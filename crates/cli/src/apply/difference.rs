@@ -1,4 +1,4 @@
-//! What differs between a topic of the file and the cluster, and what can be done about it.
+//! Compares a declared topic with the cluster's, and finds the changes that `apply` cannot make.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,42 +9,39 @@ use super::reset::{Inherited, Reset};
 use crate::topic::or_dash;
 use crate::{Column, Failure};
 
-/// A topic as the cluster has it.
+/// A topic's current state in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found {
-    /// How many partitions.
     pub(super) partitions: u32,
-    /// How many replicas of each.
     pub(super) replication_factor: u32,
-    /// The configs that were set for this topic.
+    /// The configs that the topic overrides.
     pub(super) configs: BTreeMap<String, String>,
     /// The value of each config if the topic doesn't set it.
     pub(super) inherited: BTreeMap<String, Inherited>,
 }
 
-/// A topic of the file beside that of the cluster, if it is there.
+/// A topic as declared in the file, and its current state in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pair {
-    /// What is wanted.
     pub(super) declared: Declared,
-    /// What is there.
+    /// `None` if the topic does not exist.
     pub(super) found: Option<Found>,
 }
 
-/// One thing that differs.
+/// One setting that differs between the file and the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Difference {
     topic: String,
-    /// `topic` when it is not there, `partitions`, `replication_factor`, or the name of a config.
+    /// `topic` if the topic is missing, `partitions`, `replication_factor`, or a config name.
     setting: String,
-    /// What the cluster has; absent when nothing is set.
+    /// The cluster's value, or `None` if it is not set.
     cluster: Option<String>,
-    /// What the file wants; absent when a config is to be taken away.
+    /// The file's value, or `None` if the config is to be reset.
     file: Option<String>,
     /// The value that takes effect when the file omits the config.
     #[serde(skip_serializing_if = "Option::is_none")]
     effective: Option<Inherited>,
-    /// Whether it was made so; not with `diff`.
+    /// Whether the change was applied. `diff` omits this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     applied: Option<bool>,
 }
@@ -57,7 +54,7 @@ pub(super) const COLUMNS: &[Column] = &[
 ];
 
 impl Pair {
-    /// Everything that differs.
+    /// Returns all settings that differ.
     pub(super) fn differences(&self) -> Vec<Difference> {
         let mut all = self.creation();
         if self.found.is_some() {
@@ -72,7 +69,7 @@ impl Pair {
         all
     }
 
-    /// What the creation of the topic would make so; nothing when it is there.
+    /// Returns the settings that creating the topic would apply, or nothing if the topic exists.
     pub(super) fn creation(&self) -> Vec<Difference> {
         if self.found.is_some() {
             return Vec::new();
@@ -88,7 +85,7 @@ impl Pair {
         all
     }
 
-    /// How many partitions there are and should be, when some are missing.
+    /// Returns the current and the declared partition count, if partitions must be added.
     pub(super) fn more_partitions(&self) -> Option<(u32, u32)> {
         self.partitions().filter(|(there, wanted)| wanted > there)
     }
@@ -106,7 +103,7 @@ impl Pair {
         self.declared.replication_factor.map(|wanted| (there, wanted)).filter(|(a, b)| a != b)
     }
 
-    /// The configs to set, and with `None` those to take away.
+    /// Returns the configs to set, and with `None` those to reset.
     pub(super) fn config_changes(&self) -> Vec<(String, Option<String>)> {
         let there = self.found.as_ref().map(|found| found.configs.clone()).unwrap_or_default();
         let wanted = &self.declared.configs;
@@ -118,7 +115,7 @@ impl Pair {
             .collect()
     }
 
-    /// The differences that the change of configs would remove.
+    /// Returns the configs that differ.
     pub(super) fn of_configs(&self) -> Vec<Difference> {
         let there = |key: &str| self.found.as_ref().and_then(|found| found.configs.get(key));
         let one = |(key, wanted): (String, Option<String>)| {
@@ -141,7 +138,7 @@ impl Pair {
         self.found.as_ref()?.inherited.get(key)
     }
 
-    /// The difference that more partitions would remove.
+    /// Describes a difference in the partition count.
     pub(super) fn of_partitions(&self, from: u32, to: u32) -> Difference {
         self.difference("partitions", Some(from), Some(to))
     }
@@ -169,14 +166,15 @@ impl Pair {
         };
         let fewer = self.fewer_partitions().map(|(there, wanted)| {
             at(format!(
-                "has {there} partitions, none is ever taken away, and the file wants {wanted}"
+                "has {there} partitions, but the file says {wanted}, and partitions cannot be \
+                 removed"
             ))
-            .next_step(format!("nothing was changed: write partitions = {there}, or leave it out"))
+            .next_step(format!("nothing was changed: set partitions = {there}, or omit it"))
         });
         let other = self.other_replication_factor().map(|(there, wanted)| {
             at(format!("has {there} replicas of each partition, but the file says {wanted}"))
                 .next_step(format!(
-                    "nothing was changed: write replication_factor = {there}, or first run: \
+                    "nothing was changed: set replication_factor = {there}, or first run: \
                      tidelog topic set-replication-factor {} {wanted}",
                     self.declared.name
                 ))
@@ -186,13 +184,13 @@ impl Pair {
 }
 
 impl Difference {
-    /// The same, made so or not.
+    /// Records whether the change was applied.
     pub(super) fn applied(mut self, applied: bool) -> Self {
         self.applied = Some(applied);
         self
     }
 
-    /// The cells of its line.
+    /// Returns the table row.
     pub(super) fn cells(&self) -> Vec<String> {
         let Self { topic, setting, cluster, file, effective, .. } = self;
         let file = file.clone().or_else(|| effective.as_ref().map(ToString::to_string));
@@ -239,7 +237,7 @@ pub(super) mod tests {
         let new = pair("partitions = 2\nconfigs = { x = 1 }", None);
         assert_eq!(rows(&new), ["topic absent present", "partitions - 2", "x - 1"]);
         assert_eq!(new.refusal().map(|failure| failure.to_string()), None);
-        assert_eq!(new.more_partitions(), None, "they come with the topic");
+        assert_eq!(new.more_partitions(), None, "the partitions are created with the topic");
     }
 
     #[test]

@@ -1,11 +1,11 @@
-//! The file that declares topics.
+//! Parses the TOML file that declares topics.
 //!
 //! ```toml
 //! [[topic]]
-//! name = "orders"                     # the only field that must be there
-//! partitions = 6                      # left out: not compared; a new topic gets the cluster's default
-//! replication_factor = 3              # the same
-//! configs = { "retention.ms" = 1000 } # all of the topic's own; left out: it has none
+//! name = "orders"                     # the only required field
+//! partitions = 6                      # if omitted: not compared, or the default if new
+//! replication_factor = 3              # likewise
+//! configs = { "retention.ms" = 1000 } # all overrides; omitted configs are reset
 //! ```
 
 use std::collections::BTreeMap;
@@ -19,20 +19,17 @@ use toml::{Spanned, Value};
 use super::configs::flatten;
 use crate::{Failure, chain};
 
-/// The name that stands for stdin.
+/// The file name that means stdin.
 const STDIN: &str = "-";
-/// A topic as the file wants it.
+/// A topic as declared in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Declared {
-    /// Its name.
     pub(super) name: TopicName,
-    /// Where that stands.
+    /// The line of the topic's name, for error messages.
     pub(super) place: Place,
-    /// How many partitions, if the file says so.
     pub(super) partitions: Option<u32>,
-    /// How many replicas of each, if the file says so.
     pub(super) replication_factor: Option<u32>,
-    /// All configs of its own. Values are normalized, so that they can be compared.
+    /// The topic's config overrides. Values are normalized so that they can be compared.
     pub(super) configs: BTreeMap<String, String>,
 }
 
@@ -66,15 +63,15 @@ struct ParsedTopic {
     configs: BTreeMap<String, Spanned<Value>>,
 }
 
-/// Reads the topics that the file named `name`, or stdin, declares.
+/// Reads the topics declared in the file `name`, or on stdin.
 ///
 /// # Errors
-/// When it cannot be read, or is wrong; the failure names the line.
+/// If the file is unreadable or invalid. The error names the line.
 pub(super) fn read(name: &str) -> Result<Vec<Declared>, Failure> {
     let shown = if name == STDIN { "stdin" } else { name };
     let text = text(name).map_err(|error| {
-        Failure::usage(format!("read {shown}: {}", chain(&error)))
-            .next_step("see what stands in such a file: tidelog apply --help")
+        Failure::usage(format!("cannot read {shown}: {}", chain(&error)))
+            .next_step("see the file format: tidelog apply --help")
     })?;
     parse(shown, &text)
 }
@@ -91,7 +88,7 @@ pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Declared>, Failure> {
     let parsed: Parsed = toml::from_str(text).map_err(|error| source.invalid_toml(&error))?;
     if parsed.topic.is_empty() {
         return Err(Failure::usage(format!("{file} declares no topic"))
-            .next_step("see what stands in such a file: tidelog apply --help"));
+            .next_step("see the file format: tidelog apply --help"));
     }
     let mut lines = BTreeMap::<TopicName, usize>::new();
     let mut all = Vec::with_capacity(parsed.topic.len());
@@ -99,7 +96,7 @@ pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Declared>, Failure> {
         let at = topic.name.span().start;
         let declared = source.declared(topic)?;
         if let Some(first) = lines.insert(declared.name.clone(), declared.place.line) {
-            let problem = format!("topic {} stands on line {first} already", declared.name);
+            let problem = format!("topic {} is already declared on line {first}", declared.name);
             return Err(source.wrong(at, &problem));
         }
         all.push(declared);
@@ -107,7 +104,7 @@ pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Declared>, Failure> {
     Ok(all)
 }
 
-/// What is parsed, to say where something is wrong.
+/// The file's name and text, used to add line numbers to errors.
 struct Source<'a> {
     file: &'a str,
     text: &'a str,
@@ -126,7 +123,7 @@ impl Source<'_> {
     fn invalid_toml(&self, error: &toml::de::Error) -> Failure {
         let at = error.span().map_or(0, |span| span.start);
         let failure = self.wrong(at, &error.message().trim().replace('\n', ", "));
-        // Text copied from a web page often has these, and they look like ordinary spaces.
+        // Text copied from a web page often has non-breaking spaces, which look like ordinary ones.
         match self.text.lines().nth(self.place(at).line - 1) {
             Some(line) if line.contains('\u{a0}') => {
                 failure.next_step("replace the non-breaking spaces (U+00A0) on that line")
@@ -157,7 +154,7 @@ impl Source<'_> {
             _ => None,
         };
         let problem = match number {
-            Some(0) => format!("topic {topic}: {what} is 0"),
+            Some(0) => format!("topic {topic}: {what} must be at least 1"),
             Some(number) => return Ok(number),
             None => {
                 format!("invalid value for {what} of topic {topic}: expected a positive integer")
@@ -198,7 +195,8 @@ mod tests {
         let text = "[[topic]]\nname = \"orders\"\npartitions = 6\nreplication_factor = '3'\n\
                     configs = { \"retention.ms\" = 86_400_000, \"retention.bytes\" = \"007\", \
                     \"segment.bytes\" = \"64MiB\" }\n\n\
-                    [[topic]]\nname = \"bills\"\n[topic.configs]\n\"cleanup.policy\" = \"delete,compact\"\n";
+                    [[topic]]\nname = \"bills\"\n[topic.configs]\n\"cleanup.policy\" \
+                    = \"delete,compact\"\n";
         let topics = parse("topics.toml", text).unwrap();
         let [orders, bills] = &topics[..] else { panic!("{topics:?}") };
         assert_eq!((orders.partitions, orders.replication_factor), (Some(6), Some(3)));
@@ -239,7 +237,10 @@ mod tests {
             ("[[topic]]\npartitions = 1\n", "f line 1: missing field `name`"),
             ("[[topic]]\nname = \"a\"\nreplicas = 3\n", "f line 3: unknown field `replicas`"),
             ("[[topic]]\nname = \"a/b\"\n", "f line 2: "),
-            ("[[topic]]\nname = \"a\"\npartitions = 0\n", "f line 3: topic a: partitions is 0"),
+            (
+                "[[topic]]\nname = \"a\"\npartitions = 0\n",
+                "f line 3: topic a: partitions must be at least 1",
+            ),
             ("[[topic]]\nname = \"a\"\npartitions = -1\n", "f line 3: invalid value"),
             (
                 "[[topic]]\nname = \"a\"\nconfigs = { x = [] }\n",
@@ -247,7 +248,7 @@ mod tests {
             ),
             (
                 "[[topic]]\nname = \"a\"\n[[topic]]\nname = \"a\"\n",
-                "f line 4: topic a stands on line 2",
+                "f line 4: topic a is already declared on line 2",
             ),
             ("[[topic]]\nname = \"a\n", "f line 2: "),
             ("[[topic]]\nname =\u{a0}'a'", "non-breaking spaces"),

@@ -12,7 +12,7 @@ use crate::connect::connect;
 use crate::topic::{TopicView, describe};
 use crate::{Column, Failure, Page};
 
-/// A broker and what it carries.
+/// A broker with its replica and leader counts.
 #[derive(Debug, Serialize)]
 pub(crate) struct BrokerView {
     broker: u32,
@@ -36,7 +36,7 @@ struct LevelsView {
     max: u32,
 }
 
-/// Where a broker is reached on one listener.
+/// A broker's address on one listener.
 #[derive(Debug, Serialize)]
 struct AddressView {
     listener: String,
@@ -66,7 +66,7 @@ pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks for them.
+/// Describes all brokers.
 pub(crate) async fn look(client: &Client) -> Result<Vec<BrokerView>, Failure> {
     let cluster = client.admin().cluster().await?;
     let mut all: Vec<TopicView> = Vec::new();

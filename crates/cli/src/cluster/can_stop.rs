@@ -1,4 +1,4 @@
-//! `tidelog cluster can-stop`: is a broker needed at this moment?
+//! `tidelog cluster can-stop`: checks whether a broker can be stopped safely right now.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,28 +14,28 @@ use crate::connect::connect;
 use crate::moment::parse_duration;
 use crate::{Column, Exit, Failure, Page};
 
-/// Between two questions.
+/// How often `--wait` repeats the check.
 const PAUSE: Duration = Duration::from_millis(500);
 const KIND: &str = "cluster.can-stop";
-/// What the metadata group is called.
+/// The name shown for the metadata Raft group.
 const METADATA: &str = "(metadata)";
 
-const COLUMNS: &[Column] = &[Column::text("PARTITION"), Column::text("NEEDED BECAUSE")];
+const COLUMNS: &[Column] = &[Column::text("PARTITION"), Column::text("REASON")];
 
 /// Arguments of `cluster can-stop`.
 #[derive(Args, Debug)]
 pub(crate) struct CanStopArgs {
-    /// Id of the broker that is to stop
-    // The variable is the broker's own configuration key: a hook that runs beside the broker, in a
-    // container without a shell, asks for itself.
+    /// ID of the broker to stop
+    // The broker reads its ID from the same variable, so a pre-stop hook in the broker's container
+    // needs no shell to pass the ID.
     #[arg(value_name = "ID", env = "TIDELOG_BROKER_ID")]
     broker: u32,
-    /// Ask again for so long, until the answer is yes
+    /// Keep checking for up to this long, until the broker can be stopped
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
 }
 
-/// The answer.
+/// The result of the check.
 #[derive(Debug, Serialize)]
 struct Answer {
     broker: u32,
@@ -79,7 +79,8 @@ async fn ask(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure> 
     let deadline = Instant::now() + args.wait.unwrap_or_default();
     let client = loop {
         match connect(globals).await {
-            // Whoever is asked may just be busy, and whoever asks be about to stop it.
+            // With `--wait`, retry: the broker may only be busy, and a pre-stop hook that fails
+            // early would let it be stopped unchecked.
             Err(_) if args.wait.is_some() && Instant::now() + PAUSE < deadline => {
                 sleep(PAUSE).await;
             }
@@ -95,7 +96,7 @@ async fn ask(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure> 
             Ok(told) if told.can_stop || is_over => return Ok(told),
             Err(error) if is_over || !error.is_retriable() => return Err(error.into()),
             Ok(told) => {
-                // Whoever waits sees for what, and whether it can come at all.
+                // Print the reason whenever it changes, so the user can tell if waiting will help.
                 let now = told.risks.first().map_or(told.summary, said);
                 if now != reason {
                     eprintln!("waiting: {now}");

@@ -1,4 +1,4 @@
-//! `tidelog cluster drain`: has a broker emptied, and shows how far it is.
+//! `tidelog cluster drain`: moves all replicas off a broker and shows the progress.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,33 +17,33 @@ use crate::output::plural;
 use crate::progress::Teller;
 use crate::{Exit, Failure, Page};
 
-/// Between two looks at how far it is.
+/// How often to poll the drain's progress.
 const PAUSE: Duration = Duration::from_millis(300);
 const KIND: &str = "cluster.drain";
 
 /// Arguments of `cluster drain`.
 #[derive(Args, Debug)]
 pub(crate) struct DrainArgs {
-    /// Id of the broker
+    /// ID of the broker
     #[arg(value_name = "ID")]
     broker: u32,
-    /// Drain it no more: what it has it keeps, and it may be given replicas again
+    /// Cancel the drain: the broker keeps its remaining replicas and can receive new ones
     #[arg(long, conflicts_with_all = ["wait", "detach"])]
     cancel: bool,
-    /// Wait for so long at most until nothing is left, and not as long as it takes
+    /// Wait at most this long for the drain to finish; the default is no limit
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
-    /// Do not wait: the cluster goes on by itself
+    /// Return immediately while the drain continues in the background
     #[arg(long, conflicts_with = "wait")]
     detach: bool,
 }
 
-/// How far it is.
+/// The drain's status.
 #[derive(Debug, Serialize)]
 struct Drained {
     broker: u32,
     draining: bool,
-    /// Partitions that have a replica there.
+    /// The number of replicas still on the broker.
     replicas: u32,
     drained: bool,
 }
@@ -56,7 +56,7 @@ pub(super) async fn run(globals: &Globals, args: &DrainArgs) -> Result<ExitCode,
         let replicas = admin.cancel_drain(broker).await?;
         let told = Drained { broker: id, draining: false, replicas, drained: false };
         let there = plural(replicas.into(), "partition");
-        let sentence = format!("broker {id} is drained no more; {there} on it");
+        let sentence = format!("cancelled the drain of broker {id}, which still hosts {there}");
         globals.output().item(KIND, &told, |_| Page::new().sentence(sentence))?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -69,26 +69,27 @@ pub(super) async fn run(globals: &Globals, args: &DrainArgs) -> Result<ExitCode,
     let page = match drained {
         true => Page::new()
             .verdict(true, format!("broker {id} is drained"))
-            .sentence(format!("take it out of the cluster: tidelog cluster remove {id}")),
+            .sentence(format!("remove it from the cluster: tidelog cluster remove {id}")),
         false => Page::new()
             .sentence(format!(
-                "broker {id} is being drained of {}",
+                "broker {id} is draining: {} left",
                 plural(replicas.into(), "partition")
             ))
-            .sentence("see how far: tidelog cluster brokers"),
+            .sentence("follow the progress: tidelog cluster brokers"),
     };
     globals.output().item(KIND, &told, |_| page)?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Waits until the broker holds nothing, and gives what it still holds: nothing.
+/// Waits until the broker has no replicas left, and then returns 0.
 async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Failure> {
     let id = args.broker;
     let mut interrupt = Interrupt::listen()?;
     let deadline = args.wait.map(|wait| Instant::now() + wait);
     let mut step = Teller::new().step("draining", replicas.into());
     let mut left = replicas;
-    // A broker that is asked may lag behind: it does not know of the drain yet.
+    // The responding broker may have stale metadata, so only treat a missing drain as cancelled
+    // after seeing it once.
     let mut was_seen = false;
     loop {
         match admin.cluster().await {
@@ -96,7 +97,7 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
                 let known = cluster.brokers.iter().find(|known| known.id == BrokerId(id));
                 let draining = known.filter(|known| known.draining);
                 if was_seen && draining.is_none() {
-                    return Err(Failure::new(format!("broker {id} is being drained no more")));
+                    return Err(Failure::new(format!("the drain of broker {id} was cancelled")));
                 }
                 if let Some(draining) = draining {
                     was_seen = true;
@@ -113,7 +114,7 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
         }
         let rest = format!("{} left on broker {id}", plural(left.into(), "partition"));
         if deadline.is_some_and(|deadline| Instant::now() + PAUSE >= deadline) {
-            return Err(goes_on(Failure::new(rest), id));
+            return Err(goes_on(Failure::new(format!("timed out with {rest}")), id));
         }
         tokio::select! {
             biased;
@@ -127,6 +128,7 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
 
 fn goes_on(failure: Failure, id: u32) -> Failure {
     failure.exit(Exit::Failed).next_step(format!(
-        "the cluster goes on; run it again to watch, or stop it: tidelog cluster drain {id} --cancel"
+        "the drain continues: run this again to wait, or cancel it: tidelog cluster drain {id} \
+         --cancel"
     ))
 }

@@ -1,4 +1,4 @@
-//! `tidelog cluster finalize-upgrade`: raises the feature level, or shows what that would switch on.
+//! `tidelog cluster finalize-upgrade`: raises the cluster's feature level.
 
 use std::process::ExitCode;
 
@@ -16,10 +16,10 @@ use crate::{Column, Failure, Page};
 /// Arguments of `cluster finalize-upgrade`.
 #[derive(Args, Debug)]
 pub(crate) struct FinalizeUpgradeArgs {
-    /// Raise it to this level, and not to the newest that all brokers support
+    /// Target feature level; the default is the highest that all brokers support
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     level: Option<u32>,
-    /// Show what would be switched on, and change nothing
+    /// Show the features that would be enabled without changing anything
     #[arg(long)]
     dry_run: bool,
 }
@@ -33,7 +33,7 @@ struct Upgrade {
     previous_level: u32,
     level: u32,
     features: Vec<FeatureView>,
-    /// The brokers that support no level above this one, where others do.
+    /// The brokers that support no higher level, although other brokers do.
     behind: Vec<u32>,
 }
 
@@ -55,14 +55,14 @@ pub(super) async fn run(
     let upgrade = Upgrade::new(args.dry_run, would, behind);
     if !args.dry_run && upgrade.is_change() {
         confirm(globals, &upgrade.consequence())?;
-        // The level that was shown, whatever has become possible meanwhile.
+        // Request the level that the user confirmed, even if a higher one is possible by now.
         admin.finalize_upgrade(Some(FeatureLevel(upgrade.level))).await?;
     }
     globals.output().item("cluster.finalize-upgrade", &upgrade, |_| upgrade.page())?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// The brokers that keep the cluster at `level`: they support no higher one, and others do.
+/// Returns the brokers that hold the cluster at `level`: they support no higher one, but others do.
 fn behind(cluster: &ClusterFacts, level: FeatureLevel) -> Vec<u32> {
     let newest = |broker: &BrokerFacts| {
         broker.software.as_ref().map_or(FeatureLevel::FIRST, |software| software.levels.max)
@@ -102,24 +102,26 @@ impl Upgrade {
             false => format!(" ({})", names.join(", ")),
         };
         format!(
-            "the feature level of the cluster goes from {from} to {to}{allows}, and there is no way \
-             back: no broker can run a version again that does not support {to}"
+            "this raises the feature level from {from} to {to}{allows} and cannot be undone: \
+             brokers can no longer run a version that does not support level {to}"
         )
     }
 
     fn page(&self) -> Page {
         let (from, to) = (self.previous_level, self.level);
         if !self.is_change() {
-            let sentence = format!("the cluster is at feature level {to}, and stays there");
+            let sentence = format!("the cluster stays at feature level {to}");
             let page = Page::new().verdict(true, sentence);
             return match self.behind.is_empty() {
                 true => page,
-                false => page
-                    .sentence(format!("brokers that support no higher one: {}", ids(&self.behind))),
+                false => page.sentence(format!(
+                    "brokers that support no higher level: {}",
+                    ids(&self.behind)
+                )),
             };
         }
-        let verb = if self.dry_run { "would go" } else { "went" };
-        let sentence = format!("the feature level of the cluster {verb} from {from} to {to}");
+        let verb = if self.dry_run { "would raise" } else { "raised" };
+        let sentence = format!("{verb} the feature level from {from} to {to}");
         let rows = self
             .features
             .iter()
@@ -127,8 +129,8 @@ impl Upgrade {
         let page = Page::new().sentence(sentence).table(FEATURES, rows);
         match self.dry_run {
             true => page.sentence(format!(
-                "there is no way back from it: no broker can run a version again that does not \
-                 support {to}"
+                "this cannot be undone: brokers could no longer run a version that does not \
+                 support level {to}"
             )),
             false => page,
         }
@@ -152,7 +154,7 @@ mod tests {
     #[test]
     fn what_is_asked_names_both_levels_their_features_and_that_there_is_no_way_back() {
         let text = upgrade(1, 3).consequence();
-        assert!(text.contains("from 1 to 3 (f2, f3), and there is no way back"), "{text}");
+        assert!(text.contains("from 1 to 3 (f2, f3) and cannot be undone"), "{text}");
         assert!(upgrade(1, 3).is_change() && !upgrade(3, 3).is_change());
     }
 }

@@ -1,4 +1,4 @@
-//! `tidelog cluster health`: is anything wrong?
+//! `tidelog cluster health`: reports dead brokers and offline or under-replicated partitions.
 
 use std::io;
 use std::process::ExitCode;
@@ -18,19 +18,19 @@ use crate::interrupt::Interrupt;
 use crate::moment::{Zone, now};
 use crate::{Exit, Failure, Output, Page};
 
-/// Between two looks.
+/// How often `--watch` polls.
 const PAUSE: Duration = Duration::from_millis(500);
 const KIND: &str = "cluster.health";
-/// How many partitions are named for people; JSON names all that the broker names.
+/// The maximum number of partitions named in text output. JSON lists all that the broker returns.
 const NAMES_MAX: usize = 10;
 
 /// Arguments of `cluster health`.
 #[derive(Args, Debug)]
 pub(crate) struct HealthArgs {
-    /// Look again and again, and print what changes, until Ctrl-C
+    /// Keep checking and print every change, until Ctrl-C
     #[arg(short, long)]
     watch: bool,
-    /// Look again and again, and end with 0 once the cluster is healthy
+    /// Keep checking, and exit with 0 once the cluster is healthy
     #[arg(long)]
     exit_when_healthy: bool,
 }
@@ -39,16 +39,16 @@ pub(crate) struct HealthArgs {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct HealthView {
     healthy: bool,
-    /// `healthy`, `degraded`, `unavailable` or, when nobody could be asked, `unreachable`.
+    /// `healthy`, `degraded`, `unavailable`, or `unreachable` if no broker responded.
     status: &'static str,
     summary: String,
     answered_by: Option<u32>,
     controller: Option<u32>,
     dead_brokers: Vec<u32>,
-    /// What becomes of the replicas of each of them.
+    /// The rebuild status of each dead broker's replicas.
     outages: Vec<Outage>,
-    /// How long a broker may be gone until its replicas are made anew; 0: for ever. `null`: nobody is
-    /// dead, or it is not known.
+    /// How long a broker may be down before its replicas are rebuilt elsewhere, or 0 if automatic
+    /// rebuilds are off. `null` if no broker is dead or the value is unknown.
     rebuild_after_ms: Option<u64>,
     low_on_space: Vec<u32>,
     clocks_off: Vec<u32>,
@@ -76,7 +76,8 @@ pub(super) async fn run(globals: &Globals, args: &HealthArgs) -> Result<ExitCode
     Ok(health.exit())
 }
 
-/// Prints the health whenever it changes. A cluster that is not there yet is only not healthy.
+/// Prints the health whenever it changes. An unreachable cluster counts as unhealthy, not as an
+/// error, so that scripts can wait for a cluster to start.
 async fn watch(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure> {
     let mut interrupt = Interrupt::listen_to_reader()?;
     let mut shown = None;
@@ -113,7 +114,7 @@ async fn look_again(globals: &Globals, client: &mut Option<Client>) -> Result<He
     Ok(health)
 }
 
-/// Asks for it.
+/// Fetches the cluster's health.
 pub(crate) async fn look(client: &Client) -> Result<HealthView, Failure> {
     Ok(client.admin().health().await?.into())
 }
@@ -155,7 +156,7 @@ impl HealthView {
         Self { status: "unreachable", summary: failure.to_string(), ..Self::default() }
     }
 
-    /// Whether the cluster is as it was; another broker may say so.
+    /// Compares two reports, ignoring elapsed time and which broker responded.
     fn tells_the_same(&self, other: &Self) -> bool {
         let at_rest = |view: &Self| Self {
             answered_by: None,
@@ -178,7 +179,7 @@ impl HealthView {
         let facts = [
             ("dead brokers", names(&self.dead_brokers)),
             ("full or hanging disks", names(&self.low_on_space)),
-            ("clocks far off", names(&self.clocks_off)),
+            ("clock skew", names(&self.clocks_off)),
             ("without leader", shortened(&self.leaderless, self.leaderless_count)),
             ("under-replicated", shortened(&self.under_replicated, self.under_replicated_count)),
         ];
@@ -202,7 +203,7 @@ impl OneWayLink {
     }
 }
 
-/// The first names, and how many more there are.
+/// Lists the first few names and counts the rest.
 fn shortened(names: &[String], count: u32) -> String {
     let shown = names.len().min(NAMES_MAX);
     let more = (count as usize).saturating_sub(shown);

@@ -10,7 +10,7 @@ use crate::connect::connect;
 use crate::topic::or_dash;
 use crate::{Failure, Page};
 
-/// The cluster in a few numbers.
+/// A summary of the cluster.
 #[derive(Debug, Serialize)]
 pub(crate) struct Info {
     cluster_id: String,
@@ -32,7 +32,7 @@ pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks for it.
+/// Fetches the summary.
 pub(crate) async fn look(client: &Client) -> Result<Info, Failure> {
     let cluster = client.admin().cluster().await?;
     let topics = client.admin().list_topics().await?;

@@ -15,16 +15,19 @@ use crate::{Column, Failure, Page};
 
 /// Arguments of `cluster log-level`.
 #[derive(Args, Debug)]
-#[command(after_help = "It holds until the broker stops; its configuration stays as it is.")]
+#[command(
+    after_help = "The filter applies until the broker restarts. The configuration file is not \
+        changed."
+)]
 pub(crate) struct LogLevelArgs {
-    /// What to log: error, warn, info, debug, trace, or a list as info,tidelog_raft=debug
+    /// Log filter: error, warn, info, debug, trace, or a list such as info,tidelog_raft=debug
     filter: String,
-    /// Only these brokers; may be repeated or have commas
+    /// Change only these brokers; repeatable or comma-separated
     #[arg(long = "broker", value_name = "ID", value_delimiter = ',')]
     brokers: Vec<u32>,
 }
 
-/// A broker that logs something else now.
+/// A broker whose log filter was changed.
 #[derive(Debug, Serialize)]
 struct Changed {
     broker: u32,
@@ -35,7 +38,7 @@ struct Changed {
 const COLUMNS: &[Column] =
     &[Column::number("BROKER"), Column::text("FILTER"), Column::text("BEFORE")];
 
-/// Changes what brokers log, one after the other.
+/// Changes the log filter of each selected broker in turn.
 pub(super) async fn run(globals: &Globals, args: &LogLevelArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let cluster = client.admin().cluster().await?;
@@ -70,7 +73,7 @@ pub(super) async fn run(globals: &Globals, args: &LogLevelArgs) -> Result<ExitCo
 
 async fn change(client: &Client, broker: &BrokerFacts, filter: &str) -> Result<String, Failure> {
     let listener = broker.listeners.iter().find(|listener| listener.name == "client");
-    let listener = listener.ok_or_else(|| Failure::new("it has no listener for clients"))?;
+    let listener = listener.ok_or_else(|| Failure::new("no client listener is registered"))?;
     let address = HostPort { host: listener.host.clone(), port: listener.port };
     Ok(client.admin().set_log_level(&address.to_string(), filter).await?)
 }

@@ -1,4 +1,4 @@
-//! What becomes of the replicas of a broker that is gone, in a line.
+//! Describes a dead broker and the rebuild of its replicas in one line.
 
 use std::time::Duration;
 
@@ -10,13 +10,14 @@ use tidelog_types::Timestamp;
 use crate::moment::Zone;
 use crate::output::plural;
 
-/// A broker that is gone.
+/// A dead broker and the status of its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Outage {
     pub(super) broker: u32,
-    /// For how long it has been missed, at least; `null`: not known.
+    /// The minimum time that the broker has been down, or `null` if unknown.
     pub(super) gone_ms: Option<u64>,
-    /// In what time its replicas are made anew, 0 for now; `null`: they are not, or it is not known.
+    /// The time until its replicas are rebuilt, or 0 if the rebuild is due. `null` if no rebuild is
+    /// scheduled or the time is unknown.
     pub(super) rebuild_in_ms: Option<u64>,
     pub(super) draining: bool,
     pub(super) replicas: u32,
@@ -26,7 +27,7 @@ pub(super) struct Outage {
     pub(super) without_quorum: u32,
 }
 
-/// What a broker would be given.
+/// The number of replicas that would be rebuilt on one broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Share {
     pub(super) broker: u32,
@@ -55,42 +56,42 @@ impl From<OutageFacts> for Outage {
 }
 
 impl Outage {
-    /// The same without what changes from one look to the next though nothing has happened.
+    /// Returns a copy without the running timers, so that elapsed time does not count as a change.
     pub(super) fn at_rest(&self) -> Self {
         let due = self.rebuild_in_ms.map(|left| u64::from(left > 0));
         Self { gone_ms: None, rebuild_in_ms: due, ..self.clone() }
     }
 
-    /// The line. `rebuild_after_ms` is 0 where nothing is made anew by itself.
+    /// Formats the status line. `rebuild_after_ms` is 0 if automatic rebuilds are off.
     pub(super) fn line(&self, rebuild_after_ms: Option<u64>, now: Timestamp, zone: Zone) -> String {
         let Some(gone) = self.gone_ms else {
             let id = self.broker;
-            return format!(
-                "broker {id} is gone; its cluster's controller does not tell for how long"
-            );
+            return format!("broker {id} is down; the controller did not report for how long");
         };
-        let mut line = format!("broker {} is gone for {} or more", self.broker, seconds(gone));
+        let mut line =
+            format!("broker {} has been down for at least {}", self.broker, seconds(gone));
         let can: u32 = self.rebuilt_on.iter().map(|share| share.replicas).sum();
         if can > 0 {
             line += &format!("; {}", self.rebuilt(can, rebuild_after_ms, now, zone));
         }
         if self.moving > 0 {
-            line += &format!("; {} being made anew", are(self.moving));
+            line += &format!("; {} being rebuilt", are(self.moving));
         }
         if self.without_place > 0 {
             line += &format!(
-                "; {} cannot be made anew: no other broker alive has room and none of the partition",
+                "; {} cannot be rebuilt: every live broker already hosts the partition or lacks \
+                 disk space",
                 plural(self.without_place.into(), "replica")
             );
         }
         if self.without_quorum > 0 {
             line += &format!(
-                "; {} cannot be made anew: the partition has no leader that could move it",
+                "; {} cannot be rebuilt: the partition has no leader",
                 plural(self.without_quorum.into(), "replica")
             );
         }
         if self.replicas + self.moving == 0 {
-            line += "; it has no replicas: tidelog cluster remove ";
+            line += "; it has no replicas and can be removed: tidelog cluster remove ";
             line += &self.broker.to_string();
         }
         line
@@ -103,19 +104,19 @@ impl Outage {
             [most @ .., last] => format!("brokers {} and {last}", most.join(", ")),
             [] => String::new(),
         };
-        let what = format!("{} of it", plural(can.into(), "replica"));
+        let what = plural(can.into(), "replica");
         match self.rebuild_in_ms {
-            Some(0) => format!("{what} {} made anew on {onto} now", be(can)),
+            Some(0) => format!("{what} {} due to be rebuilt on {onto} now", be(can)),
             Some(left) => {
                 let at = Timestamp(now.0.saturating_add(left as i64));
-                format!("{what} {} made anew on {onto} at {}", be(can), zone.show(at))
+                format!("{what} will be rebuilt on {onto} at {}", zone.show(at))
             }
             None if after_ms == Some(0) => format!(
-                "{what} would be made anew on {onto}; off: set `replicas.rebuild_after` to switch on, \
-                 or tidelog cluster drain {}",
+                "{what} would be rebuilt on {onto}, but automatic rebuilds are off: set \
+                 `replicas.rebuild_after`, or run tidelog cluster drain {}",
                 self.broker
             ),
-            None => format!("{what} would be made anew on {onto}"),
+            None => format!("{what} would be rebuilt on {onto}"),
         }
     }
 }
@@ -155,14 +156,15 @@ mod tests {
         check(
             &outage,
             Some(1_800_000),
-            "broker 2 is gone for 2m 10s or more; 3 replicas of it are made anew on brokers 4 and 5 at \
-             2023-11-14T22:41:09.000Z",
+            "broker 2 has been down for at least 2m 10s; 3 replicas will be rebuilt on brokers 4 \
+             and 5 at 2023-11-14T22:41:09.000Z",
         );
         check(
             &Outage { rebuild_in_ms: None, ..outage.clone() },
             Some(0),
-            "broker 2 is gone for 2m 10s or more; 3 replicas of it would be made anew on brokers 4 and \
-             5; off: set `replicas.rebuild_after` to switch on, or tidelog cluster drain 2",
+            "broker 2 has been down for at least 2m 10s; 3 replicas would be rebuilt on brokers 4 \
+             and 5, but automatic rebuilds are off: set `replicas.rebuild_after`, or run tidelog \
+             cluster drain 2",
         );
         check(
             &Outage {
@@ -174,21 +176,22 @@ mod tests {
                 ..outage.clone()
             },
             Some(1_000),
-            "broker 2 is gone for 2m 10s or more; 1 replica of it is made anew on broker 5 now; 2 \
-             replicas are being made anew; 1 replica cannot be made anew: no other broker alive has \
-             room and none of the partition; 2 replicas cannot be made anew: the partition has no \
-             leader that could move it",
+            "broker 2 has been down for at least 2m 10s; 1 replica is due to be rebuilt on broker \
+             5 now; 2 replicas are being rebuilt; 1 replica cannot be rebuilt: every live broker \
+             already hosts the partition or lacks disk space; 2 replicas cannot be rebuilt: the \
+             partition has no leader",
         );
         let empty = Outage { broker: 7, gone_ms: Some(900), ..Outage::default() };
         check(
             &empty,
             Some(0),
-            "broker 7 is gone for 0s or more; it has no replicas: tidelog cluster remove 7",
+            "broker 7 has been down for at least 0s; it has no replicas and can be removed: \
+             tidelog cluster remove 7",
         );
         check(
             &Outage { broker: 7, ..Outage::default() },
             None,
-            "broker 7 is gone; its cluster's controller does not tell for how long",
+            "broker 7 is down; the controller did not report for how long",
         );
     }
 

@@ -1,4 +1,4 @@
-//! `tidelog cluster rebalance`: spreads replicas over the brokers, or shows how it would.
+//! `tidelog cluster rebalance`: spreads replicas and leaders evenly across the brokers.
 
 use std::process::ExitCode;
 
@@ -16,7 +16,7 @@ use crate::{Column, Failure, Page};
 /// Arguments of `cluster rebalance`.
 #[derive(Args, Debug)]
 pub(crate) struct RebalanceArgs {
-    /// Show what would move, and move nothing
+    /// Show the planned moves without starting them
     #[arg(long)]
     dry_run: bool,
 }
@@ -25,7 +25,7 @@ pub(crate) struct RebalanceArgs {
 pub(crate) const MOVES: &[Column] = &[
     Column::text("PARTITION"),
     Column::text("REPLICAS"),
-    Column::text("THEN"),
+    Column::text("NEW-REPLICAS"),
     Column::number("BYTES"),
 ];
 
@@ -33,7 +33,7 @@ const LOADS: &[Column] = &[
     Column::number("BROKER"),
     Column::text("REPLICAS"),
     Column::text("BYTES"),
-    Column::text("SHOULD LEAD"),
+    Column::text("PREFERRED-LEADERS"),
 ];
 
 #[derive(Debug, Serialize)]
@@ -86,15 +86,15 @@ impl Plan {
             return Page::new().verdict(true, "replicas and leaders are spread evenly");
         }
         let count = plural(self.moves.len() as u64, "partition");
-        let verb = if self.dry_run { "would change" } else { "changes" };
+        let verb = if self.dry_run { "would change" } else { "will change" };
         let page = Page::new()
             .sentence(format!("{count} {verb}"))
             .table(MOVES, self.moves.iter().map(Move::cells))
-            .heading("brokers, now and then")
+            .heading("Brokers before and after")
             .table(LOADS, self.brokers.iter().map(Load::cells));
         match self.dry_run {
             true => page,
-            false => page.sentence("see how far: tidelog partition list --moving"),
+            false => page.sentence("follow the progress: tidelog partition list --moving"),
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::{Failure, Page};
 /// Arguments of `cluster remove`.
 #[derive(Args, Debug)]
 pub(crate) struct RemoveArgs {
-    /// Id of the broker, which has been drained
+    /// ID of the broker, which must be drained first
     #[arg(value_name = "ID")]
     broker: u32,
 }
@@ -29,11 +29,14 @@ pub(super) async fn run(globals: &Globals, args: &RemoveArgs) -> Result<ExitCode
     let id = args.broker;
     confirm(
         globals,
-        &format!("broker {id} leaves the cluster for good, with this data directory"),
+        &format!(
+            "this permanently removes broker {id}, and its data directory can never rejoin the \
+             cluster"
+        ),
     )?;
     client.admin().remove_broker(BrokerId(id)).await?;
     let removed = Removed { broker: id };
-    let sentence = format!("broker {id} is no part of the cluster any more; its process ends");
+    let sentence = format!("removed broker {id} from the cluster; its process will exit");
     globals.output().item("cluster.remove", &removed, |_| Page::new().sentence(sentence))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,4 +1,4 @@
-//! Turns `--from`, `--until` and `-p` into a reader.
+//! Builds a reader from `--from`, `--until` and `-p`.
 
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Position, Until as ReadUntil};
@@ -13,7 +13,7 @@ use crate::offsets::{self, last_records};
 use crate::position::{From, Until};
 use crate::topic::{partition_count, unknown_partition};
 
-/// A reader of what `args` asks for.
+/// Builds a reader for the partitions and range that `args` selects.
 pub(super) async fn reader(
     client: &Client,
     args: &ConsumeArgs,
@@ -41,14 +41,14 @@ pub(super) async fn reader(
         Some(Until::Offset(offset)) => (builder.until(ReadUntil::Offset(*offset)), None),
         Some(Until::Time(moment)) => {
             let ends = ends(client, moment, &partitions, zone).await?;
-            // A partition whose end lies at its start still has to end.
+            // Also stop at the log end: a partition may have no record at or after its end offset.
             (builder.until(ReadUntil::End), Some(ends))
         }
     };
     Ok(Bounded::new(builder.build().await?, ends))
 }
 
-/// The partitions to read: those that were named, or all.
+/// Returns the partitions selected with `-p`, or all partitions of the topics.
 pub(super) async fn partitions(
     client: &Client,
     args: &ConsumeArgs,
@@ -71,7 +71,7 @@ pub(super) async fn partitions(
     Ok(all)
 }
 
-/// Where to begin, in the order of the partitions.
+/// Returns the start position of each partition, in the order of `partitions`.
 async fn starts(
     client: &Client,
     from: &From,
@@ -91,7 +91,7 @@ async fn starts(
     Ok(vec![same; partitions.len()])
 }
 
-/// The first offsets that are as new as `moment`, which lies in the past.
+/// Returns each partition's first offset at or after `moment`, which must not be in the future.
 pub(super) async fn ends(
     client: &Client,
     moment: &Moment,
@@ -100,16 +100,15 @@ pub(super) async fn ends(
 ) -> Result<Vec<(TopicPartition, Offset)>, Failure> {
     let time = resolve(moment, zone)?;
     if time > now() {
-        let problem = format!("--until {} lies in the future", zone.show(time));
-        return Err(
-            Failure::usage(problem).next_step("leave it out to follow, and end with Ctrl-C")
-        );
+        let problem = format!("--until {} is in the future", zone.show(time));
+        return Err(Failure::usage(problem)
+            .next_step("omit it to follow new records, and stop with Ctrl-C"));
     }
     let ends = offsets::list(client, partitions, OffsetAt::Timestamp(time)).await?;
     Ok(partitions.iter().cloned().zip(ends).collect())
 }
 
-/// The time that is meant.
+/// Resolves `moment` against the current time.
 pub(super) fn resolve(moment: &Moment, zone: Zone) -> Result<Timestamp, Failure> {
     moment.resolve(now(), zone).map_err(|error| Failure::usage(error.to_string()))
 }

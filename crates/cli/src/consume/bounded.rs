@@ -1,11 +1,11 @@
-//! A reader that ends at an offset of its own in each partition.
+//! A reader with a separate end offset for each partition.
 
 use std::collections::BTreeMap;
 
 use tidelog_client::{ReadError, ReadRecord, Reader};
 use tidelog_types::{Offset, TopicPartition};
 
-/// Reads on until each partition has come to its end.
+/// Reads until every partition has reached its end offset.
 #[derive(Debug)]
 pub(crate) struct Bounded {
     reader: Reader,
@@ -13,12 +13,12 @@ pub(crate) struct Bounded {
 }
 
 impl Bounded {
-    /// `reader`, which may end by itself, up to `ends`; without them, up to its own end.
+    /// Limits `reader` to `ends`, if given. The reader may also finish earlier by itself.
     pub(crate) fn new(reader: Reader, ends: Option<Vec<(TopicPartition, Offset)>>) -> Self {
         Self { reader, ends: ends.map(Ends::new) }
     }
 
-    /// The next record; `None` at the end. Cancel safe.
+    /// Returns the next record, or `None` at the end. Cancel safe.
     pub(crate) async fn recv(&mut self) -> Result<Option<ReadRecord>, ReadError> {
         loop {
             if self.ends.as_ref().is_some_and(Ends::are_reached) {
@@ -38,7 +38,7 @@ impl Bounded {
     }
 }
 
-/// The partitions that have not come to their end yet.
+/// The end offsets of the partitions that are still being read.
 #[derive(Debug)]
 struct Ends {
     open: BTreeMap<TopicPartition, Offset>,
@@ -46,7 +46,7 @@ struct Ends {
 
 impl Ends {
     fn new(ends: Vec<(TopicPartition, Offset)>) -> Self {
-        // Before offset 0 there is nothing to wait for.
+        // A partition that ends at offset 0 has no records to wait for.
         Self { open: ends.into_iter().filter(|(_, end)| *end > Offset::ZERO).collect() }
     }
 
@@ -54,7 +54,8 @@ impl Ends {
         self.open.is_empty()
     }
 
-    /// Whether the record lies before the end of its partition; notes when none will follow.
+    /// Returns whether `offset` is before the partition's end, and closes the partition at its last
+    /// record.
     fn take(&mut self, partition: &TopicPartition, offset: Offset) -> bool {
         let Some(end) = self.open.get(partition).copied() else {
             return false;
@@ -81,10 +82,10 @@ mod tests {
         let ends = [(name(0), Offset(2)), (name(1), Offset(0)), (name(2), Offset(5))];
         let mut ends = Ends::new(ends.to_vec());
         assert!(ends.take(&name(0), Offset(0)) && ends.take(&name(0), Offset(1)));
-        assert!(!ends.take(&name(0), Offset(2)), "behind the end");
+        assert!(!ends.take(&name(0), Offset(2)), "past the end");
         assert!(!ends.take(&name(1), Offset(0)), "the end is the start");
         assert!(!ends.are_reached());
-        // Began behind the end: nothing of it is taken, and it is over.
+        // Reading started past the end: the record is dropped and the partition is closed.
         assert!(!ends.take(&name(2), Offset(7)));
         assert!(ends.are_reached());
     }

@@ -1,4 +1,4 @@
-//! Where a group is to be before a member of it ends: `--until` with `-g`.
+//! Tracks when a consumer group has reached `--until`, so that this member can exit.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,17 @@ use crate::moment::Zone;
 use crate::position::{From, Until};
 use crate::{Failure, offsets};
 
-/// An end in each partition. It is reached in one when this member has printed everything before it,
-/// or when somebody of the group has committed so far: it does not matter who holds what.
+/// The end offset of each partition. A partition is finished when this member has printed all
+/// records before its end, or when any member has committed that offset.
 #[derive(Debug)]
 pub(super) struct Goal {
     ends: BTreeMap<TopicPartition, Offset>,
-    /// Those that are not known to be reached.
+    /// The partitions that are not known to be finished.
     open: BTreeMap<TopicPartition, Offset>,
 }
 
 impl Goal {
-    /// What `--until` stands for now; `None` without it.
+    /// Resolves `--until` to offsets, or returns `None` if it is not set.
     pub(super) async fn of(
         client: &Client,
         args: &ConsumeArgs,
@@ -52,24 +52,24 @@ impl Goal {
         Self { ends, open }
     }
 
-    /// Whether a record lies before the end of its partition.
+    /// Returns whether `offset` is before the partition's end.
     pub(super) fn takes(&self, partition: &TopicPartition, offset: Offset) -> bool {
         self.ends.get(partition).is_some_and(|end| offset < *end)
     }
 
-    /// Notes that everything before `next` is done.
+    /// Records that all offsets before `next` have been consumed.
     pub(super) fn reach(&mut self, partition: &TopicPartition, next: Offset) {
         if self.open.get(partition).is_some_and(|end| next >= *end) {
             self.open.remove(partition);
         }
     }
 
-    /// Whether the group is there.
+    /// Returns whether all partitions are finished.
     pub(super) fn is_reached(&self) -> bool {
         self.open.is_empty()
     }
 
-    /// Notes how far `consumer` is. Everything that it handed out must have been printed.
+    /// Records the positions of `consumer`. All records that it returned must have been printed.
     pub(super) fn see(&mut self, consumer: &Consumer) {
         for position in consumer.positions() {
             if let Some(next) = position.next {
@@ -78,7 +78,7 @@ impl Goal {
         }
     }
 
-    /// As [`Goal::see`], and asks how far the others are.
+    /// Like [`Goal::see`], but also fetches the offsets that other members have committed.
     pub(super) async fn look(&mut self, consumer: &Consumer) -> Result<(), Failure> {
         self.see(consumer);
         if self.is_reached() {
@@ -93,7 +93,7 @@ impl Goal {
                 }
                 Ok(())
             }
-            // The next look may get an answer.
+            // Retry at the next poll.
             Err(error) if error.is_retriable() => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -120,9 +120,9 @@ mod tests {
         goal.reach(&name(0), Offset(2));
         goal.reach(&name(2), Offset(4));
         assert!(!goal.is_reached());
-        // Begun behind the end, or committed by somebody else.
+        // The member started past the end, or another member committed the offset.
         goal.reach(&name(2), Offset(9));
         assert!(goal.is_reached());
-        assert!(goal.takes(&name(2), Offset(4)), "what comes again is printed again");
+        assert!(goal.takes(&name(2), Offset(4)), "a redelivered record is printed again");
     }
 }

@@ -1,4 +1,4 @@
-//! From a group to stdout: prints as a member, and commits what was printed.
+//! Consumes as a group member: prints records to stdout and commits their offsets.
 
 use std::time::Duration;
 
@@ -17,17 +17,17 @@ use crate::interrupt::Interrupt;
 use crate::moment::Zone;
 use crate::{Failure, chain};
 
-/// The most records that are printed before they are flushed and marked.
+/// The maximum number of records printed between flushes.
 const BATCH_RECORDS_MAX: usize = 1_000;
-/// Between two looks at whether the group is where it is to be.
+/// How often to check whether the group has reached `--until`.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long to wait for records: there is no reason to wake up without.
+/// How long one receive waits for records. It is long because an idle member has nothing to do.
 const RECORDS_WAIT: Duration = Duration::from_secs(3_600);
 
-/// Joins the group, prints until the end that `args` ask for or an interrupt, commits and leaves.
+/// Joins the group, prints records until the requested end or a signal, then commits and leaves.
 ///
-/// A record is marked when it was flushed: what a crash here swallowed comes again. Who reads from a pipe may have left up
-/// to 64 KiB in it, which do not.
+/// A record is marked for commit only after stdout is flushed, so a crash of this process causes
+/// redelivery rather than loss. Up to 64 KiB may still be unread in a pipe, and is not redelivered.
 pub(super) async fn run(
     client: &Client,
     args: &ConsumeArgs,
@@ -36,7 +36,7 @@ pub(super) async fn run(
     zone: Zone,
     interrupt: &mut Interrupt,
 ) -> Result<(), Failure> {
-    // A member may wait for a topic that is not there yet; a person has mistyped it.
+    // The client library would wait for a missing topic. Fail instead: it is probably a typo.
     let partitions = begin::partitions(client, args).await?;
     let goal = Goal::of(client, args, partitions, zone).await?;
     let consumer = membership.consumer(client, args).build().await?;
@@ -44,12 +44,12 @@ pub(super) async fn run(
     let left = args.number.unwrap_or(u64::MAX);
     let mut printer = Printer { consumer, sink, goal, left };
     let printed = printer.print(interrupt).await.map_err(|stop| stop.failure(&group));
-    // Whatever ended it: what was printed is committed, and the others get the partitions.
+    // Close even after an error, to commit the printed records and release the partitions.
     let closed = printer.consumer.close().await.map_err(Failure::from);
     printed.and(closed)
 }
 
-/// Prints what a member gets.
+/// Prints the records that the member receives.
 struct Printer {
     consumer: Consumer,
     sink: Sink,
@@ -93,12 +93,12 @@ impl Printer {
             }
         }
         if self.left > 0 && self.goal.is_some() {
-            return Err(Stop::Other(Failure::new("interrupted before the end")));
+            return Err(Stop::Other(Failure::new("interrupted before reaching --until")));
         }
         Ok(())
     }
 
-    /// Prints records of one partition, up to its end if it has one, and marks what was printed.
+    /// Prints one partition's records up to its end offset, if any, and marks them for commit.
     fn write(&mut self, batch: &[ConsumerRecord]) -> Result<(), Stop> {
         let Some(first) = batch.first() else { return Ok(()) };
         let name = TopicPartition { topic: first.topic.clone(), partition: first.partition };
@@ -111,7 +111,7 @@ impl Printer {
         before.iter().for_each(ConsumerRecord::mark);
         self.left = self.left.saturating_sub(before.len() as u64);
         if !behind.is_empty() {
-            // Not marked, so that they come again; and until then no more of them.
+            // Leave records past the end uncommitted for the next run, and stop fetching more.
             self.consumer.pause([name]);
         }
         Ok(())
@@ -138,7 +138,7 @@ impl Stop {
                 let seek =
                     format!("tidelog group seek {group} --to start --topic {}", error.partition());
                 Failure::from(error)
-                    .next_step(format!("move the group to where records begin: {seek}"))
+                    .next_step(format!("reset the group to the earliest offset: {seek}"))
             }
             ConsumeError::Partition(error) => error.into(),
             ConsumeError::Start { source, .. } | ConsumeError::Group { source, .. } => {
@@ -155,9 +155,9 @@ impl From<CommitError> for Failure {
         let failure = Self::new(chain(&error)).code(code);
         failure.next_step(match error {
             CommitError::Leave(_) => {
-                "its partitions go to others after the session timeout of 10 s"
+                "this member's partitions are reassigned after the 10 s session timeout"
             }
-            _ => "what was printed of it last will come again",
+            _ => "records printed since the last commit will be redelivered",
         })
     }
 }

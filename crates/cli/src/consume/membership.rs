@@ -1,4 +1,4 @@
-//! Turns `-g`, `--instance` and `--from` into a membership.
+//! Validates `-g`, `--instance` and `--from`, and configures a group consumer from them.
 
 use tidelog_client::{Client, ConsumerBuilder, StartPolicy};
 use tidelog_types::{GroupName, InstanceId};
@@ -10,7 +10,7 @@ use crate::group::{group_name, instance_id};
 use crate::moment::Zone;
 use crate::position::From;
 
-/// Which member of which group to be.
+/// The group to join, and this member's settings.
 #[derive(Debug)]
 pub(super) struct Membership {
     pub(super) group: GroupName,
@@ -19,27 +19,23 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// What `args` ask for; `None` without a group.
+    /// Reads the settings from `args`, or returns `None` if `-g` is not set.
     ///
     /// # Errors
-    /// When something does not go together.
+    /// If the options conflict, or an ID is invalid.
     pub(super) fn of(args: &ConsumeArgs, zone: Zone) -> Result<Option<Self>, Failure> {
         let Some(group) = &args.group else {
             return match args.instance {
-                Some(_) => Err(Failure::usage(
-                    "--instance names a member of a group, and there is \
-                                               none",
-                )
-                .next_step("name the group with -g")),
+                Some(_) => Err(Failure::usage("--instance requires a consumer group")
+                    .next_step("name the group with -g")),
                 None => Ok(None),
             };
         };
         if !args.partitions.is_empty() {
             return Err(Failure::usage(
-                "--partition does not go with --group: the group shares \
-                                       partitions out",
+                "--partition cannot be used with --group, because the group assigns the partitions",
             )
-            .next_step("leave one of them out"));
+            .next_step("omit one of them"));
         }
         Ok(Some(Self {
             group: group_name(group)?,
@@ -48,7 +44,7 @@ impl Membership {
         }))
     }
 
-    /// A consumer that is this member.
+    /// Returns a consumer builder with these settings.
     pub(super) fn consumer(&self, client: &Client, args: &ConsumeArgs) -> ConsumerBuilder {
         let builder = client.consumer(self.group.as_str());
         let builder = builder.topics(args.topics.iter().cloned()).start(self.start);
@@ -59,7 +55,7 @@ impl Membership {
     }
 }
 
-/// Where the group begins with what it has committed nothing for.
+/// Returns the start policy for partitions without a committed offset.
 fn start(from: &From, zone: Zone) -> Result<StartPolicy, Failure> {
     let offset = match from {
         From::Start => return Ok(StartPolicy::Earliest),
@@ -69,10 +65,9 @@ fn start(from: &From, zone: Zone) -> Result<StartPolicy, Failure> {
         From::Last(count) => format!("-{count}"),
     };
     let problem = format!(
-        "--from {offset} does not go with --group, which begins at start, end or @TIME where nothing \
-         is committed"
+        "--from {offset} cannot be used with --group, which only supports start, end or @TIME"
     );
-    Err(Failure::usage(problem).next_step("move a group that is there with `tidelog group seek`"))
+    Err(Failure::usage(problem).next_step("to reset a group's offsets, use `tidelog group seek`"))
 }
 
 #[cfg(test)]
@@ -115,9 +110,9 @@ mod tests {
         let long = "x".repeat(256);
         for (words, said) in [
             ("orders --instance a", "name the group with -g"),
-            ("orders -g billing -p 0", "--partition does not go with --group"),
-            ("orders -g billing --from 5", "--from 5 does not go with --group"),
-            ("orders -g billing --from -5", "--from -5 does not go with --group"),
+            ("orders -g billing -p 0", "--partition cannot be used with --group"),
+            ("orders -g billing --from 5", "--from 5 cannot be used with --group"),
+            ("orders -g billing --from -5", "--from -5 cannot be used with --group"),
             (&format!("orders -g {long}"), "INVALID_GROUP_ID"),
             (&format!("orders -g billing --instance {long}"), "instance id has 256 bytes"),
         ] {

@@ -8,9 +8,9 @@ use crate::record::{self, Consumed, Template};
 
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// Writes records in the form that was asked for.
+/// Writes records in the selected format.
 ///
-/// Nothing is flushed but by [`Sink::flush`] and a full buffer: the caller flushes before it waits.
+/// Output is buffered, so the caller must call [`Sink::flush`] before it waits for more records.
 #[derive(Debug)]
 pub(crate) struct Sink<W: Write = Stdout> {
     out: BufWriter<W>,
@@ -33,7 +33,7 @@ impl Sink {
 }
 
 impl<W: Write> Sink<W> {
-    /// `json` asks for JSON, as does `shown.json`.
+    /// Writes JSON if either `json` (from `-o`) or `shown.json` is set.
     fn new(out: W, shown: &Shown, json: bool, zone: Zone) -> Self {
         let form = match &shown.format {
             Some(template) => Form::Template(template.clone()),
@@ -55,7 +55,7 @@ impl<W: Write> Sink<W> {
         }
     }
 
-    /// Hands over what was written.
+    /// Flushes the buffered output.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
     }

@@ -1,4 +1,4 @@
-//! From a reader to stdout.
+//! Copies records from a reader to stdout.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -14,10 +14,12 @@ use crate::outcomes::Outcomes;
 use crate::record::{Consumed, Content};
 use crate::{Failure, chain};
 
-/// Writes what `reader` gives, at most `number` records, until its end or an interrupt. A partition that cannot be
-/// read on ends it at once, or if `to_end` the others are read to their ends first.
+/// Prints at most `number` records, until the reader ends or a signal arrives. A partition error
+/// stops the command immediately, unless `to_end` is set: then the other partitions are finished
+/// first.
 ///
-/// Whatever is ready is written as one batch: the sink is flushed before waiting, and at the end.
+/// The sink is flushed only before waiting and at the end, so available records are written in
+/// batches.
 pub(crate) async fn pour(
     mut reader: Bounded,
     mut sink: Sink,
@@ -30,7 +32,7 @@ pub(crate) async fn pour(
     while left > 0 {
         if interrupt.was_asked() {
             if to_end {
-                outcomes.fail(Failure::new("interrupted before the end"));
+                outcomes.fail(Failure::new("interrupted before reaching --until"));
             }
             break;
         }
@@ -67,7 +69,7 @@ pub(crate) async fn pour(
     outcomes.finish()
 }
 
-/// The record as it is shown.
+/// Converts a client record for printing.
 pub(crate) fn consumed(record: ReadRecord) -> Consumed {
     let headers = record.headers.into_iter();
     Consumed {
@@ -89,12 +91,12 @@ impl From<ReadError> for Failure {
         match error {
             ReadError::OffsetOutOfRange { .. } => failure
                 .code(Some(ErrorCode::OffsetOutOfRange))
-                .next_step("read from where records begin: --from start"),
+                .next_step("read from the earliest offset: --from start"),
             ReadError::Unavailable { .. } => {
-                failure.next_step("look at `tidelog cluster health`, then try again")
+                failure.next_step("check `tidelog cluster health`, then try again")
             }
             ReadError::Gap { .. } | ReadError::Corrupt { .. } => {
-                failure.next_step("this is never right: look at the brokers' logs")
+                failure.next_step("this indicates corruption or a bug: check the broker logs")
             }
             _ => failure,
         }

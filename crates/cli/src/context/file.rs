@@ -1,4 +1,4 @@
-//! The file that keeps contexts: a name for a cluster, so that nobody types addresses.
+//! The contexts file, which saves cluster addresses under names.
 //!
 //! ```toml
 //! current = "staging"
@@ -8,8 +8,8 @@
 //! cluster = "0190c5d2-…"
 //! ```
 //!
-//! `TIDELOG_CONFIG` names it; without that it is `tidelog/config.toml` in the directory for
-//! configuration of the XDG base directory specification.
+//! The path is `TIDELOG_CONFIG` if set, and otherwise `tidelog/config.toml` in the XDG config
+//! directory.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -22,51 +22,51 @@ use tidelog_broker::config::{expand_home, read_text};
 
 use crate::Failure;
 
-/// A cluster under a name.
+/// A named cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Context {
-    /// Brokers to ask first.
+    /// The bootstrap brokers.
     pub(crate) bootstrap: Vec<String>,
-    /// The id of the only cluster that will do, when one was given.
+    /// The expected cluster ID. If set, commands reject any other cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster: Option<String>,
 }
 
 /// All contexts of a user.
 ///
-/// Invariant: `current` names one of them, and each has a broker to ask.
+/// Invariant: `current` names an existing context, and every context has a bootstrap address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Contexts {
-    /// The one that commands use when they are told nothing.
+    /// The context that commands use by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) current: Option<String>,
-    /// All of them, by name.
+    /// The contexts by name.
     #[serde(default, rename = "context")]
     pub(crate) by_name: BTreeMap<String, Context>,
 }
 
-/// Where the file is, when the environment tells.
+/// Returns the file's path, or `None` if no environment variable determines it.
 pub(crate) fn path(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     let set = |name: &str| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     if let Some(path) = set("TIDELOG_CONFIG") {
         return Some(expand_home(&path));
     }
-    // The specification asks to ignore a path that is not absolute.
+    // The XDG specification requires ignoring relative paths.
     let directory = set("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
     let directory = directory.or_else(|| set("HOME").map(|home| home.join(".config")))?;
     Some(directory.join("tidelog").join("config.toml"))
 }
 
 impl Contexts {
-    /// Reads them. A file that is not there holds none.
+    /// Reads the contexts. A missing file counts as empty.
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
         match read_text(path) {
             Ok(text) => Self::parse(&text)
                 .map_err(|problem| Failure::usage(format!("{}: {problem}", path.display()))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(Failure::because(format!("read {}", path.display()), &error)),
+            Err(error) => Err(Failure::because(format!("cannot read {}", path.display()), &error)),
         }
     }
 
@@ -80,16 +80,16 @@ impl Contexts {
         }
         match &contexts.current {
             Some(name) if !contexts.by_name.contains_key(name) => {
-                Err(format!("current names {name:?}, which is no context"))
+                Err(format!("the current context {name:?} is not defined"))
             }
             _ => Ok(contexts),
         }
     }
 
-    /// Puts them in the place of what the file holds, whole or not at all.
+    /// Replaces the file atomically.
     pub(crate) fn write(&self, path: &Path) -> Result<(), Failure> {
         self.try_write(path)
-            .map_err(|error| Failure::because(format!("write {}", path.display()), &error))
+            .map_err(|error| Failure::because(format!("cannot write {}", path.display()), &error))
     }
 
     fn try_write(&self, path: &Path) -> io::Result<()> {
@@ -103,16 +103,16 @@ impl Contexts {
         Ok(())
     }
 
-    /// The context of that name.
+    /// Looks up a context by name.
     pub(crate) fn find(&self, name: &str) -> Result<&Context, Failure> {
         self.by_name.get(name).ok_or_else(|| {
             let names: Vec<&str> = self.by_name.keys().map(String::as_str).collect();
-            let failure = Failure::usage(format!("there is no context {name}"));
+            let failure = Failure::usage(format!("context {name} does not exist"));
             match names.is_empty() {
                 true => {
                     failure.next_step(format!("add it: tidelog context add {name} -b HOST:PORT"))
                 }
-                false => failure.next_step(format!("there are {}", names.join(", "))),
+                false => failure.next_step(format!("available contexts: {}", names.join(", "))),
             }
         })
     }
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn a_wrong_file_is_refused_with_what_is_wrong() {
         for (text, words) in [
-            ("current = \"x\"\n", "current names \"x\""),
+            ("current = \"x\"\n", "current context \"x\" is not defined"),
             ("[context.a]\nbootstrap = []\n", "context a has no bootstrap"),
             ("[context.a]\nbootstrap = [\"a:1\"]\nbotstrap = 1\n", "line 3: unknown field"),
             ("= 1", "line 1: "),

@@ -1,14 +1,15 @@
-//! Command lines in pages, walked over the command line that there is.
+//! Checks the `tidelog` command lines in the documentation against the real command-line
+//! definition.
 
 use clap::{Arg, Command, CommandFactory};
 
 use super::pages::{Kind, Page, Piece};
 use crate::args::Cli;
 
-/// Programs that run the words behind their own flags.
+/// Wrapper programs that run the command that follows their own flags.
 const RUNNERS: [&str; 6] = ["sudo", "time", "timeout", "nice", "watch", "env"];
 
-/// What does not exist of the command lines of a page.
+/// Returns an error for each command line in `page` that uses an unknown command or flag.
 pub(super) fn wrong(page: &Page) -> Vec<String> {
     let mut root = Cli::command();
     root.build();
@@ -23,13 +24,13 @@ pub(super) fn wrong(page: &Page) -> Vec<String> {
     wrong
 }
 
-/// How many command lines a page has.
+/// Counts the `tidelog` command lines in `page`.
 pub(super) fn count(page: &Page) -> usize {
     let root = Cli::command();
     page.pieces().iter().map(|piece| command_lines(piece, &root).len()).sum()
 }
 
-/// The words behind `tidelog` of every command line in a piece.
+/// Returns the arguments of every `tidelog` invocation in `piece`.
 fn command_lines(piece: &Piece, root: &Command) -> Vec<Vec<String>> {
     let text = piece.text.trim();
     match piece.kind {
@@ -46,7 +47,7 @@ fn command_lines(piece: &Piece, root: &Command) -> Vec<Vec<String>> {
     }
 }
 
-/// Cuts a line of a shell into commands, and each into words. Comments go, quotes too.
+/// Splits a shell line into commands and each command into words, dropping comments and quotes.
 fn split(line: &str) -> Vec<Vec<String>> {
     let mut commands = vec![Vec::new()];
     let (mut word, mut quote, mut in_word) = (String::new(), None, false);
@@ -74,7 +75,7 @@ fn split(line: &str) -> Vec<Vec<String>> {
     commands
 }
 
-/// What stands behind `tidelog`, if that is what the words run.
+/// Returns the arguments that follow `tidelog`, if `words` runs it.
 fn of_tidelog(words: Vec<String>) -> Option<Vec<String>> {
     let is_assignment = |word: &&String| {
         word.split_once('=').is_some_and(|(name, _)| {
@@ -91,7 +92,7 @@ fn of_tidelog(words: Vec<String>) -> Option<Vec<String>> {
         "docker" | "podman" if behind("exec").is_some() => {
             let at = rest.iter().rposition(is_ours)?;
             let before = &rest[at.checked_sub(1)?];
-            // A container may have the name, too.
+            // The container may also be named `tidelog`.
             let is_container = before == "exec" || before.starts_with('-');
             (!is_container).then(|| rest[at + 1..].to_vec())
         }
@@ -114,7 +115,8 @@ fn is_ours(word: &String) -> bool {
     word == "tidelog" || word.ends_with("/tidelog")
 }
 
-/// `tests/sim` and others are run by cargo too, from their own folders; those take flags alone.
+/// Handles `cargo run`. Other binaries, such as `tests/sim`, are run that way too, but take only
+/// flags.
 fn of_cargo(cargo: &[String], ours: &[String]) -> Option<Vec<String>> {
     let others = ["-p", "--example", "--bin", "--manifest-path"];
     let of_another = cargo.iter().any(|word| others.contains(&word.as_str()));
@@ -122,7 +124,7 @@ fn of_cargo(cargo: &[String], ours: &[String]) -> Option<Vec<String>> {
     (cargo[0] == "run" && !of_another && takes_commands).then(|| ours.to_vec())
 }
 
-/// Behind the flags of a runner, their values, and numbers.
+/// Skips a wrapper's flags, their values and numbers, and parses the wrapped command.
 fn of_runner(words: &[String]) -> Option<Vec<String>> {
     let mut at = 0;
     while let Some(word) = words.get(at) {
@@ -135,7 +137,7 @@ fn of_runner(words: &[String]) -> Option<Vec<String>> {
     None
 }
 
-/// A command in a file of another program: `ExecStart=`, `command:`, `args:`.
+/// Parses a command in a systemd or YAML file: `ExecStart=`, `command:`, `args:`.
 fn of_a_file(line: &str, root: &Command) -> Option<Vec<String>> {
     let line = line.trim_start_matches("- ");
     let (name, value) = line.split_once([':', '='])?;
@@ -148,11 +150,11 @@ fn of_a_file(line: &str, root: &Command) -> Option<Vec<String>> {
     if let Some(at) = words.iter().position(is_ours) {
         return Some(words[at + 1..].to_vec());
     }
-    // The program may be the image's own.
+    // The program name may be omitted because it is the image's entry point.
     words.first().is_some_and(|word| root.find_subcommand(word).is_some()).then_some(words)
 }
 
-/// Goes down the command line as far as the words name commands and flags.
+/// Checks that every subcommand and flag in `words` exists.
 fn walk(root: &Command, words: &[String]) -> Result<(), String> {
     let mut command = root;
     let mut words = words.iter().map(|word| word.trim_matches(|c| "[]".contains(c)));
@@ -208,7 +210,7 @@ fn takes_value(flag: &Arg) -> bool {
     flag.get_action().takes_values()
 }
 
-/// A word that stands for others: `ID`, `<TOPIC>...`, `…`.
+/// Returns whether `word` is a placeholder, such as `ID`, `<TOPIC>...` or `…`.
 fn is_placeholder(word: &str) -> bool {
     let capitals = |c: char| c.is_ascii_uppercase() || "_-".contains(c);
     word.is_empty()

@@ -1,4 +1,4 @@
-//! Configuration keys, variables and metrics in pages.
+//! Checks the configuration keys, environment variables and metrics that the documentation names.
 
 use std::collections::BTreeSet;
 
@@ -7,34 +7,35 @@ use clap::{Command, CommandFactory};
 use super::pages::{Kind, Page, Piece, first_column};
 use crate::args::Cli;
 
-/// Variables of ours that are neither configuration keys nor arguments: who reads them.
+/// `TIDELOG_*` variables that are neither configuration keys nor arguments, and what uses them.
 const OTHER_VARIABLES: [&str; 14] = [
     "TIDELOG_BINARY",       // deploy/rolling-restart
-    "TIDELOG_BOOTSTRAP",    // which cluster a command talks to
-    "TIDELOG_COMMIT",       // the build, where there is no repository
-    "TIDELOG_CONFIG",       // the file of contexts
-    "TIDELOG_CONTEXT",      // which cluster a command talks to
+    "TIDELOG_BOOTSTRAP",    // selects the cluster
+    "TIDELOG_COMMIT",       // builds without a git repository
+    "TIDELOG_CONFIG",       // the contexts file
+    "TIDELOG_CONTEXT",      // selects the cluster
     "TIDELOG_E2E_ROUNDS",   // end-to-end tests
     "TIDELOG_E2E_SEED",     // end-to-end tests
     "TIDELOG_E2E_TALLY",    // end-to-end tests
-    "TIDELOG_FAILPOINT",    // the build with faults
-    "TIDELOG_FAULTS",       // the build with faults
+    "TIDELOG_FAILPOINT",    // fault injection builds
+    "TIDELOG_FAULTS",       // fault injection builds
     "TIDELOG_IMAGE",        // the image that Compose runs
     "TIDELOG_NODE_MODULES", // end-to-end tests
-    "TIDELOG_PORT",         // what Kubernetes would add for a service of our name
+    "TIDELOG_PORT",         // set by Kubernetes for a service named tidelog
     "TIDELOG_PYTHON",       // end-to-end tests
 ];
 
-/// What there is.
+/// The configuration keys and environment variables that exist.
 pub(super) struct Known {
     keys: BTreeSet<String>,
     variables: BTreeSet<String>,
 }
 
 impl Known {
-    /// By `docs/config.md`, which is compared with the code elsewhere, and the command line.
+    /// Collects them from the command-line definition and `docs/config.md`, which another test
+    /// checks against the code.
     pub(super) fn read() -> Self {
-        let page = Page::read("docs/config.md").expect("the page of the configuration is there");
+        let page = Page::read("docs/config.md").expect("docs/config.md exists");
         let keys = first_column(&page.text);
         let mut variables: BTreeSet<String> =
             OTHER_VARIABLES.into_iter().map(str::to_owned).collect();
@@ -45,10 +46,11 @@ impl Known {
         Self { keys, variables }
     }
 
-    /// Keys of our sections that are none.
+    /// Returns an error for each unknown key in one of the broker's configuration sections.
     pub(super) fn wrong_keys(&self, page: &Page) -> Vec<String> {
         let pieces = page.pieces();
-        // Keys without a section are looked at only in a broker's file: other programs have files too.
+        // Check top-level keys only in broker configurations: pages also show other programs'
+        // files.
         let is_a_brokers = pieces.iter().any(|piece| {
             piece.kind == Kind::Toml && piece.text.trim_start().starts_with("data_dir")
         });
@@ -76,12 +78,13 @@ impl Known {
         let Some((section, rest)) = name.split_once('.') else { return false };
         let prefix = format!("{section}.");
         let dots = |name: &str| name.matches('.').count();
-        // One with more dots is another program's: `log.flush.interval.messages` is Kafka's.
+        // A name with more dots belongs to another program, such as Kafka's
+        // `log.flush.interval.messages`.
         let is_near = |key: &&String| key.starts_with(&prefix) && dots(name) <= dots(key);
         !rest.is_empty() && self.keys.iter().any(|key| is_near(&key))
     }
 
-    /// Whether it is a key, a section, or the beginning of several keys and a star.
+    /// Returns whether `name` is a key, a section, or a key prefix followed by `*`.
     fn is_key(&self, name: &str) -> bool {
         let is_begun = |begin: &str| self.keys.iter().any(|key| key.starts_with(begin));
         match name.strip_suffix('*') {
@@ -90,12 +93,12 @@ impl Known {
         }
     }
 
-    /// Variables of ours that nothing reads.
+    /// Returns an error for each unknown `TIDELOG_*` variable.
     pub(super) fn wrong_variables(&self, page: &Page) -> Vec<String> {
         let is_begun = |begin: &str| self.variables.iter().any(|name| name.starts_with(begin));
         let mut wrong = Vec::new();
         for (line, name) in tokens(&page.text, "TIDELOG_") {
-            // `TIDELOG_…` and `TIDELOG_LISTENER_*` mean several.
+            // `TIDELOG_…` and `TIDELOG_LISTENER_*` are prefixes.
             let known = self.variables.contains(name) || (name.ends_with('_') && is_begun(name));
             if !known {
                 wrong.push(page.at(line, &format!("variable {name}")));
@@ -111,7 +114,8 @@ fn of_arguments(command: &Command, into: &mut BTreeSet<String>) {
     command.get_subcommands().for_each(|sub| of_arguments(sub, into));
 }
 
-/// `raft.heartbeat`, or `raft.heartbeat = "200ms"`; no file, no call.
+/// Extracts the key from `raft.heartbeat` or `raft.heartbeat = "200ms"`. Ignores file names and
+/// calls.
 fn in_backticks(text: &str) -> Option<String> {
     let name = text.split([' ', '=', ':']).next()?;
     let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_.*".contains(c);
@@ -119,13 +123,13 @@ fn in_backticks(text: &str) -> Option<String> {
     (name.chars().all(fits) && !is_file).then(|| name.to_owned())
 }
 
-/// The key that a line gives a value, under the section that stands before it, in this block.
+/// Returns the key that a TOML line sets, prefixed with the current section of its code block.
 fn in_toml(piece: &Piece, (last_line, section): &mut (usize, String)) -> Option<String> {
     if piece.line != *last_line + 1 {
         section.clear();
     }
     *last_line = piece.line;
-    // What is commented out is there to be taken up.
+    // Check commented-out settings too, since users will uncomment them.
     let text = piece.text.trim().trim_start_matches("# ");
     if let Some(name) = text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         *section = format!("{}.", name.0);
@@ -137,7 +141,7 @@ fn in_toml(piece: &Piece, (last_line, section): &mut (usize, String)) -> Option<
     (!key.is_empty() && key.chars().all(fits)).then(|| format!("{section}{key}"))
 }
 
-/// Words of letters, digits and `_` that begin so, with their lines.
+/// Returns the identifiers that start with `begin`, with their line numbers.
 fn tokens<'a>(text: &'a str, begin: &str) -> Vec<(usize, &'a str)> {
     let is_end = |c: char| !c.is_ascii_alphanumeric() && c != '_';
     let mut found = Vec::new();
@@ -148,17 +152,17 @@ fn tokens<'a>(text: &'a str, begin: &str) -> Vec<(usize, &'a str)> {
     found
 }
 
-/// Metrics that the page of metrics does not have; all of them are, where there is none.
+/// Returns an error for each metric that is not in `metrics`. With `None`, every metric is unknown.
 pub(super) fn wrong_metrics(page: &Page, metrics: Option<&BTreeSet<String>>) -> Vec<String> {
     let known = |name: &str| metrics.is_some_and(|metrics| is_metric(name, metrics));
     let named = tokens(&page.text, "tidelog_").into_iter();
-    // No metric of ours has a digit: `tidelog_broker1_1` is a container.
+    // Metric names have no digits: `tidelog_broker1_1` is a container name.
     let named = named.filter(|(_, name)| !name.contains(|c: char| c.is_ascii_digit()));
     let wrong = named.filter(|(_, name)| !is_of_the_code(name) && !known(name));
     wrong.map(|(line, name)| page.at(line, &format!("metric {name}"))).collect()
 }
 
-/// Whether it is one, a series of a histogram, or the beginning of several.
+/// Returns whether `name` is a metric, a histogram series, or a prefix of metric names.
 fn is_metric(name: &str, metrics: &BTreeSet<String>) -> bool {
     let series = ["_bucket", "_sum", "_count"];
     let base = series.iter().find_map(|series| name.strip_suffix(series));
@@ -167,7 +171,7 @@ fn is_metric(name: &str, metrics: &BTreeSet<String>) -> bool {
         || (name.ends_with('_') && metrics.iter().any(|metric| metric.starts_with(name)))
 }
 
-/// Crates as Rust names them, in filters of the log, and the flag of the build with faults.
+/// Returns whether `name` is a crate name, as used in log filters, or the fault injection flag.
 fn is_of_the_code(name: &str) -> bool {
     let crates = [
         "broker", "checker", "client", "fuzz", "log", "proto", "raft", "sim", "state", "testing",
@@ -184,7 +188,8 @@ mod tests {
     fn keys_that_are_none_are_named_with_their_line() {
         let known = Known::read();
         let wrong = |path: &str, text: &str| known.wrong_keys(&Page::of(path, text));
-        let good = "`raft.heartbeat`, `limits.*`, `log.rs`, `log.flush.ms`, `retention.ms`, `listener.client`\n\
+        let good = "`raft.heartbeat`, `limits.*`, `log.rs`, `log.flush.ms`, `retention.ms`, \
+            `listener.client`\n\
                     ```toml\n[raft]\nheartbeat = \"1s\"\n```\n```toml\nname = 1\n```\n";
         assert_eq!(wrong("x.md", good), [""; 0]);
         assert_eq!(wrong("x.md", "a\n`raft.tempo`"), ["x.md:2: configuration key raft.tempo"]);
@@ -209,7 +214,8 @@ mod tests {
     fn metrics_are_looked_up_with_their_series() {
         let metrics = BTreeSet::from(["tidelog_sync_seconds".to_owned(), "tidelog_up".to_owned()]);
         let wrong = |text: &str| wrong_metrics(&Page::of("x.md", text), Some(&metrics));
-        let good = "tidelog_up{a=\"b\"} tidelog_sync_seconds_bucket tidelog_sync_* tidelog_raft=debug \
+        let good = "tidelog_up{a=\"b\"} tidelog_sync_seconds_bucket tidelog_sync_* \
+            tidelog_raft=debug \
                     tidelog_broker1_1";
         assert_eq!(wrong(good), [""; 0]);
         assert_eq!(wrong("tidelog_down"), ["x.md:1: metric tidelog_down"]);

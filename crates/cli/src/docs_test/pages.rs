@@ -1,33 +1,33 @@
-//! The pages, and what of them is code.
+//! Loads documentation and deployment files, and extracts the code from them.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A file that people read or copy.
+/// A documentation page or deployment file.
 pub(super) struct Page {
-    /// Its path from the root of the repository.
+    /// The path relative to the repository root.
     pub(super) path: String,
     pub(super) text: String,
 }
 
-/// Where a piece of a page comes from.
+/// The kind of code in a [`Piece`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A line of a block that a shell is to run, or that shows a shell.
+    /// A line in a shell code block.
     Shell,
     /// A line of configuration.
     Toml,
-    /// A word or more in backticks.
+    /// Inline code in backticks.
     Inline,
-    /// A line of a file that is no Markdown.
+    /// A line of a file or code block in another format, such as YAML.
     Plain,
 }
 
-/// A piece of a page.
+/// A line or inline span of code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Piece {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub(super) line: usize,
     pub(super) kind: Kind,
     pub(super) text: String,
@@ -39,7 +39,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// All pages.
+/// Loads all files to check.
 pub(super) fn all() -> Vec<Page> {
     let mut pages: Vec<Page> =
         ["README.md", "SECURITY.md"].into_iter().filter_map(Page::read).collect();
@@ -66,7 +66,7 @@ fn gather(dir: &str, extensions: &[&str], into: &mut Vec<Page>) {
 }
 
 impl Page {
-    /// The page at this path, if there is one.
+    /// Reads the page at `path`, if it exists.
     pub(super) fn read(path: &str) -> Option<Self> {
         let text = fs::read_to_string(root().join(path)).ok()?;
         Some(Self { path: path.to_owned(), text })
@@ -77,12 +77,12 @@ impl Page {
         Self { path: path.to_owned(), text: text.to_owned() }
     }
 
-    /// `path:line: what`.
+    /// Formats an error as `path:line: what`.
     pub(super) fn at(&self, line: usize, what: &str) -> String {
         format!("{}:{line}: {what}", self.path)
     }
 
-    /// What of it is code, in its order.
+    /// Returns the page's code, in order.
     pub(super) fn pieces(&self) -> Vec<Piece> {
         match Path::new(&self.path).extension().and_then(|extension| extension.to_str()) {
             Some("md") => markdown(&self.text),
@@ -116,7 +116,7 @@ fn markdown(text: &str) -> Vec<Piece> {
             }
             Some(None) => {}
             Some(Some(kind)) => match pieces.last_mut() {
-                // A line that goes on.
+                // Join a continuation line to the previous one.
                 Some(before) if before.kind == kind && before.text.ends_with('\\') => {
                     before.text.pop();
                     before.text.push_str(text);
@@ -137,7 +137,7 @@ fn kind_of(language: &str) -> Option<Kind> {
     }
 }
 
-/// What stands in backticks in the first column of a page's tables.
+/// Returns the backticked names in the first column of a page's tables.
 pub(super) fn first_column(text: &str) -> BTreeSet<String> {
     let cells = text.lines().filter_map(|line| line.strip_prefix("| `"));
     cells.filter_map(|rest| Some(rest.split_once('`')?.0.to_owned())).collect()

@@ -1,4 +1,4 @@
-//! The words of `tidelog group`.
+//! Arguments of `tidelog group`.
 
 use std::str::FromStr;
 
@@ -8,36 +8,36 @@ use tidelog_types::{PartitionId, TopicName, TopicPartition};
 use crate::partition::topic_partition;
 use crate::position::To;
 
-/// Look at consumer groups, move and delete them.
+/// Inspect and delete consumer groups, and reset their offsets.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
     /// List all groups with their lag
     #[command(visible_alias = "ls")]
     List,
-    /// Describe a group with its members, or show how far it is
+    /// Show a group's members, or its lag per partition
     Describe(DescribeArgs),
-    /// Move a group to another place in its partitions, also while it runs
+    /// Reset a group's offsets, even while it is running
     Seek(SeekArgs),
-    /// Delete a group without members, and what it has committed
+    /// Delete an empty group and its committed offsets
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
-    /// Forget what a group has committed for topics that no member subscribes to
+    /// Delete a group's committed offsets for topics that no member subscribes to
     DeleteOffsets(DeleteOffsetsArgs),
 }
 
 /// Arguments of `group describe`.
 #[derive(Args, Debug)]
 #[command(after_help = "LAG counts the retained records that the group has not committed; for a \
-                        compacted topic it is an upper bound. SECONDS is the age of the first of them. \
-                        DELETED (with -o wide) counts records that retention or a trim deleted before \
-                        the group committed them.")]
+                        compacted topic it is an upper bound. SECONDS is the age of the first of \
+                        them. DELETED (with -o wide) counts records that retention or a trim \
+                        deleted before the group committed them.")]
 pub(crate) struct DescribeArgs {
-    /// Id of the group
+    /// ID of the group
     pub(crate) group: String,
-    /// Show partition by partition how far the group is from the end
+    /// Show the committed offset and lag of each partition
     #[arg(long)]
     pub(crate) lag: bool,
-    /// Look again each second, until Ctrl-C
+    /// Refresh every second, until Ctrl-C
     #[arg(short, long)]
     pub(crate) watch: bool,
 }
@@ -45,21 +45,22 @@ pub(crate) struct DescribeArgs {
 /// Arguments of `group seek`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Members need not be stopped: each gets its partitions anew and goes on from \
-                        the new place; what it was working on can no longer be committed. A group \
-                        that is not there yet is made, if topics are named."
+    after_help = "You don't need to stop the members. Each one is assigned its partitions again \
+        and resumes from the new offsets; it can no longer commit records that it was processing. \
+        With --topic, a group that does not exist is created."
 )]
 pub(crate) struct SeekArgs {
-    /// Id of the group
+    /// ID of the group
     pub(crate) group: String,
-    /// Where to go on: start (or earliest), end (or latest), an offset, @TIME or @-1h
+    /// New position: start (or earliest), end (or latest), an offset, @TIME or @-1h
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) to: To,
-    /// Only these topics or partitions, as orders or orders/0; may be repeated or have commas.
-    /// Without it, all partitions that the group has committed something for or holds
+    /// Reset only these topics or partitions, such as orders or orders/0; repeatable or
+    /// comma-separated. The default is every partition that the group is assigned or has an offset
+    /// for
     #[arg(long = "topic", value_name = "TOPIC[/PARTITION]", value_delimiter = ',')]
     pub(crate) topics: Vec<Part>,
-    /// Only show what would be
+    /// Show the new offsets without changing anything
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
@@ -67,16 +68,16 @@ pub(crate) struct SeekArgs {
 /// Arguments of `group delete`.
 #[derive(Args, Debug)]
 pub(crate) struct DeleteArgs {
-    /// Id of the group
+    /// ID of the group
     pub(crate) group: String,
 }
 
 /// Arguments of `group delete-offsets`.
 #[derive(Args, Debug)]
 pub(crate) struct DeleteOffsetsArgs {
-    /// Id of the group
+    /// ID of the group
     pub(crate) group: String,
-    /// Topics or partitions, as orders or orders/0; may be repeated or have commas
+    /// Topics or partitions, such as orders or orders/0; repeatable or comma-separated
     #[arg(
         long = "topic",
         value_name = "TOPIC[/PARTITION]",
@@ -89,14 +90,13 @@ pub(crate) struct DeleteOffsetsArgs {
 /// A topic with all its partitions, or one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
-    /// The topic.
     pub(crate) topic: TopicName,
-    /// The partition, if it is one.
+    /// `None` selects all partitions of the topic.
     pub(crate) partition: Option<PartitionId>,
 }
 
 impl Part {
-    /// Whether `partition` is a part of it.
+    /// Returns whether `partition` is selected.
     pub(super) fn contains(&self, partition: &TopicPartition) -> bool {
         self.topic == partition.topic && self.partition.is_none_or(|one| one == partition.partition)
     }
@@ -143,7 +143,7 @@ mod tests {
         let expected = [("a", None), ("b", Some(PartitionId(2))), ("c", None)];
         assert_eq!(parts, expected);
         assert!(!args.dry_run);
-        // Understood, to be refused with the broker's code.
+        // A negative offset parses, so that it can be rejected later with OFFSET_OUT_OF_RANGE.
         assert_eq!(seek(&["billing", "--to", "-5"]).unwrap().to, To::Offset(-5));
     }
 

@@ -13,26 +13,26 @@ use crate::connect::connect;
 use crate::output::plural;
 use crate::{Failure, Page};
 
-/// A group that is gone.
+/// The JSON result of the command.
 #[derive(Debug, Serialize)]
 struct Deleted {
     group: String,
 }
 
-/// Deletes a group after asking.
+/// Deletes a group after confirmation.
 pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode, Failure> {
     let group = group_name(&args.group)?;
     let admin = connect(globals).await?.admin();
     let facts = admin.describe_group(group.as_str()).await?;
     if !facts.members.is_empty() {
-        // Nobody is asked about what will be refused.
+        // Fail before prompting, since the broker would reject the request.
         let members = plural(facts.members.len() as u64, "member");
         let word = shell_word(&group);
         return Err(Failure::new(format!(
             "group {group} has {members} ({})",
             ErrorCode::NonEmptyGroup
         ))
-        .next_step(format!("stop them first; see who they are: tidelog group describe {word}")));
+        .next_step(format!("stop them first; list them: tidelog group describe {word}")));
     }
     let committed = facts.partitions.iter().filter(|partition| partition.committed.is_some());
     let offsets = plural(committed.count() as u64, "partition");

@@ -16,7 +16,7 @@ use crate::output::plural;
 use crate::topic::{partition_count, unknown_partition};
 use crate::{Column, Failure, Page};
 
-/// An offset that is forgotten.
+/// A committed offset that was deleted.
 #[derive(Debug, Serialize)]
 struct Deleted {
     topic: String,
@@ -25,15 +25,18 @@ struct Deleted {
 }
 
 const COLUMNS: &[Column] =
-    &[Column::text("TOPIC"), Column::number("PARTITION"), Column::number("WAS")];
+    &[Column::text("TOPIC"), Column::number("PARTITION"), Column::number("DELETED-OFFSET")];
 
-/// Forgets offsets after asking.
+/// Deletes committed offsets after confirmation.
 pub(super) async fn run(globals: &Globals, args: &DeleteOffsetsArgs) -> Result<ExitCode, Failure> {
     let group = group_name(&args.group)?;
     let client = connect(globals).await?;
     let committed = committed(&client, &group, &args.topics).await?;
     let partitions = plural(committed.len() as u64, "partition");
-    confirm(globals, &format!("this forgets how far group {group} is in {partitions}"))?;
+    confirm(
+        globals,
+        &format!("this deletes the committed offsets of group {group} for {partitions}"),
+    )?;
     let items = committed.iter().map(|(partition, _)| partition.clone());
     let answers = client.admin().delete_group_offsets(group.as_str(), items).await?;
     let mut outcomes = Outcomes::default();
@@ -61,7 +64,7 @@ pub(super) async fn run(globals: &Globals, args: &DeleteOffsetsArgs) -> Result<E
     outcomes.finish()
 }
 
-/// What the group has committed for each of `parts`; it is an error when there is nothing for one.
+/// Returns the group's committed offsets for `parts`. Fails if one of them has none.
 async fn committed(
     client: &Client,
     group: &GroupName,
@@ -73,7 +76,7 @@ async fn committed(
         Some((partition.partition, committed.offset))
     });
     let known: Vec<_> = known.collect();
-    // Not asked whether topics exist: what is committed for one that is gone may be forgotten, too.
+    // Don't require the topics to exist: the offsets of a deleted topic can be deleted too.
     for part in parts {
         if !known.iter().any(|(partition, _)| part.contains(partition)) {
             return Err(missing(client, group, part).await?);
@@ -83,7 +86,7 @@ async fn committed(
     Ok(known.into_iter().filter(|(partition, _)| wanted(partition)).collect())
 }
 
-/// Why there is nothing to forget.
+/// Builds the error for a topic or partition without committed offsets.
 async fn missing(client: &Client, group: &GroupName, part: &Part) -> Result<Failure, Failure> {
     let Part { topic, partition } = part;
     let count = partition_count(client, topic).await?;
@@ -97,8 +100,8 @@ async fn missing(client: &Client, group: &GroupName, part: &Part) -> Result<Fail
         }
         None => topic.to_string(),
     };
-    Ok(Failure::new(format!("group {group} has committed nothing for {name}"))
-        .next_step(format!("see where it is: tidelog group describe {} --lag", shell_word(group))))
+    Ok(Failure::new(format!("group {group} has no committed offsets for {name}"))
+        .next_step(format!("list its offsets: tidelog group describe {} --lag", shell_word(group))))
 }
 
 impl Deleted {

@@ -18,9 +18,9 @@ use crate::offsets::compacted_topics;
 use crate::outcomes::Outcomes;
 use crate::{Failure, Output};
 
-/// Between two looks of `--watch`.
+/// The refresh interval of `--watch`.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Takes the cursor home and clears the screen.
+/// The ANSI sequence that moves the cursor home and clears the screen.
 const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
 
 pub(super) async fn run(globals: &Globals, args: &DescribeArgs) -> Result<ExitCode, Failure> {
@@ -33,8 +33,8 @@ pub(super) async fn run(globals: &Globals, args: &DescribeArgs) -> Result<ExitCo
     show(globals.output(), args, &admin, facts).await?.finish()
 }
 
-/// Shows the group again and again. It ends when the group does; a cluster that does not answer for a
-/// while is waited for.
+/// Shows the group repeatedly, until it is deleted or a signal arrives. Retriable errors are
+/// printed and retried.
 async fn watch(
     output: Output,
     args: &DescribeArgs,
@@ -52,7 +52,8 @@ async fn watch(
             if screen {
                 io::stdout().write_all(CLEAR)?;
             }
-            // A partition whose leader does not tell has dashes; the next look may know more.
+            // Ignore partitions whose leader did not respond: they show dashes until a later
+            // refresh.
             show(output, args, admin, facts).await?;
         }
         let look = async {
@@ -73,7 +74,7 @@ async fn watch(
     }
 }
 
-/// Prints the group, or how far it is.
+/// Prints the group's members, or its lag with `--lag`.
 async fn show(
     output: Output,
     args: &DescribeArgs,

@@ -1,4 +1,4 @@
-//! How far a group is from the end of each partition, as it is shown.
+//! The output of `group describe --lag`.
 
 use serde::Serialize;
 use tidelog_client::admin::{GroupFacts, GroupPartition};
@@ -8,17 +8,16 @@ use crate::output::plural;
 use crate::topic::or_dash;
 use crate::{Column, Failure, Page, Zone};
 
-/// How far a group is in all its partitions.
+/// A group's lag in all of its partitions.
 #[derive(Debug)]
 pub(super) struct Lag {
     title: String,
-    /// A line for each partition.
     pub(super) partitions: Vec<PartitionLag>,
-    /// What leaders did not tell.
+    /// The errors of partitions whose end offset could not be fetched.
     pub(super) untold: Vec<Failure>,
 }
 
-/// How far a group is in a partition. What is not known is absent.
+/// A group's lag in one partition. Unknown values are `None`.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct PartitionLag {
     topic: String,
@@ -30,8 +29,8 @@ pub(crate) struct PartitionLag {
     lag_records: Option<u64>,
     /// How many records were deleted before the group committed them.
     deleted_records: Option<u64>,
-    /// How long ago the leader appended the first record that is not done; 0 at the end. Absent also
-    /// when that record is gone by retention.
+    /// The time since the leader appended the first uncommitted record, or 0 if there is no lag.
+    /// `None` if retention has deleted that record.
     lag_seconds: Option<f64>,
     member: Option<String>,
     client_id: Option<String>,
@@ -51,7 +50,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 impl Lag {
-    /// The table, under a line that sums it up.
+    /// Renders the table below a summary line.
     pub(super) fn page(&self, zone: Zone, is_upper_bound: bool) -> Page {
         let lag = self.partitions.iter().filter_map(|partition| partition.lag_records).sum();
         let lag = plural(lag, "record");
@@ -89,14 +88,14 @@ impl From<GroupFacts> for Lag {
 }
 
 impl PartitionLag {
-    /// The line of a partition, and why it is not whole.
+    /// Returns the partition's row, and an error if its end offset could not be fetched.
     fn read(facts: GroupPartition) -> (Self, Option<Failure>) {
         let GroupPartition { partition, member, committed, lag, .. } = facts;
         let (lag, failure) = match lag.transpose() {
             Ok(lag) => (lag, None),
             Err(error) => {
                 let failure = Failure::from(error);
-                (None, Some(failure.at(|message| format!("end of {partition}: {message}"))))
+                (None, Some(failure.at(|message| format!("end offset of {partition}: {message}"))))
             }
         };
         let line = Self {

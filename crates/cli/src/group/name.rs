@@ -1,4 +1,4 @@
-//! Ids of groups and instances, as they are given.
+//! Validates and quotes group and instance IDs.
 
 use std::fmt::Display;
 
@@ -6,12 +6,12 @@ use tidelog_types::{ErrorCode, GroupName, InstanceId};
 
 use crate::Failure;
 
-/// Checks the id of a group, so that a wrong one is refused before anything is asked or changed.
+/// Validates a group ID, so that an invalid one fails before any prompt or request.
 pub(crate) fn group_name(text: &str) -> Result<GroupName, Failure> {
     GroupName::new(text).map_err(|error| wrong(&error))
 }
 
-/// Checks the id of an instance.
+/// Validates a static member's instance ID.
 pub(crate) fn instance_id(text: &str) -> Result<InstanceId, Failure> {
     InstanceId::new(text).map_err(|error| wrong(&error))
 }
@@ -26,7 +26,7 @@ pub(crate) fn shell_word(group: &GroupName) -> String {
 }
 
 fn wrong(error: &dyn Display) -> Failure {
-    // The id itself may be long, or hold what no terminal should get.
+    // Don't print the ID: it may be very long or contain control characters.
     Failure::usage(format!("{error} ({})", ErrorCode::InvalidGroupId))
         .next_step("choose 1 to 255 bytes without control characters")
 }

@@ -20,20 +20,20 @@ use crate::position::To;
 use crate::topic::{or_dash, partition_count, unknown_partition};
 use crate::{Column, Failure, Page};
 
-/// What to say when something is wrong before anything was changed.
-const UNMOVED: &str = "nothing was moved";
-/// How many moves are named when asking; the table names all.
+/// Tells the user that a validation error left all offsets unchanged.
+const UNMOVED: &str = "no offsets were changed";
+/// The maximum number of partitions named in the prompt. The table lists all of them.
 const NAMED_MAX: usize = 10;
 
-/// Where the group is moved in a partition.
+/// The offset reset of one partition.
 #[derive(Debug, Serialize)]
 struct Move {
     topic: String,
     partition: u32,
-    /// What was committed before, if anything was.
+    /// The previously committed offset, if any.
     from: Option<u64>,
     to: u64,
-    /// Whether it was done; not with `--dry-run`.
+    /// Whether the reset was applied. It is false with `--dry-run`.
     moved: bool,
 }
 
@@ -44,7 +44,8 @@ const COLUMNS: &[Column] = &[
     Column::number("TO"),
 ];
 
-/// Moves a group after showing what that means: in all partitions or, when one cannot be, in none.
+/// Resets a group's offsets after confirmation. Changes nothing unless every partition passes
+/// validation.
 pub(super) async fn run(globals: &Globals, args: &SeekArgs) -> Result<ExitCode, Failure> {
     let group = group_name(&args.group)?;
     let position = position(&args.to, globals.zone())?;
@@ -62,7 +63,8 @@ pub(super) async fn run(globals: &Globals, args: &SeekArgs) -> Result<ExitCode, 
         return Ok(ExitCode::SUCCESS);
     }
     confirm(globals, &consequence(&group, &plan))?;
-    // To the offsets that were shown: what start, end and times stand for may have changed since.
+    // Use the offsets that the user confirmed: `start`, `end` or a time may resolve differently
+    // now.
     let targets = plan.into_iter().map(|(at, sought)| (at, Position::Offset(sought.offset)));
     let mut outcomes = Outcomes::default();
     let mut moves = Vec::new();
@@ -86,7 +88,7 @@ fn print(globals: &Globals, moves: &[Move]) -> Result<(), Failure> {
     Ok(globals.output().items("group.seek", moves, page)?)
 }
 
-/// The place that is meant; a negative offset is none.
+/// Converts `--to` to a position, rejecting negative offsets.
 fn position(to: &To, zone: Zone) -> Result<Position, Failure> {
     Ok(match to {
         To::Start => Position::Earliest,
@@ -94,7 +96,7 @@ fn position(to: &To, zone: Zone) -> Result<Position, Failure> {
         To::Offset(number) => Position::Offset(Offset::from_wire(*number).ok_or_else(|| {
             let code = ErrorCode::OffsetOutOfRange;
             Failure::usage(format!("offset {number} is negative ({code})"))
-                .next_step("the first one is 0; where records begin is --to start")
+                .next_step("use --to start for the earliest offset")
         })?),
         To::Time(moment) => {
             let time = moment.resolve(now(), zone);
@@ -103,7 +105,8 @@ fn position(to: &To, zone: Zone) -> Result<Position, Failure> {
     })
 }
 
-/// The partitions to move the group in: those that were named, or all that it has to do with.
+/// Returns the partitions selected with `--topic`, or all that the group is assigned or has offsets
+/// for.
 async fn partitions(
     client: &Client,
     group: &GroupName,
@@ -113,7 +116,7 @@ async fn partitions(
         let known = client.admin().describe_group(group.as_str()).await?.partitions;
         let all: BTreeSet<_> = known.into_iter().map(|partition| partition.partition).collect();
         if all.is_empty() {
-            let nothing = format!("group {group} has committed nothing and holds nothing");
+            let nothing = format!("group {group} has no committed offsets or assigned partitions");
             return Err(Failure::new(nothing).next_step("name topics with --topic"));
         }
         return Ok(all);
@@ -136,7 +139,7 @@ async fn partitions(
     Ok(named)
 }
 
-/// What would be done, if all of it can be.
+/// Returns the planned resets, or an error if any partition cannot be reset.
 fn plan(sought: PerItem<TopicPartition, Sought>) -> Result<Vec<(TopicPartition, Sought)>, Failure> {
     let (mut plan, mut first, mut failed) = (Vec::new(), None, 0);
     for (at, sought) in sought {
@@ -156,11 +159,11 @@ fn plan(sought: PerItem<TopicPartition, Sought>) -> Result<Vec<(TopicPartition, 
     });
     Err(failure.next_step(match out_of_range {
         true => format!("{UNMOVED}: use --to end, or name other partitions with --topic"),
-        false => format!("{UNMOVED}: look at `tidelog cluster health`, then try again"),
+        false => format!("{UNMOVED}: check `tidelog cluster health`, then try again"),
     }))
 }
 
-/// Refuses an offset below the first record of a partition: members could not read from there.
+/// Rejects an offset below a partition's log start, since members could not read from it.
 async fn check_starts(
     admin: &Admin,
     plan: &[(TopicPartition, Sought)],
@@ -171,7 +174,8 @@ async fn check_starts(
         let start = listed?.offset;
         if offset < start {
             let code = ErrorCode::OffsetOutOfRange;
-            let below = format!("{at} begins at {start}, asked for {offset} ({code})");
+            let below =
+                format!("offset {offset} is below the log start offset {start} of {at} ({code})");
             return Err(Failure::new(below).next_step(format!("{UNMOVED}: use --to start")));
         }
     }
@@ -188,8 +192,8 @@ fn consequence(group: &GroupName, plan: &[(TopicPartition, Sought)]) -> String {
         more => format!(" and {more} more"),
     };
     let does = match plan.iter().all(|(_, sought)| sought.before.is_none()) {
-        true => format!("group {group} has committed nothing here yet and is to begin so"),
-        false => format!("this moves group {group}"),
+        true => format!("this sets the initial offsets of group {group}"),
+        false => format!("this resets the offsets of group {group}"),
     };
     format!("{does}: {}{more}", named.join(", "))
 }

@@ -1,4 +1,4 @@
-//! A group as it is shown.
+//! The output of `group describe`.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) struct GroupView {
     members: Vec<MemberView>,
 }
 
-/// A member and what it holds.
+/// A member and its assigned partitions, which JSON calls `holdings`.
 #[derive(Debug, Serialize)]
 struct MemberView {
     member: String,
@@ -32,13 +32,13 @@ struct MemberView {
     holdings: Vec<HoldingView>,
 }
 
-/// A partition that a member holds.
+/// A partition that is assigned to a member.
 #[derive(Debug, Serialize)]
 struct HoldingView {
     topic: String,
     partition: u32,
     granted_epoch: u32,
-    /// It is on its way to another member.
+    /// Whether the partition is being revoked, to be assigned to another member.
     revoking: bool,
 }
 
@@ -47,14 +47,14 @@ const COLUMNS: &[Column] = &[
     Column::text("CLIENT"),
     Column::text("INSTANCE"),
     Column::number("PARTITIONS"),
-    Column::text("HOLDS"),
+    Column::text("ASSIGNMENT"),
     Column::number("EPOCH").only_wide(),
     Column::number("SESSION-TIMEOUT").only_wide(),
     Column::text("SUBSCRIBED").only_wide(),
 ];
 
 impl GroupView {
-    /// The page that describes the group.
+    /// Renders the group and its members.
     pub(super) fn page(&self) -> Page {
         Page::new()
             .heading(format!("Group {}", self.group))
@@ -88,7 +88,7 @@ impl MemberView {
     }
 }
 
-/// Partitions by topic, as `orders/0,2-4 payments/1`; with a `!` those that are to be given up.
+/// Formats partitions by topic, such as `orders/0,2-4 payments/1`. A `!` marks those being revoked.
 fn held(holdings: &[HoldingView]) -> String {
     let mut text = String::new();
     let mut rest = holdings;
@@ -118,13 +118,13 @@ fn held(holdings: &[HoldingView]) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
-/// Seconds with at most three decimals.
+/// Converts a duration to seconds with at most three decimals.
 pub(super) fn seconds(duration: Duration) -> f64 {
-    // Exact: a float holds the milliseconds of 285,000 years.
+    // The cast is exact: an f64 can count the milliseconds of 285,000 years.
     duration.as_millis() as f64 / 1_000.0
 }
 
-/// The name of a state.
+/// Returns the name shown for a group state.
 pub(super) fn state(state: GroupState) -> &'static str {
     match state {
         GroupState::Empty => "empty",

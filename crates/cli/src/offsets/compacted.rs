@@ -8,7 +8,7 @@ use tidelog_types::TopicName;
 
 use crate::Failure;
 
-/// Those of `topics` that exist and are compacted.
+/// Returns those of `topics` that exist and are compacted.
 pub(crate) async fn compacted_topics(
     admin: &Admin,
     topics: BTreeSet<TopicName>,

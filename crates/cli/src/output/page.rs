@@ -1,4 +1,4 @@
-//! A page of text: facts, tables and sentences.
+//! Human-readable output: headings, sentences, name-value pairs and tables.
 
 use std::fmt::Write;
 
@@ -22,20 +22,20 @@ impl Column {
         Self { title, wide: false, plain: true, number: false }
     }
 
-    /// A column of numbers: they stand to the right.
+    /// A right-aligned column of numbers.
     #[must_use]
     pub const fn number(title: &'static str) -> Self {
         Self { title, wide: false, plain: true, number: true }
     }
 
-    /// The same column, left out unless the table is wide.
+    /// Shows the column only with `-o wide`.
     #[must_use]
     pub const fn only_wide(mut self) -> Self {
         self.wide = true;
         self.not_in_plain()
     }
 
-    /// The same column, left out of tab-separated output, where scripts rely on the set of columns.
+    /// Omits the column from tab-separated output, where scripts rely on the set of columns.
     #[must_use]
     pub const fn not_in_plain(mut self) -> Self {
         self.plain = false;
@@ -43,7 +43,7 @@ impl Column {
     }
 }
 
-/// What people read, in the order it was added.
+/// A command's human-readable output. Sections are printed in the order they were added.
 ///
 /// Control characters in any text are escaped, so a client id cannot forge a row or a column.
 #[derive(Clone, Debug, Default)]
@@ -73,7 +73,7 @@ impl Page {
         Self::default()
     }
 
-    /// Adds a line over what follows, with an empty line before it.
+    /// Adds a heading, preceded by an empty line.
     #[must_use]
     pub fn heading(self, text: impl Into<String>) -> Self {
         self.with(Section::Heading(text.into()))
@@ -85,14 +85,14 @@ impl Page {
         self.with(Section::Sentence { text: text.into(), mood: Mood::Plain })
     }
 
-    /// Adds a sentence that is green when `good`, else red.
+    /// Adds a sentence that is green if `good`, and red otherwise.
     #[must_use]
     pub fn verdict(self, good: bool, text: impl Into<String>) -> Self {
         let mood = if good { Mood::Good } else { Mood::Bad };
         self.with(Section::Sentence { text: text.into(), mood })
     }
 
-    /// Adds names with their values.
+    /// Adds name-value pairs.
     #[must_use]
     pub fn facts(self, facts: impl IntoIterator<Item = (&'static str, String)>) -> Self {
         self.with(Section::Facts(facts.into_iter().collect()))
@@ -121,7 +121,7 @@ impl Page {
         self
     }
 
-    /// The page for eyes.
+    /// Renders the page with aligned columns, for a terminal.
     pub(super) fn to_table(&self, wide: bool, colored: bool) -> String {
         let paint = |style: Style, text: &str| match colored {
             true => format!("{style}{text}{style:#}"),
@@ -147,7 +147,7 @@ impl Page {
         out
     }
 
-    /// The page for `cut`, `awk` and `while read`: no titles, tabs between the cells.
+    /// Renders the page for `cut`, `awk` and `while read`: tab-separated and without headings.
     pub(crate) fn to_plain(&self) -> String {
         let mut out = String::new();
         for section in &self.sections {
@@ -183,7 +183,7 @@ impl Mood {
 }
 
 fn push(out: &mut String, line: &str) {
-    writeln!(out, "{line}").expect("a String takes everything");
+    writeln!(out, "{line}").expect("writing to a String cannot fail");
 }
 
 fn aligned(columns: &[Column], rows: &[Vec<String>], wide: bool) -> String {
@@ -196,7 +196,7 @@ fn aligned(columns: &[Column], rows: &[Vec<String>], wide: bool) -> String {
         table.add_row(cells.map(|(_, cell)| cell));
     }
     for (at, column) in columns.iter().filter(|column| shown(column)).enumerate() {
-        let column_style = table.column_mut(at).expect("there is one for each title");
+        let column_style = table.column_mut(at).expect("the header defines every column");
         column_style.set_padding((0, 2));
         if column.number {
             column_style.set_cell_alignment(CellAlignment::Right);

@@ -1,4 +1,4 @@
-//! The words of `tidelog partition`.
+//! Arguments of `tidelog partition`.
 
 use std::time::Duration;
 
@@ -8,37 +8,38 @@ use tidelog_types::{BrokerId, PartitionId, TopicName, TopicPartition};
 
 use crate::moment::parse_duration;
 
-/// Look at partitions and move their leaders.
+/// Inspect, move and repair partitions.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PartitionCommand {
     /// List partitions with their leaders and replicas
     #[command(visible_alias = "ls")]
     List(ListArgs),
-    /// Move the leadership of a partition to another replica
+    /// Transfer a partition's leadership to another replica
     TransferLeader(TransferArgs),
-    /// Move the replicas of partitions to other brokers, while they are used
+    /// Move replicas to other brokers while the partitions stay online
     Move(MoveArgs),
-    /// Show where the Raft group of a partition stands, replica by replica
+    /// Show the Raft state of each replica of a partition
     Raft(RaftArgs),
-    /// Read every byte of a partition's replicas again, and mend what is damaged
+    /// Verify the checksums of a partition's replicas and repair corruption
     Scrub(ScrubArgs),
-    /// Go on with what one broker holds, when a majority of the replicas is lost for good
+    /// Recover partitions from one broker after a majority of replicas is permanently lost; this
+    /// can lose acknowledged records
     UnsafeRecover(UnsafeRecoverArgs),
 }
 
 /// Arguments of `partition list`.
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Only these topics
+    /// List only these topics
     #[arg(value_name = "TOPIC")]
     pub(crate) topics: Vec<TopicName>,
-    /// Only partitions with a replica that does not answer
+    /// List only partitions with an unavailable replica
     #[arg(long)]
     pub(crate) under_replicated: bool,
-    /// Only partitions without a leader
+    /// List only partitions without a leader
     #[arg(long)]
     pub(crate) leaderless: bool,
-    /// Only partitions whose replicas come or go
+    /// List only partitions whose replicas are being moved
     #[arg(long)]
     pub(crate) moving: bool,
 }
@@ -46,10 +47,10 @@ pub(crate) struct ListArgs {
 /// Arguments of `partition transfer-leader`.
 #[derive(Args, Debug)]
 pub(crate) struct TransferArgs {
-    /// The partition, as orders/0
+    /// The partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = topic_partition)]
     pub(crate) partition: TopicPartition,
-    /// The broker that is to lead: one of the replicas
+    /// ID of the new leader, which must host a replica
     #[arg(long, value_name = "BROKER")]
     pub(crate) to: u32,
 }
@@ -57,13 +58,13 @@ pub(crate) struct TransferArgs {
 /// Arguments of `partition move`.
 #[derive(Args, Debug)]
 pub(crate) struct MoveArgs {
-    /// Partitions and the brokers that are to hold them, the next leader first, as orders/0:1,2,4
+    /// Partitions and their new brokers, with the preferred leader first, such as orders/0:1,2,4
     #[arg(value_name = "TOPIC/PARTITION:BROKERS", value_parser = partition_move, required = true)]
     pub(crate) moves: Vec<PartitionMove>,
-    /// Only check whether they could be moved so
+    /// Validate the moves without starting them
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Wait so long until they are there
+    /// Wait up to this long for the moves to complete
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
 }
@@ -71,7 +72,7 @@ pub(crate) struct MoveArgs {
 /// Arguments of `partition raft`.
 #[derive(Args, Debug)]
 pub(crate) struct RaftArgs {
-    /// The partition, as orders/0
+    /// The partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = topic_partition)]
     pub(crate) partition: TopicPartition,
 }
@@ -79,13 +80,13 @@ pub(crate) struct RaftArgs {
 /// Arguments of `partition scrub`.
 #[derive(Args, Debug)]
 pub(crate) struct ScrubArgs {
-    /// The partition, as orders/0
+    /// The partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = topic_partition)]
     pub(crate) partition: TopicPartition,
-    /// Only the replica of this broker
+    /// Scrub only the replica on this broker
     #[arg(long, value_name = "BROKER")]
     pub(crate) broker: Option<u32>,
-    /// MB per second that each replica reads at most [default: as fast as its disk can]
+    /// Read limit per replica in MB/s [default: unlimited]
     #[arg(long, value_name = "MB")]
     pub(crate) rate: Option<u32>,
 }
@@ -93,42 +94,47 @@ pub(crate) struct ScrubArgs {
 /// Arguments of `partition unsafe-recover`.
 #[derive(Args, Debug)]
 pub(crate) struct UnsafeRecoverArgs {
-    /// The partitions, as orders/0
+    /// The partitions, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = topic_partition)]
     #[arg(required_unless_present = "all", conflicts_with = "all")]
     pub(crate) partitions: Vec<TopicPartition>,
-    /// All that have lost their majority and have a replica there, the cluster's own groups too
+    /// Recover everything that has lost its quorum and has a replica on the --from broker,
+    /// including the cluster's internal Raft groups
     #[arg(long)]
     pub(crate) all: bool,
-    /// The broker whose replicas go on
+    /// The surviving broker to recover from
     #[arg(long, value_name = "BROKER")]
     pub(crate) from: u32,
-    /// The brokers that are lost for good [default: those that do not answer, which -y does not take]
+    /// The permanently lost brokers; required with -y [default: all unreachable brokers]
     #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
     pub(crate) lost: Vec<u32>,
-    /// Only show what would go on, and what would be lost
+    /// Show what would be recovered and lost without changing anything
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
 
-/// Reads a move as `orders/0:1,2,4`.
+/// Parses a move such as `orders/0:1,2,4`.
 fn partition_move(text: &str) -> Result<PartitionMove, String> {
     let (partition, brokers) = text.rsplit_once(':').ok_or_else(|| {
-        format!("{text:?} names no brokers: write TOPIC/PARTITION:BROKERS, as orders/0:1,2,4")
+        format!(
+            "{text:?} has no broker list: expected TOPIC/PARTITION:BROKERS, such as orders/0:1,2,4"
+        )
     })?;
-    let broker =
-        |id: &str| id.trim().parse().map(BrokerId).map_err(|_| format!("{id:?} is no broker id"));
+    let broker = |id: &str| {
+        id.trim().parse().map(BrokerId).map_err(|_| format!("{id:?} is not a broker id"))
+    };
     let replicas = brokers.split(',').map(broker).collect::<Result<_, _>>()?;
     Ok(PartitionMove { partition: topic_partition(partition)?, replicas })
 }
 
-/// Reads a partition as `orders/0`.
+/// Parses a partition such as `orders/0`.
 pub(crate) fn topic_partition(text: &str) -> Result<TopicPartition, String> {
-    let (topic, partition) = text
-        .rsplit_once('/')
-        .ok_or_else(|| format!("{text:?} is no partition: write TOPIC/NUMBER, as orders/0"))?;
+    let (topic, partition) = text.rsplit_once('/').ok_or_else(|| {
+        format!("{text:?} is not a partition: expected TOPIC/NUMBER, such as orders/0")
+    })?;
     let topic = TopicName::new(topic).map_err(|error| error.to_string())?;
-    let number = partition.parse().map_err(|_| format!("{partition:?} is no partition number"))?;
+    let number =
+        partition.parse().map_err(|_| format!("{partition:?} is not a partition number"))?;
     Ok(TopicPartition { topic, partition: PartitionId(number) })
 }
 
@@ -139,7 +145,7 @@ mod tests {
     #[test]
     fn a_move_is_a_partition_and_brokers() {
         let read = partition_move("a:b/0:1, 2,4").unwrap_err();
-        assert!(read.contains("topic name holds ':'"), "{read}");
+        assert!(read.contains("topic name") && read.contains("':'"), "{read}");
         let read = partition_move("orders/3:4,1, 2").unwrap();
         assert_eq!(read.partition.to_string(), "orders/3");
         assert_eq!(read.replicas, [4, 1, 2].map(BrokerId));

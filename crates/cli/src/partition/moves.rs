@@ -18,23 +18,23 @@ use crate::output::plural;
 use crate::topic::{PartitionView, describe, ids};
 use crate::{Column, Exit, Failure, Page};
 
-/// Between two looks at how far it is.
+/// How often `--wait` polls the progress.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A partition that was told where to be.
+/// The status of one partition's move.
 #[derive(Debug, Serialize)]
 struct Moved {
     topic: String,
     partition: u32,
     replicas: Vec<u32>,
-    /// Brokers that do not vote yet.
+    /// New replicas that are not voters yet.
     joining: Vec<u32>,
-    /// Brokers that have not given their replica up yet.
+    /// Old replicas that have not been removed yet.
     leaving: Vec<u32>,
     settled: bool,
 }
 
-/// Partitions that a question names.
+/// The maximum number of partitions named in the prompt.
 const NAMED_MAX: usize = 10;
 
 const COLUMNS: &[Column] =
@@ -49,7 +49,7 @@ pub(super) async fn run(globals: &Globals, args: &MoveArgs) -> Result<ExitCode, 
         globals.output().item("partition.move", &changed, |_| Page::new().sentence(sentence))?;
         return Ok(ExitCode::SUCCESS);
     }
-    // What cannot be is refused before anybody is asked.
+    // Validate first, so that the user is not asked to confirm an invalid move.
     admin.check_moves(args.moves.clone()).await?;
     confirm_fewer(globals, args, &look(&client, args).await?)?;
     admin.move_partitions(args.moves.clone()).await?;
@@ -74,11 +74,14 @@ pub(super) async fn run(globals: &Globals, args: &MoveArgs) -> Result<ExitCode, 
     if rest == 0 || args.wait.is_none() {
         return Ok(ExitCode::SUCCESS);
     }
-    let failure = Failure::new(format!("{} on the way still", plural(rest as u64, "partition")));
-    Err(failure.exit(Exit::Failed).next_step("see how far: tidelog partition list --moving"))
+    let failure =
+        Failure::new(format!("timed out with {} still moving", plural(rest as u64, "partition")));
+    Err(failure
+        .exit(Exit::Failed)
+        .next_step("follow the progress: tidelog partition list --moving"))
 }
 
-/// Asks before partitions are left with fewer replicas than they have.
+/// Asks for confirmation if a move reduces a partition's number of replicas.
 fn confirm_fewer(
     globals: &Globals,
     args: &MoveArgs,
@@ -99,12 +102,13 @@ fn confirm_fewer(
     let named = fewer.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join(", ");
     let more = match fewer.len().saturating_sub(NAMED_MAX) {
         0 => String::new(),
-        more => format!(" and {more} more with fewer than they have"),
+        more => format!(" and {more} more with fewer replicas"),
     };
     confirm(globals, &format!("this leaves {named}{more}"))
 }
 
-/// Whether a partition is where it was told to be. A broker that has not heard of the move yet shows it at rest.
+/// Returns whether a partition's move is complete. Also compares the replicas, because a broker
+/// with stale metadata shows the old ones as settled.
 fn is_there(args: &MoveArgs, name: &TopicPartition, view: &PartitionView) -> bool {
     let wanted = args.moves.iter().find(|one| one.partition == *name);
     let wanted = wanted.into_iter().flat_map(|one| one.replicas.iter().map(|id| id.0));
@@ -112,7 +116,7 @@ fn is_there(args: &MoveArgs, name: &TopicPartition, view: &PartitionView) -> boo
     view.is_settled() && view.replicas.iter().copied().collect::<BTreeSet<_>>() == wanted
 }
 
-/// The partitions as they are now.
+/// Describes the partitions that are being moved.
 async fn look(
     client: &Client,
     args: &MoveArgs,

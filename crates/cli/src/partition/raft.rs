@@ -1,4 +1,4 @@
-//! `tidelog partition raft`: where the Raft group of a partition stands.
+//! `tidelog partition raft`: shows the Raft state of each replica of a partition.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -17,13 +17,13 @@ use crate::connect::connect;
 use crate::topic::{or_dash, unknown_partition};
 use crate::{Column, Failure, Page, chain};
 
-/// How long one replica is asked; one that is down must not hold up the others.
+/// The timeout per replica, so that a dead broker does not block the output.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many partitions one call may ask for.
+/// The maximum number of partitions in one request.
 const PARTITIONS_PER_CALL: usize = 1_000;
 
-/// The group, as its replicas tell it.
+/// A partition's Raft group, as reported by its replicas.
 #[derive(Debug, Serialize)]
 pub(crate) struct GroupView {
     topic: String,
@@ -35,7 +35,7 @@ pub(crate) struct GroupView {
     replicas: Vec<ReplicaView>,
 }
 
-/// One replica: what it says itself, and what the leader knows about it.
+/// A replica's own state, and the leader's view of its replication progress.
 #[derive(Debug, Serialize)]
 struct ReplicaView {
     broker: u32,
@@ -85,13 +85,14 @@ pub(super) async fn run(globals: &Globals, args: &RaftArgs) -> Result<ExitCode, 
     Ok(ExitCode::SUCCESS)
 }
 
-/// All groups of all topics, as their replicas tell them: each broker is asked once for many.
+/// Describes the Raft groups of all partitions, batching the requests to each broker.
 pub(crate) async fn look_at_all(client: &Client) -> Result<Vec<GroupView>, Failure> {
     let admin = client.admin();
     let names = admin.list_topics().await?.into_iter().map(|topic| topic.name);
     let mut on: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
     for (name, topic) in admin.describe_topics(names).await? {
-        // Deleted since it was listed, or not described: the part on topics tells.
+        // Skip a topic that was just deleted or cannot be described: the bundle's topic section
+        // reports it.
         for facts in topic.iter().flat_map(|topic| &topic.partitions) {
             for replica in &facts.replicas {
                 let partition = TopicPartition { topic: name.clone(), partition: facts.partition };
@@ -121,7 +122,7 @@ async fn ask_for_many(
     let mut told = Vec::with_capacity(partitions.len());
     for some in partitions.chunks(PARTITIONS_PER_CALL) {
         let problem = match &address {
-            None => "its address is not known".to_owned(),
+            None => "the broker's address is unknown".to_owned(),
             Some(address) => {
                 let call = admin.describe_rafts_at(address, some.to_vec());
                 match timeout(REPLICA_TIMEOUT, call).await {
@@ -133,7 +134,7 @@ async fn ask_for_many(
                         continue;
                     }
                     Ok(Err(error)) => shown(&error),
-                    Err(_) => format!("no answer within {} s", REPLICA_TIMEOUT.as_secs()),
+                    Err(_) => format!("no response within {} s", REPLICA_TIMEOUT.as_secs()),
                 }
             }
         };
@@ -142,7 +143,7 @@ async fn ask_for_many(
     told
 }
 
-/// What a replica says of itself, or why it does not.
+/// A replica's Raft state, or the reason why it could not be fetched.
 type Answer = (BrokerId, Result<RaftFacts, String>);
 
 async fn ask(
@@ -152,16 +153,16 @@ async fn ask(
     name: &TopicPartition,
 ) -> Answer {
     let Some(address) = address else {
-        return (id, Err("its address is not known".to_owned()));
+        return (id, Err("the broker's address is unknown".to_owned()));
     };
     let call = admin.describe_rafts_at(&address, [name.clone()]);
     let told = match timeout(REPLICA_TIMEOUT, call).await {
         Ok(Ok(mut told)) => told.pop().map_or_else(
-            || Err("no answer about the partition".to_owned()),
+            || Err("the response does not include the partition".to_owned()),
             |(_, told)| told.map_err(|error| shown(&error)),
         ),
         Ok(Err(error)) => Err(shown(&error)),
-        Err(_) => Err(format!("no answer within {} s", REPLICA_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("no response within {} s", REPLICA_TIMEOUT.as_secs())),
     };
     (id, told)
 }
@@ -173,7 +174,7 @@ fn shown(error: &Error) -> String {
 impl GroupView {
     fn new(name: &TopicPartition, answers: &[Answer]) -> Self {
         let told = || answers.iter().filter_map(|(_, told)| told.as_ref().ok());
-        // Of two that believe to lead, the one of the higher term is right.
+        // If two replicas claim to be leader, the one with the higher term is the current one.
         let leader = told().filter(|facts| facts.leads).max_by_key(|facts| facts.term);
         let newest = leader.or_else(|| told().max_by_key(|facts| facts.term));
         let replica = |(id, told): &Answer| {
@@ -229,7 +230,7 @@ impl ReplicaView {
             matched_index: known.and_then(|replica| replica.matched).map(|index| index.0),
             lag_entries: known.and_then(|replica| replica.lag_entries),
             problem: match told {
-                Ok(facts) => facts.quarantined.as_ref().map(|why| format!("out of service: {why}")),
+                Ok(facts) => facts.quarantined.as_ref().map(|why| format!("quarantined: {why}")),
                 Err(problem) => Some(problem.clone()),
             },
         }

@@ -1,4 +1,6 @@
-//! `tidelog partition unsafe-recover`: shows what is lost, asks, and has one broker go on alone.
+//! `tidelog partition unsafe-recover`: restarts Raft groups that have permanently lost their quorum
+//! from one surviving replica. Like Kafka's unclean leader election, this can lose acknowledged
+//! records.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -16,7 +18,7 @@ use crate::moment::Zone;
 use crate::output::plural;
 use crate::{Column, Exit, Failure, Page};
 
-/// How long all groups together may take.
+/// The timeout for recovering all Raft groups.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const KIND: &str = "partition.unsafe-recover";
@@ -29,7 +31,7 @@ const COLUMNS: &[Column] = &[
     Column::text("STATE"),
 ];
 
-/// What goes on, and what does not.
+/// The recovery plan or result. `gone` lists the partitions without a surviving replica.
 #[derive(Debug, Serialize)]
 struct Report {
     from: u32,
@@ -50,8 +52,8 @@ struct GroupReport {
 
 pub(super) async fn run(globals: &Globals, args: &UnsafeRecoverArgs) -> Result<ExitCode, Failure> {
     if globals.yes && args.lost.is_empty() && !args.dry_run {
-        let failure = Failure::usage("-y does not guess which brokers are lost for good");
-        return Err(failure.next_step("name them: --lost 2,3"));
+        let failure = Failure::usage("-y requires stating which brokers are lost");
+        return Err(failure.next_step("list them with --lost, such as --lost 2,3"));
     }
     let client = connect(globals).await?;
     let (admin, from) = (client.admin(), BrokerId(args.from));
@@ -72,7 +74,7 @@ pub(super) async fn run(globals: &Globals, args: &UnsafeRecoverArgs) -> Result<E
         return Ok(ExitCode::SUCCESS);
     }
     if ready == 0 {
-        let failure = Failure::new(format!("broker {from} can go on with nothing"));
+        let failure = Failure::new(format!("nothing can be recovered from broker {from}"));
         return Err(failure.exit(Exit::Failed));
     }
     confirm(globals, &consequence(args, &plan, ready))?;
@@ -83,17 +85,17 @@ pub(super) async fn run(globals: &Globals, args: &UnsafeRecoverArgs) -> Result<E
     if left == 0 {
         return Ok(ExitCode::SUCCESS);
     }
-    let failure = Failure::new(format!("{} did not go on", plural(left, "group")));
-    Err(failure.exit(Exit::Failed).next_step("see STATE, and ask again"))
+    let failure = Failure::new(format!("{} could not be recovered", plural(left, "Raft group")));
+    Err(failure.exit(Exit::Failed).next_step("see the STATE column for the reason, then try again"))
 }
 
-/// What there is no way back from.
+/// Describes the irreversible effects for the confirmation prompt.
 fn consequence(args: &UnsafeRecoverArgs, plan: &UnsafeRecovery, ready: u64) -> String {
     let (lost, from) = (ids(&plan.lost), args.from);
-    let groups = plural(ready, "group");
+    let groups = plural(ready, "Raft group");
     format!(
-        "brokers {lost} are shut out for good, and {groups} go on with what broker {from} holds: whatever \
-         was acked and is not there is lost"
+        "this permanently excludes brokers {lost} and recovers {groups} from broker {from}: \
+         acknowledged records that broker {from} lacks will be lost"
     )
 }
 
@@ -141,8 +143,8 @@ impl GroupReport {
     fn cells(&self, zone: Zone) -> Vec<String> {
         let state = match (&self.refusal, self.recovered_at) {
             (Some(refusal), _) => refusal.clone(),
-            (None, Some(_)) => "goes on".to_owned(),
-            (None, None) => "can go on".to_owned(),
+            (None, Some(_)) => "recovered".to_owned(),
+            (None, None) => "recoverable".to_owned(),
         };
         vec![
             self.partition.clone(),

@@ -14,10 +14,11 @@ use crate::connect::connect;
 use crate::topic::unknown_partition;
 use crate::{Column, Exit, Failure, Page, chain};
 
-/// A replica may be as large as its disk; whoever waits can interrupt.
+/// Effectively no timeout: a replica may fill a whole disk, and the user can press Ctrl-C.
 const PATIENCE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// What one replica has said.
+/// One replica's scrub result. `mended` lists repaired corruption, `stepped_out` the corruption
+/// that caused a quarantine, and `left` the corruption that remains.
 #[derive(Debug, Serialize)]
 struct Scrubbed {
     broker: u32,
@@ -28,7 +29,7 @@ struct Scrubbed {
     problem: Option<String>,
 }
 
-/// What all have said.
+/// The scrub results of all replicas.
 #[derive(Debug, Serialize)]
 struct Report {
     topic: String,
@@ -55,7 +56,9 @@ pub(super) async fn run(globals: &Globals, args: &ScrubArgs) -> Result<ExitCode,
         Some(broker) => {
             let has = facts.replicas.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             let failure = Failure::new(format!("broker {broker} has no replica of {name}"));
-            return Err(failure.exit(Exit::Usage).next_step(format!("brokers {has} have one")));
+            return Err(failure
+                .exit(Exit::Usage)
+                .next_step(format!("its replicas are on brokers {has}")));
         }
         None => facts.replicas,
     };
@@ -74,17 +77,18 @@ pub(super) async fn run(globals: &Globals, args: &ScrubArgs) -> Result<ExitCode,
     if report.replicas.iter().all(Scrubbed::is_well) {
         return Ok(ExitCode::SUCCESS);
     }
-    let failure = Failure::new(format!("not every replica of {name} is whole"));
+    let failure =
+        Failure::new(format!("some replicas of {name} are corrupt or could not be scrubbed"));
     Err(failure
         .exit(Exit::Failed)
-        .next_step(format!("see again soon: tidelog partition raft {name}")))
+        .next_step(format!("check their status: tidelog partition raft {name}")))
 }
 
 async fn scrub(admin: &Admin, id: BrokerId, address: Option<String>, args: &ScrubArgs) -> Scrubbed {
     let rate = args.rate.map_or(0, |mb| u64::from(mb) * 1_000_000);
     let told = match address {
         Some(address) => admin.scrub_at(&address, &args.partition, rate, PATIENCE).await,
-        None => return Scrubbed::new(id, Err("its address is not known".to_owned())),
+        None => return Scrubbed::new(id, Err("the broker's address is unknown".to_owned())),
     };
     Scrubbed::new(id, told.map_err(|error| chain(&error)))
 }
@@ -100,7 +104,7 @@ impl Scrubbed {
         Self { broker: id.0, bytes, mended, stepped_out, left, problem }
     }
 
-    /// Whether it holds all that it should by now.
+    /// Returns whether the replica was scrubbed and has no remaining corruption.
     fn is_well(&self) -> bool {
         self.stepped_out.is_empty() && self.left.is_empty() && self.problem.is_none()
     }
@@ -108,10 +112,10 @@ impl Scrubbed {
     fn rows(&self) -> Vec<Vec<String>> {
         let told = |what: &'static str| move |line: &String| format!("{what}: {line}");
         let mut lines: Vec<String> = Vec::new();
-        lines.extend(self.mended.iter().map(told("mended")));
-        lines.extend(self.stepped_out.iter().map(told("stepped out until it is repaired")));
-        lines.extend(self.left.iter().map(told("left")));
-        lines.extend(self.problem.iter().map(told("not read")));
+        lines.extend(self.mended.iter().map(told("repaired")));
+        lines.extend(self.stepped_out.iter().map(told("quarantined until repaired")));
+        lines.extend(self.left.iter().map(told("not repaired")));
+        lines.extend(self.problem.iter().map(told("not scrubbed")));
         if lines.is_empty() {
             lines.push("none".to_owned());
         }

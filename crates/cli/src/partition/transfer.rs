@@ -10,7 +10,7 @@ use crate::args::Globals;
 use crate::connect::connect;
 use crate::{Exit, Failure, Page};
 
-/// Who leads now.
+/// The partition's leader after the transfer.
 #[derive(Debug, Serialize)]
 struct Transferred {
     topic: String,
@@ -23,7 +23,7 @@ pub(super) async fn run(globals: &Globals, args: &TransferArgs) -> Result<ExitCo
     let item = (args.partition.clone(), Some(BrokerId(args.to)));
     let mut answers = client.admin().transfer_leaders([item]).await;
     let Some((_, answer)) = answers.pop() else {
-        return Err(Failure::new(format!("no answer about {}", args.partition)));
+        return Err(Failure::new(format!("the response does not include {}", args.partition)));
     };
     let leader = answer?.broker;
     let done = Transferred {
@@ -38,8 +38,9 @@ pub(super) async fn run(globals: &Globals, args: &TransferArgs) -> Result<ExitCo
     if leader.0 == args.to {
         return Ok(ExitCode::SUCCESS);
     }
-    let missed = format!("broker {} did not take over, broker {leader} leads", args.to);
-    Err(Failure::new(missed)
-        .exit(Exit::Failed)
-        .next_step(format!("see how far it is: tidelog partition raft {}", args.partition)))
+    let missed = format!("broker {} did not become leader; the leader is broker {leader}", args.to);
+    Err(Failure::new(missed).exit(Exit::Failed).next_step(format!(
+        "check whether it has caught up: tidelog partition raft {}",
+        args.partition
+    )))
 }

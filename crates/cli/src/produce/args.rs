@@ -1,4 +1,4 @@
-//! The words of `tidelog produce`.
+//! Arguments of `tidelog produce`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -12,25 +12,24 @@ use crate::record::{Content, Input};
 /// Arguments of `tidelog produce`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Each line of stdin is one value. A BOM and the CR of CRLF are dropped, and UTF-16 \
-                  is converted to UTF-8; --raw turns that off. `-K :` reads lines as \
-                  `consume -f '%k:%v\\n'` prints them. --json reads records as `consume --json`, \
-                  rpk or `kcat -J` print them; only \"value\" is required, and null is a tombstone. \
-                  -K and --json skip blank lines."
+    after_help = "Each line of stdin is one value. A BOM and the CR of CRLF are dropped, and \
+        UTF-16 is converted to UTF-8; --raw turns that off. `-K :` reads lines as `consume -f \
+        '%k:%v\\n'` prints them. --json reads records as `consume --json`, rpk or `kcat -J` print \
+        them; only \"value\" is required, and null is a tombstone. -K and --json skip blank lines."
 )]
 pub(crate) struct ProduceArgs {
     /// Name of the topic
     pub(crate) topic: TopicName,
-    /// Key of every record; it decides the partition
+    /// Key for every record; the key determines the partition
     #[arg(short, long)]
     pub(crate) key: Option<OsString>,
-    /// Text that ends the key in each line; what follows the first one is the value
+    /// Split each line into key and value at the first occurrence of this text
     #[arg(short = 'K', long, value_name = "TEXT", conflicts_with = "key")]
     pub(crate) key_separator: Option<OsString>,
-    /// Header of every record; may be repeated, also with the same name
+    /// Header for every record; repeatable, and names may repeat
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE")]
     pub(crate) headers: Vec<OsString>,
-    /// Partition of every record, instead of one by key
+    /// Send every record to this partition instead of partitioning by key
     #[arg(short, long, value_name = "N")]
     pub(crate) partition: Option<u32>,
     /// Split at line feeds only and keep all other bytes, including CR and a BOM
@@ -39,21 +38,21 @@ pub(crate) struct ProduceArgs {
     /// Read records as JSON objects: one per line, pretty-printed, or in an array
     #[arg(long, conflicts_with_all = ["key", "key_separator", "headers", "tombstone"])]
     pub(crate) json: bool,
-    /// Choose partitions anew, whatever the JSON says
+    /// Ignore the partitions in the JSON input and partition the records again
     #[arg(long, requires = "json", conflicts_with = "partition")]
     pub(crate) repartition: bool,
-    /// Codec of batches
+    /// Compression codec
     #[arg(short = 'z', long, value_name = "CODEC", default_value = "none")]
     pub(crate) compression: Codec,
-    /// Produce one record without value for the key, and read nothing
+    /// Produce one tombstone (a null value) for the key instead of reading stdin
     #[arg(long, requires = "key")]
     pub(crate) tombstone: bool,
 }
 
-/// A codec of batches.
+/// A compression codec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Codec {
-    /// Not compressed
+    /// No compression
     None,
     /// Gzip: slow
     Gzip,
@@ -61,11 +60,11 @@ pub(crate) enum Codec {
     Snappy,
     /// LZ4: fast
     Lz4,
-    /// Zstandard: small
+    /// Zstandard: high compression ratio
     Zstd,
 }
 
-/// How the bytes of the input are read.
+/// How the input bytes are decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
     /// Drop a BOM and the CR of CRLF, and convert UTF-16 to UTF-8.
@@ -77,21 +76,21 @@ pub(super) enum Encoding {
 /// How a line becomes a record.
 #[derive(Clone, Debug)]
 pub(super) enum Shape {
-    /// The line is the value, the rest is the same for all.
+    /// The line is the value. The other fields come from the template.
     Value(Input),
-    /// The line is key, separator and value, the rest is the same for all.
+    /// The line is a key, the separator and a value. The other fields come from the template.
     Keyed(Input, Vec<u8>),
-    /// The line says all, but these partitions.
+    /// The input is JSON records. `partition` and `repartition` override their partitions.
     Json { partition: Option<PartitionId>, repartition: bool },
 }
 
 impl ProduceArgs {
-    /// How the bytes of the input are read.
+    /// Returns how the input bytes are decoded.
     pub(super) const fn encoding(&self) -> Encoding {
         if self.raw { Encoding::Raw } else { Encoding::Text }
     }
 
-    /// How lines become records.
+    /// Returns how lines are converted to records.
     pub(super) fn shape(&self) -> Result<Shape, String> {
         let partition = self.partition.map(PartitionId);
         if self.json {
@@ -121,7 +120,7 @@ impl Shape {
         line.trim_ascii().is_empty() && find(line, separator).is_none()
     }
 
-    /// The record that `line` stands for.
+    /// Parses `line` as a record.
     pub(super) fn read(&self, line: Vec<u8>) -> Result<Input, String> {
         match self {
             Self::Value(template) => {
@@ -158,15 +157,15 @@ fn not_found(separator: &[u8]) -> String {
     format!("key separator {:?} not found{hint}", String::from_utf8_lossy(separator))
 }
 
-/// The first equals sign ends the name. The value may be any bytes.
+/// Parses `NAME=VALUE`, splitting at the first equals sign. The value may be any bytes.
 fn header(text: Vec<u8>) -> Result<(String, Option<Bytes>), String> {
     let shown = String::from_utf8_lossy(&text).into_owned();
     let at = text.iter().position(|byte| *byte == b'=').filter(|at| *at > 0);
     let at = at.ok_or_else(|| format!("header {shown:?} is not NAME=VALUE"))?;
     let mut text = Bytes::from(text);
     let name = text.split_to(at);
-    let name =
-        std::str::from_utf8(&name).map_err(|_| format!("header {shown:?} has no UTF-8 name"))?;
+    let name = std::str::from_utf8(&name)
+        .map_err(|_| format!("header {shown:?} has a name that is not valid UTF-8"))?;
     Ok((name.to_owned(), Some(text.slice(1..))))
 }
 

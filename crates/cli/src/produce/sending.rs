@@ -1,4 +1,4 @@
-//! Hands records to the producer and collects what became of them.
+//! Passes records to the producer and collects their acknowledgements.
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
@@ -17,20 +17,20 @@ use crate::record::Input;
 use crate::topic::unknown_partition;
 use crate::{Exit, Failure, Output, chain};
 
-/// Records on their way at the same time. Their bytes are bounded by the producer's buffer; this
-/// bounds what is remembered of each.
+/// The maximum number of records in flight. The producer's buffer bounds their bytes, and this
+/// bounds the per-record state kept here.
 const DUE_MAX: usize = 64 * 1024;
 
-/// Records on their way to one topic.
+/// Sends records to one topic.
 ///
-/// The first record that fails ends it: no later one is handed over, and all that were are awaited.
+/// After the first failure, no further record is sent, but those already in flight are awaited.
 #[derive(Debug)]
 pub(super) struct Sending {
     producer: Producer,
     topic: TopicName,
     partitions: u32,
     output: Output,
-    /// In the order of the lines, each with its line.
+    /// The records in flight with their line numbers, in input order.
     due: VecDeque<(u64, Delivery)>,
     tally: Tally,
     failed: u64,
@@ -64,7 +64,7 @@ impl Sending {
         Ok(())
     }
 
-    /// Sends everything that comes, until the input ends, a record fails, or the user interrupts.
+    /// Sends records until the input ends, a record fails, or the user interrupts.
     pub(super) async fn take_all(
         &mut self,
         mut chunks: Receiver<Chunk>,
@@ -74,7 +74,7 @@ impl Sending {
             tokio::select! {
                 biased;
                 () = interrupt.asked() => {
-                    // At a terminal that is how input ends.
+                    // On a terminal, Ctrl-C is a normal way to end the input.
                     if !io::stdin().is_terminal() {
                         let failure = Failure::new("interrupted before the end of the input");
                         self.failure.get_or_insert(failure);
@@ -134,11 +134,11 @@ impl Sending {
         Ok(())
     }
 
-    /// One ack on a line of its own, as it comes.
+    /// Prints one acknowledgement as a JSON line.
     fn print(&self, written: &RecordMetadata) -> io::Result<()> {
         let (partition, offset) = (written.partition.0, written.offset.0);
         match writeln!(io::stdout(), r#"{{"partition":{partition},"offset":{offset}}}"#) {
-            // Whoever read the acks has gone. The records are to be written all the same.
+            // The reader of the acknowledgements has exited. Keep producing anyway.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             written => written,
         }
@@ -152,7 +152,7 @@ impl Sending {
         }
     }
 
-    /// Awaits all that was sent and says what became of it.
+    /// Waits for all records in flight and prints the summary.
     pub(super) async fn finish(mut self) -> Result<ExitCode, Failure> {
         while let Some((line, delivery)) = self.due.pop_front() {
             let outcome = delivery.await;
@@ -171,14 +171,14 @@ impl Sending {
         }
         let mut counts = format!("{} acked, {} not acked", plural(acked, "record"), self.failed);
         if self.maybe_written > 0 {
-            counts += &format!(", of which {} may be written", self.maybe_written);
+            counts += &format!(", of which {} may have been written", self.maybe_written);
         }
         let exit = if acked > 0 { Exit::Partial } else { Exit::Failed };
         Err(failure.and(Failure::new(counts)).exit(exit))
     }
 }
 
-/// The outcome of the record that was sent first; waits for ever when there is none. Cancel safe.
+/// Waits for the result of the oldest record in flight, or forever if there is none. Cancel safe.
 async fn next(due: &mut VecDeque<(u64, Delivery)>) -> (u64, Result<RecordMetadata, ProduceError>) {
     let Some((line, delivery)) = due.front_mut() else {
         return std::future::pending().await;
@@ -188,7 +188,7 @@ async fn next(due: &mut VecDeque<(u64, Delivery)>) -> (u64, Result<RecordMetadat
     outcome
 }
 
-/// The record that `input` asks for.
+/// Converts parsed input to a client record.
 pub(crate) fn to_record(topic: &TopicName, input: Input) -> Record {
     let mut record = Record::to(topic);
     let content = input.content;
@@ -213,7 +213,7 @@ pub(crate) fn to_record(topic: &TopicName, input: Input) -> Record {
     }
 }
 
-/// Why the record of a line was not written.
+/// Builds the error for the record on `line`.
 pub(crate) fn failure(line: u64, error: &ProduceError) -> Failure {
     if let ProduceFailure::Client(error) = error.failure() {
         return Failure::from(error.clone()).at(|message| at(line, message));
@@ -221,16 +221,16 @@ pub(crate) fn failure(line: u64, error: &ProduceError) -> Failure {
     let failure = Failure::new(at(line, &chain(error))).code(error.code());
     match error.failure() {
         ProduceFailure::TooLarge { .. } => {
-            failure.next_step("split it, or store it elsewhere and send where")
+            failure.next_step("split the record, or store the data elsewhere and send a reference")
         }
         ProduceFailure::TimedOut { .. } => {
-            failure.next_step("look at `tidelog cluster health`, then try again")
+            failure.next_step("check `tidelog cluster health`, then try again")
         }
         _ => failure,
     }
 }
 
-/// The message with the line it is about; line 0 is no line.
+/// Prefixes the message with its line number. Line 0 means that the record is not from stdin.
 fn at(line: u64, message: &str) -> String {
     if line == 0 { message.to_owned() } else { format!("line {line}: {message}") }
 }

@@ -1,4 +1,4 @@
-//! Reads stdin on a thread of its own, for nothing else can wait for it.
+//! Reads stdin on a dedicated thread, because the reads block.
 
 use std::io::{self, Read};
 use std::thread;
@@ -9,25 +9,26 @@ use super::args::{Encoding, Shape};
 use super::records::{Numbered, Records};
 use crate::Failure;
 
-/// Records that are handed over together, at most. More would cost memory, fewer a wake-up each.
+/// The maximum records per chunk. Larger chunks use more memory, and smaller ones cause more
+/// wakeups.
 const CHUNK_RECORDS_MAX: usize = 1024;
 const CHUNK_BYTES_MAX: usize = 256 * 1024;
-/// Chunks that wait for the producer.
+/// The number of chunks that may be queued for the producer.
 const CHUNKS_WAITING: usize = 4;
 
-/// What was read: records, then at most one reason to stop.
+/// A chunk of parsed records, optionally followed by the error that stopped the reading.
 #[derive(Debug)]
 pub(super) struct Chunk {
     pub(super) records: Vec<Numbered>,
     pub(super) broken: Option<Failure>,
 }
 
-/// Starts to read. The channel closes behind the last line, and behind a line that is no record.
+/// Starts the reader thread. The channel closes after the last line or the first invalid one.
 pub(super) fn read(shape: Shape, encoding: Encoding) -> Result<Receiver<Chunk>, Failure> {
     let (chunks, receiver) = mpsc::channel(CHUNKS_WAITING);
     let work = move || pump(io::stdin().lock(), &shape, encoding, &chunks);
     let thread = thread::Builder::new().name("stdin".into()).spawn(work);
-    thread.map_err(|error| Failure::because("start a thread", &error))?;
+    thread.map_err(|error| Failure::because("cannot start the stdin thread", &error))?;
     Ok(receiver)
 }
 
@@ -43,7 +44,7 @@ fn send_all(mut input: Records<'_>, chunks: &Sender<Chunk>) -> Result<(), Failur
     loop {
         let mut records = Vec::new();
         let more = fill(&mut input, &mut records);
-        // The receiver is gone when a record was refused: nothing more is wanted.
+        // The receiver is dropped after a record fails, so stop reading.
         let gone =
             !records.is_empty() && chunks.blocking_send(Chunk { records, broken: None }).is_err();
         if gone || !more? {
@@ -52,13 +53,13 @@ fn send_all(mut input: Records<'_>, chunks: &Sender<Chunk>) -> Result<(), Failur
     }
 }
 
-/// Reads as much as is there, at least one line; tells whether more may come.
+/// Reads at least one line and then any that are buffered. Returns `false` at the end of the input.
 fn fill(input: &mut Records<'_>, records: &mut Vec<Numbered>) -> Result<bool, Failure> {
     let mut bytes = 0;
     while let Some(line_bytes) = input.read(records)? {
         bytes += line_bytes;
         let full = records.len() >= CHUNK_RECORDS_MAX || bytes >= CHUNK_BYTES_MAX;
-        // Without a whole line in the buffer the next read may wait for somebody to type.
+        // Without a complete line in the buffer, the next read may block. Send what we have first.
         if full || !input.has_line() {
             return Ok(true);
         }

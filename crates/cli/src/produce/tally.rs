@@ -1,4 +1,4 @@
-//! What became of the records.
+//! Counts the acknowledged records per partition.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ struct Range {
     last: Offset,
 }
 
-/// What the command did, as it is shown.
+/// The result of the command.
 #[derive(Debug, Serialize)]
 pub(super) struct Summary {
     topic: String,
@@ -28,7 +28,7 @@ pub(super) struct Summary {
     partitions: Vec<Share>,
 }
 
-/// A partition's share of it. Between the two offsets other producers may have records too.
+/// The records written to one partition. The offset range may include other producers' records.
 #[derive(Debug, Serialize)]
 struct Share {
     partition: u32,
@@ -54,12 +54,12 @@ impl Tally {
         range.last = range.last.max(offset);
     }
 
-    /// How many acks were counted.
+    /// Returns the total number of acknowledged records.
     pub(super) fn acked(&self) -> u64 {
         self.partitions.values().map(|range| range.records).sum()
     }
 
-    /// All of it.
+    /// Builds the result to print.
     pub(super) fn summary(&self, topic: &TopicName) -> Summary {
         let share = |(partition, range): (&PartitionId, &Range)| Share {
             partition: partition.0,
@@ -76,7 +76,7 @@ impl Tally {
 }
 
 impl Summary {
-    /// The summary for people.
+    /// Renders the summary as a table.
     pub(super) fn page(&self) -> Page {
         let cells = |share: &Share| {
             let numbers = [share.records, share.first_offset, share.last_offset];

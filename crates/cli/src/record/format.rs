@@ -1,9 +1,8 @@
 //! The templates of `consume -f`.
 //!
-//! `%t` topic, `%p` partition, `%o` offset, `%k` key, `%v` value, `%h` headers as `name=value` with
-//! commas between them, `%T` time, `%K` and `%V` the sizes of key and value in bytes (-1: null),
-//! `%%` a percent sign; `\n`, `\r`, `\t`, `\0`, `\\` and `\xHH` as in C. Nothing is added: without
-//! `\n` there is no end of line.
+//! `%t` topic, `%p` partition, `%o` offset, `%k` key, `%v` value, `%h` headers as comma-separated
+//! `name=value`, `%T` timestamp, `%K` and `%V` the key and value size in bytes (-1 for null), `%%`
+//! a percent sign. `\n`, `\r`, `\t`, `\0`, `\\` and `\xHH` work as in C. No newline is appended.
 
 use std::io;
 use std::str::FromStr;
@@ -11,7 +10,7 @@ use std::str::FromStr;
 use super::Consumed;
 use crate::moment::Zone;
 
-/// A template that was read.
+/// A parsed template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Template {
     parts: Vec<Part>,
@@ -32,10 +31,10 @@ enum Part {
 }
 
 impl Template {
-    /// Writes a record through the template.
+    /// Writes a record using the template.
     ///
     /// # Errors
-    /// When `out` takes no more.
+    /// If writing to `out` fails.
     pub(crate) fn write(
         &self,
         out: &mut impl io::Write,
@@ -110,7 +109,7 @@ impl FromStr for Template {
     }
 }
 
-/// What a percent sign and `letter` stand for; `None` for the percent sign itself.
+/// Parses the letter after a `%`. Returns `None` for `%%`.
 fn part(letter: Option<char>) -> Result<Option<Part>, String> {
     Ok(Some(match letter {
         Some('%') => return Ok(None),
@@ -141,7 +140,9 @@ fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
             let hex: String = chars.by_ref().take(2).collect();
             let whole = hex.len() == 2 && hex.bytes().all(|byte| byte.is_ascii_hexdigit());
             let byte = whole.then(|| u8::from_str_radix(&hex, 16).ok()).flatten();
-            byte.ok_or_else(|| format!("\\x{hex} is no byte: write two hexadecimal digits"))
+            byte.ok_or_else(|| {
+                format!("\\x{hex} is not a valid escape: expected two hexadecimal digits")
+            })
         }
         char => {
             let char = char.map(String::from).unwrap_or_default();

@@ -4,9 +4,11 @@
 //! {"topic":"orders","partition":0,"offset":7,"timestamp":"2026-11-02T10:00:00.000Z",
 //!  "key":"c42","value":{"base64":"/w=="},"headers":[{"name":"trace","value":"a1"}]}
 //! ```
-//! Bytes that are UTF-8 are a string, others `{"base64": …}`; `null` is no key, and a value of `null`
-//! a tombstone. Nothing is lost: what one command writes, the other reads back byte for byte.
-//! Backups are read strictly, here. `produce` accepts more forms: see [`super::parse`].
+//! Valid UTF-8 is written as a string, and other bytes as `{"base64": …}`. A `null` key means no
+//! key, and a `null` value is a tombstone. The format is lossless.
+//!
+//! This module's parser is strict and is used for backups. `produce` accepts more forms: see
+//! [`super::parse`].
 
 use std::fmt;
 use std::io;
@@ -22,10 +24,10 @@ use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 use super::{Consumed, Content};
 use crate::moment::Zone;
 
-/// Writes a record as a line.
+/// Writes a record as one line of JSON.
 ///
 /// # Errors
-/// When `out` takes no more.
+/// If writing to `out` fails.
 pub(crate) fn write(out: &mut impl io::Write, record: &Consumed, zone: Zone) -> io::Result<()> {
     let content = &record.content;
     let line = Written {
@@ -41,10 +43,10 @@ pub(crate) fn write(out: &mut impl io::Write, record: &Consumed, zone: Zone) -> 
     out.write_all(b"\n")
 }
 
-/// Reads a line as [`write()`] makes it: all of its fields must be there.
+/// Parses a line written by [`write()`]. All fields are required.
 ///
 /// # Errors
-/// When it is no such JSON object; the error says where and why.
+/// If the line is not such a JSON object. The error has the column and the cause.
 pub(crate) fn parse_consumed(line: &[u8]) -> Result<Consumed, InvalidLine> {
     let line: Whole = serde_json::from_slice(line).map_err(|error| InvalidLine { error })?;
     let headers = line.headers.into_iter().map(|header| (header.name, header.value.0));
@@ -57,7 +59,7 @@ pub(crate) fn parse_consumed(line: &[u8]) -> Result<Consumed, InvalidLine> {
     })
 }
 
-/// A line that is no record.
+/// A line that is not a valid record.
 #[derive(Debug)]
 pub(crate) struct InvalidLine {
     error: serde_json::Error,
@@ -65,7 +67,7 @@ pub(crate) struct InvalidLine {
 
 impl fmt::Display for InvalidLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The line in the library's message is always 1: it sees only this one.
+        // Drop serde's line number, which is always 1 because it parses one line at a time.
         let message = self.error.to_string();
         let message = message.split(" at line ").next().unwrap_or_default();
         write!(f, "{message} (column {})", self.error.column())
@@ -101,7 +103,7 @@ impl Serialize for Data<'_> {
     }
 }
 
-/// A time; as a number where RFC 3339 has no way to write it.
+/// A timestamp, serialized as RFC 3339, or as a number if its year is out of range.
 struct Time {
     timestamp: Timestamp,
     zone: Zone,
@@ -232,9 +234,9 @@ impl Visitor<'_> for TimeVisitor {
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<GivenTime, E> {
         match text.parse::<jiff::Timestamp>() {
-            // Only what says its zone: a file of records must mean the same everywhere.
+            // Require a zone, so that the file means the same on every machine.
             Ok(time) => Ok(GivenTime(Timestamp(time.as_millisecond()))),
-            _ => Err(E::custom(format!("{text:?} is no RFC 3339 time with a zone"))),
+            _ => Err(E::custom(format!("{text:?} is not an RFC 3339 time with a zone"))),
         }
     }
 }

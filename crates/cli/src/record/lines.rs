@@ -1,18 +1,18 @@
-//! Lines of bytes, whatever they hold, within a bound.
+//! Reads lines of arbitrary bytes, with a length limit.
 
 use std::io::{self, BufRead, Read};
 
-/// The longest line that is read: the largest record that a topic can be made to take, as base64 in
-/// JSON. It bounds the memory that a file without line ends takes.
+/// The maximum line length, which fits the largest allowed record as base64 in JSON. It bounds the
+/// memory used for input without line feeds.
 pub(crate) const LINE_BYTES_MAX: usize = 24 * 1024 * 1024;
 
-/// The next line with its line feed, if it has one; `None` at the end of the input.
+/// Returns the next line including its line feed, if any, or `None` at the end of the input.
 ///
-/// A line ends at a line feed or at the end of the input. Nothing else is looked at: a carriage
-/// return or a byte that is not UTF-8 belongs to the line.
+/// Only a line feed or the end of the input ends a line. Carriage returns and invalid UTF-8 are
+/// kept.
 ///
 /// # Errors
-/// When the input fails or the line without its line feed is longer than `bytes_max`.
+/// If reading fails, or the line without its line feed is longer than `bytes_max`.
 pub(crate) fn read_line(input: &mut impl BufRead, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     let window = (bytes_max as u64).saturating_add(1);
@@ -20,7 +20,7 @@ pub(crate) fn read_line(input: &mut impl BufRead, bytes_max: usize) -> io::Resul
         return Ok(None);
     }
     if line.last() != Some(&b'\n') && line.len() > bytes_max {
-        return Err(io::Error::other(format!("has more than {bytes_max} bytes")));
+        return Err(io::Error::other(format!("the line is longer than {bytes_max} bytes")));
     }
     Ok(Some(line))
 }
@@ -44,6 +44,6 @@ mod tests {
     fn a_line_over_the_bound_is_refused() {
         assert_eq!(lines(b"ab\ncd", 2).unwrap().len(), 2);
         let error = lines(b"ab\nabc\n", 2).unwrap_err();
-        assert_eq!(error.to_string(), "has more than 2 bytes");
+        assert_eq!(error.to_string(), "the line is longer than 2 bytes");
     }
 }

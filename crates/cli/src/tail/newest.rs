@@ -1,11 +1,10 @@
-//! The newest records of several partitions.
+//! Merges the newest records of several partitions.
 
 use crate::record::Consumed;
 
-/// The newest `number` records, oldest first.
+/// Returns the newest `number` records, oldest first.
 ///
-/// Each partition comes in the order of its offsets and stays so: where times within a partition go
-/// back, its order counts more than they do.
+/// Records of one partition stay in offset order, even if their timestamps are out of order.
 pub(super) fn newest(mut partitions: Vec<Vec<Consumed>>, number: usize) -> Vec<Consumed> {
     let mut taken = Vec::new();
     while taken.len() < number {

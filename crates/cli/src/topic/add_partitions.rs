@@ -12,7 +12,7 @@ use crate::connect::connect;
 use crate::output::plural;
 use crate::{Failure, Page};
 
-/// What a topic has now.
+/// The result of the command.
 #[derive(Debug, Serialize)]
 struct Added {
     topic: String,
@@ -20,7 +20,7 @@ struct Added {
     added: u32,
 }
 
-/// Adds partitions after saying what that does to keys.
+/// Adds partitions, after warning that keys may map to different partitions.
 pub(super) async fn run(globals: &Globals, args: &AddPartitionsArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let before = partition_count(&client, &args.topic).await?;
@@ -29,8 +29,8 @@ pub(super) async fn run(globals: &Globals, args: &AddPartitionsArgs) -> Result<E
         confirm(
             globals,
             &format!(
-                "this adds {more} to {} for good, and records of a key may go to another partition \
-                 than before",
+                "this adds {more} to {} permanently, so existing keys may map to different \
+                 partitions",
                 args.topic
             ),
         )?;

@@ -1,4 +1,4 @@
-//! The words of `tidelog topic`.
+//! Arguments of `tidelog topic`.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(crate) enum TopicCommand {
     /// Delete topics and all their records
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
-    /// Give a topic more partitions
+    /// Add partitions to a topic
     AddPartitions(AddPartitionsArgs),
     /// Change the number of replicas of every partition of a topic
     SetReplicationFactor(SetReplicationFactorArgs),
@@ -34,9 +34,9 @@ pub(crate) enum TopicCommand {
     /// Show or change the configuration that topics inherit from the cluster
     #[command(after_help = DEFAULTS_HELP)]
     Defaults(ConfigChanges),
-    /// Write topics to files, with their records and configs
+    /// Export topics to files, with their records and configs
     Export(ExportArgs),
-    /// Make a topic of a file that export wrote, and compare the two
+    /// Create a topic from an exported file, and verify it against the file
     Import(ImportArgs),
 }
 
@@ -51,19 +51,20 @@ command asks before it changes existing topics.";
 /// Arguments of `topic create`.
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {
-    /// Names: 1 to 249 of a-z A-Z 0-9 . _ -
+    /// Topic names: 1 to 249 characters from a-z A-Z 0-9 . _ -
     #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<TopicName>,
     /// Number of partitions; the cluster's default is 1
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) partitions: Option<u32>,
-    /// Replicas of each partition; the cluster's default is 3, or the number of brokers if less
+    /// Replicas per partition; the cluster's default is 3, or the number of brokers if there are
+    /// fewer
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) replication_factor: Option<u32>,
-    /// Configuration, as retention.ms=7d; may be repeated
+    /// Topic config, such as retention.ms=7d; repeatable
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) configs: Vec<(String, String)>,
-    /// Succeed when the topic exists already
+    /// Succeed if the topic already exists
     #[arg(long)]
     pub(crate) if_not_exists: bool,
 }
@@ -71,7 +72,7 @@ pub(crate) struct CreateArgs {
 /// Arguments of `topic describe`.
 #[derive(Args, Debug)]
 pub(crate) struct DescribeArgs {
-    /// Names of topics
+    /// Topics to describe
     #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<TopicName>,
 }
@@ -79,10 +80,10 @@ pub(crate) struct DescribeArgs {
 /// Arguments of `topic delete`.
 #[derive(Args, Debug)]
 pub(crate) struct DeleteArgs {
-    /// Names of topics
+    /// Topics to delete
     #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<TopicName>,
-    /// Succeed when a topic does not exist
+    /// Succeed if a topic does not exist
     #[arg(long)]
     pub(crate) if_exists: bool,
 }
@@ -92,7 +93,7 @@ pub(crate) struct DeleteArgs {
 pub(crate) struct AddPartitionsArgs {
     /// Name of the topic
     pub(crate) topic: TopicName,
-    /// How many partitions it is to have, with those that it has
+    /// New total number of partitions, including the existing ones
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) total: u32,
 }
@@ -124,7 +125,7 @@ pub(crate) struct TrimArgs {
     /// The first record to keep: an offset, end, @TIME or @-1h
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) before: To,
-    /// Only these partitions, as 0,2; may be repeated
+    /// Trim only these partitions; repeatable or comma-separated
     #[arg(short, long = "partition", value_name = "N", value_delimiter = ',')]
     pub(crate) partitions: Vec<u32>,
 }
@@ -141,10 +142,10 @@ pub(crate) struct ConfigArgs {
 /// The flags that `topic config` and `topic defaults` share.
 #[derive(Args, Debug)]
 pub(crate) struct ConfigChanges {
-    /// Set a value, as retention.ms=7d or retention.bytes=1GiB; may be repeated
+    /// Set a config, such as retention.ms=7d or retention.bytes=1GiB; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) set: Vec<(String, String)>,
-    /// Take a value away, so that the default holds again; may be repeated
+    /// Reset a config to its default; repeatable
     #[arg(long, value_name = "KEY")]
     pub(crate) delete: Vec<String>,
 }

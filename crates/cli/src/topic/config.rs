@@ -10,7 +10,7 @@ use crate::args::Globals;
 use crate::connect::connect;
 use crate::{Failure, Page};
 
-/// Changes the configuration if that is asked for, all changes or none, and shows it as it is then.
+/// Applies the requested changes atomically, if any, and shows the resulting configuration.
 pub(super) async fn run(globals: &Globals, args: &ConfigArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let changes = args.changes.to_vec();

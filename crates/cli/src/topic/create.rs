@@ -14,7 +14,7 @@ use crate::connect::connect;
 use crate::outcomes::Outcomes;
 use crate::{Column, Failure, Page};
 
-/// A topic that is there now.
+/// A topic that was created or already existed.
 #[derive(Debug, Serialize)]
 struct Created {
     name: String,

@@ -14,7 +14,7 @@ use crate::outcomes::Outcomes;
 use crate::output::plural;
 use crate::{Column, Failure, Page};
 
-/// A topic that is gone.
+/// A topic that was deleted.
 #[derive(Debug, Serialize)]
 struct Deleted {
     name: String,
@@ -22,7 +22,8 @@ struct Deleted {
 
 const COLUMNS: &[Column] = &[Column::text("DELETED")];
 
-/// Deletes topics after asking. Nothing is deleted when one of them does not exist.
+/// Deletes topics after confirmation. Without `--if-exists`, deletes nothing if one of them is
+/// missing.
 pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let (mut found, mut names) = (Vec::new(), Vec::new());
@@ -34,9 +35,7 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
             }
             Err(failure) if args.if_exists && failure.is_unknown_topic() => {}
             Err(failure) if failure.is_unknown_topic() => {
-                return Err(
-                    failure.next_step("nothing was deleted; pass --if-exists to pass over it")
-                );
+                return Err(failure.next_step("nothing was deleted; pass --if-exists to skip it"));
             }
             Err(failure) => return Err(failure),
         }
@@ -68,5 +67,5 @@ fn consequence(found: &[TopicView]) -> String {
         format!("{} ({partitions}, {})", topic.name, topic.records())
     };
     let all: Vec<String> = found.iter().map(one).collect();
-    format!("this deletes {} for good", all.join(", "))
+    format!("this permanently deletes {}", all.join(", "))
 }

@@ -9,7 +9,7 @@ use crate::connect::connect;
 use crate::outcomes::Outcomes;
 use crate::{Failure, Page};
 
-/// Describes some topics; those that do not exist do not hide the others.
+/// Describes the given topics. An unknown topic is reported without hiding the others.
 pub(super) async fn run(globals: &Globals, args: &DescribeArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let mut outcomes = Outcomes::default();

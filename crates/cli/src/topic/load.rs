@@ -1,4 +1,4 @@
-//! Looks topics up.
+//! Fetches topic descriptions and offsets from the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,17 +14,18 @@ use tokio::time::timeout;
 use super::view::{ConfigView, PartitionView, TopicView};
 use crate::Failure;
 
-/// How long the leaders on one broker are asked for offsets. What they do not tell is left out: a
-/// description must not wait for a partition that is down.
+/// The timeout for one broker's offsets. Late ones are omitted, so that an offline partition does
+/// not block the description.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is known about topics, one result per name.
+/// One description or error per topic name.
 pub(crate) type Described = Vec<(TopicName, Result<TopicView, Failure>)>;
 
-/// All topics if no name is given, without their offsets.
+/// Describes the given topics, or all topics if `names` is empty, without their offsets.
 pub(crate) async fn describe(client: &Client, names: &[TopicName]) -> Result<Described, Failure> {
     let admin = client.admin();
-    // One name is asked for at several brokers: it may be new, and unknown to one that lags.
+    // The single-topic call tries several brokers, since one with stale metadata may not know a new
+    // topic.
     if let [name] = names {
         let topic = admin.describe_topic(name).await;
         return Ok(vec![(name.clone(), topic.map(TopicView::from).map_err(Failure::from))]);
@@ -80,7 +81,7 @@ pub(crate) async fn describe_with_offsets(
     Ok(described)
 }
 
-/// The offsets that are told in time.
+/// Fetches offsets from all leaders concurrently, omitting those that fail or time out.
 async fn offsets(
     admin: &Admin,
     by_leader: &BTreeMap<u32, Vec<TopicPartition>>,
@@ -90,12 +91,13 @@ async fn offsets(
         let items: Vec<_> = partitions.iter().map(|partition| (partition.clone(), at)).collect();
         timeout(OFFSETS_TIMEOUT, admin.list_offsets(items))
     };
-    // A partition without an answer is shown without offsets; the reason is its leader's health.
+    // Drop the errors: such a partition is shown without offsets, and `cluster health` shows the
+    // cause.
     let told = join_all(by_leader.values().map(ask)).await.into_iter().flatten().flatten();
     told.filter_map(|(name, listed)| Some((name, listed.ok()?.offset))).collect()
 }
 
-/// Brokers that live, and what takes no part there; as far as they tell in time.
+/// Returns the quarantined replicas on live brokers, omitting brokers that don't respond in time.
 async fn out_of_service(admin: &Admin) -> BTreeSet<(u32, TopicPartition)> {
     let Ok(Ok(cluster)) = timeout(OFFSETS_TIMEOUT, admin.cluster()).await else {
         return BTreeSet::new();
@@ -109,19 +111,19 @@ async fn out_of_service(admin: &Admin) -> BTreeSet<(u32, TopicPartition)> {
     join_all(live.map(ask)).await.into_iter().flatten().collect()
 }
 
-/// How many partitions the topic has.
+/// Returns the topic's number of partitions.
 pub(crate) async fn partition_count(client: &Client, topic: &TopicName) -> Result<u32, Failure> {
     Ok(limits(client, topic).await?.partitions)
 }
 
-/// What a producer has to know of a topic.
+/// The topic settings that a producer needs.
 pub(crate) struct Limits {
     pub(crate) partitions: u32,
-    /// How many bytes a record batch may have: `max.message.bytes`.
+    /// The maximum size of a record batch: `max.message.bytes`.
     pub(crate) message_bytes: Option<usize>,
 }
 
-/// The limits of a topic as they are now.
+/// Fetches the topic's current limits.
 pub(crate) async fn limits(client: &Client, topic: &TopicName) -> Result<Limits, Failure> {
     let described = client.admin().describe_topic(topic).await?;
     Ok(Limits {
@@ -130,7 +132,7 @@ pub(crate) async fn limits(client: &Client, topic: &TopicName) -> Result<Limits,
     })
 }
 
-/// The failure of a command on a partition that its topic, with `partitions` of them, does not have.
+/// Builds the error for a nonexistent partition of a topic that has `partitions` partitions.
 pub(crate) fn unknown_partition(name: &TopicPartition, partitions: u32) -> Failure {
     let TopicPartition { topic, partition } = name.clone();
     Error::UnknownPartition { topic, partition, partitions }.into()

@@ -18,7 +18,7 @@ use crate::output::plural;
 use crate::position::To;
 use crate::{Column, Failure, Page, offsets};
 
-/// What a partition is to begin with.
+/// The planned trim of one partition.
 struct Plan {
     partition: TopicPartition,
     log_start: Offset,
@@ -27,16 +27,17 @@ struct Plan {
 }
 
 impl Plan {
-    /// The failure of a command that is to delete more than there is.
+    /// Builds the error for a trim past the partition's end offset.
     fn ends_below(&self) -> Failure {
         let (Self { partition, end, before, .. }, code) = (self, ErrorCode::OffsetOutOfRange);
-        let why = format!("ends at offset {end}, nothing before {before} can be deleted");
-        let failure = Failure::new(format!("{partition}: it {why} ({code})"));
+        let why = format!("the partition ends at offset {end}");
+        let failure =
+            Failure::new(format!("cannot trim {partition} to offset {before}: {why} ({code})"));
         failure.code(Some(code)).next_step(ALL_OF_IT)
     }
 }
 
-/// A partition that begins later now.
+/// A partition that was trimmed.
 #[derive(Debug, Serialize)]
 struct Trimmed {
     topic: String,
@@ -45,17 +46,17 @@ struct Trimmed {
     deleted: u64,
 }
 
-const ALL_OF_IT: &str = "pass --before end to delete all it has";
+const ALL_OF_IT: &str = "pass --before end to delete all of its records";
 
 const COLUMNS: &[Column] =
     &[Column::text("PARTITION"), Column::number("LOG START"), Column::number("DELETED")];
 
-/// Deletes the oldest records after asking, and says before how many they are.
+/// Deletes the oldest records, after showing how many and asking for confirmation.
 pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let partitions = partitions(&client, args).await?;
     let plans = plan(&client, globals, partitions, &args.before).await?;
-    // All of them or none: what is deleted does not come back.
+    // Validate every partition before trimming any, because a trim cannot be undone.
     if let Some(short) = plans.iter().find(|plan| plan.before > plan.end) {
         return Err(short.ends_below());
     }
@@ -97,7 +98,7 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
     outcomes.finish()
 }
 
-/// The partitions that were named, or all of the topic.
+/// Returns the partitions selected with `-p`, or all partitions of the topic.
 async fn partitions(client: &Client, args: &TrimArgs) -> Result<Vec<TopicPartition>, Failure> {
     let count = partition_count(client, &args.topic).await?;
     let named =
@@ -114,7 +115,7 @@ async fn partitions(client: &Client, args: &TrimArgs) -> Result<Vec<TopicPartiti
     }
 }
 
-/// Where each partition is to begin, by what is there now.
+/// Resolves `before` to a new log start offset for each partition.
 async fn plan(
     client: &Client,
     globals: &Globals,
@@ -148,5 +149,5 @@ fn consequence(args: &TrimArgs, plans: &[Plan]) -> String {
         plans.iter().map(|plan| plan.before.min(plan.end).0.saturating_sub(plan.log_start.0)).sum();
     let partitions = plural(plans.len() as u64, "partition");
     let records = plural(records, "record");
-    format!("this deletes up to {records} of {partitions} of {} for good", args.topic)
+    format!("this permanently deletes up to {records} from {partitions} of {}", args.topic)
 }

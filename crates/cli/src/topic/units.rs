@@ -1,9 +1,9 @@
-//! Units in the values of topic configs: people write them, brokers take plain numbers.
+//! Converts topic config values with units to the plain numbers that brokers accept.
 
 use tidelog_broker::config::{parse_duration, parse_size};
 
-/// The value as a broker takes it: `7d` is 604800000 where the key ends in `.ms`, `64MiB` is 67108864 where it ends
-/// in `.bytes`. Anything else is left as it is, for the broker to judge.
+/// Converts `7d` to 604800000 if the key ends in `.ms`, and `64MiB` to 67108864 if it ends in
+/// `.bytes`. Any other value is returned unchanged, for the broker to validate.
 pub(crate) fn plain(key: &str, value: &str) -> String {
     let number = match key.rsplit_once('.') {
         Some((_, "ms")) => milliseconds(value),

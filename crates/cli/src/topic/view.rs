@@ -1,4 +1,4 @@
-//! Topics as they are shown.
+//! The JSON and table output for topics.
 
 use serde::Serialize;
 use tidelog_types::Timestamp;
@@ -17,7 +17,7 @@ pub(crate) struct TopicView {
     pub(crate) configs: Vec<ConfigView>,
 }
 
-/// A partition. The offsets are absent when no leader told them.
+/// A partition. The offsets are `None` if the leader did not report them.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct PartitionView {
     pub(crate) partition: u32,
@@ -25,7 +25,7 @@ pub(crate) struct PartitionView {
     pub(crate) leader_epoch: Option<i32>,
     pub(crate) replicas: Vec<u32>,
     pub(crate) live_replicas: Vec<u32>,
-    /// Replicas that take no part until their disks are mended, though their brokers live.
+    /// Replicas on live brokers that are quarantined until they are repaired.
     pub(crate) out_of_service: Vec<u32>,
     pub(crate) joining: Vec<u32>,
     pub(crate) leaving: Vec<u32>,
@@ -33,7 +33,7 @@ pub(crate) struct PartitionView {
     pub(crate) high_watermark: Option<u64>,
 }
 
-/// A value in force and where it was set.
+/// An effective config value and where it was set.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ConfigView {
     pub(crate) key: String,
@@ -56,7 +56,7 @@ const CONFIG_COLUMNS: &[Column] =
     &[Column::text("KEY"), Column::text("VALUE"), Column::text("SOURCE")];
 
 impl TopicView {
-    /// The topic's part of a page that describes topics.
+    /// Appends the topic's description to `page`.
     pub(super) fn describe(&self, page: Page, zone: Zone) -> Page {
         let page = page
             .heading(format!("Topic {}", self.name))
@@ -69,26 +69,29 @@ impl TopicView {
         config_table(page, &self.configs)
     }
 
-    /// How many records it holds, for people: at least so many where leaders do not tell.
+    /// Formats the number of records. It is a lower bound if some leaders did not report offsets.
     pub(super) fn records(&self) -> String {
         let known =
             plural(self.partitions.iter().filter_map(PartitionView::records).sum(), "record");
         match self.partitions.iter().filter(|partition| partition.records().is_none()).count() {
             0 => known,
             silent => {
-                format!("at least {known}, for {} did not tell", plural(silent as u64, "partition"))
+                format!(
+                    "at least {known}, not counting {} that did not respond",
+                    plural(silent as u64, "partition")
+                )
             }
         }
     }
 }
 
 impl PartitionView {
-    /// Whether a replica does not answer.
+    /// Returns whether any replica is unavailable.
     pub(crate) fn is_under_replicated(&self) -> bool {
         self.live_replicas.len() < self.replicas.len()
     }
 
-    /// The replicas that do their part, and those that are out of service: `1,2 (3 out)`.
+    /// Formats the live replicas, followed by the quarantined ones: `1,2 (3 out)`.
     pub(crate) fn live(&self) -> String {
         match &self.out_of_service[..] {
             [] => ids(&self.live_replicas),
@@ -96,12 +99,12 @@ impl PartitionView {
         }
     }
 
-    /// Whether all replicas are where they should be, and nowhere else.
+    /// Returns whether no replica is being added or removed.
     pub(crate) fn is_settled(&self) -> bool {
         self.joining.is_empty() && self.leaving.is_empty()
     }
 
-    /// Who comes and who goes: `+4 -1`; a dash when nobody does.
+    /// Formats the replicas being added and removed, such as `+4 -1`, or a dash if there are none.
     pub(crate) fn moving(&self) -> String {
         if self.is_settled() {
             return "-".to_owned();
@@ -135,12 +138,12 @@ impl ConfigView {
     }
 }
 
-/// Adds configured values to a page.
+/// Appends a table of configs to `page`.
 pub(super) fn config_table(page: Page, configs: &[ConfigView]) -> Page {
     page.table(CONFIG_COLUMNS, configs.iter().map(ConfigView::cells))
 }
 
-/// Ids with commas between them; a dash for none.
+/// Formats IDs as a comma-separated list, or a dash if there are none.
 pub(crate) fn ids(ids: &[u32]) -> String {
     if ids.is_empty() {
         return "-".to_owned();
@@ -149,7 +152,7 @@ pub(crate) fn ids(ids: &[u32]) -> String {
     ids.join(",")
 }
 
-/// The value; a dash when there is none.
+/// Formats the value, or a dash for `None`.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
