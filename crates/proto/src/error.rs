@@ -1,4 +1,4 @@
-//! Errors of the wire and the error codes of Tidelog.
+//! Constructors and accessors for the protocol's `Error` and `LeaderHint` messages.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use tidelog_types::{BrokerId, ErrorCode, Kind};
 
 use crate::v1::{Error, LeaderHint};
 
-/// A number that this version has no error code for: a newer broker sent it.
+/// An error code that this version doesn't know, probably from a newer broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownCode {
-    /// The number.
+    /// The numeric code.
     pub number: i32,
 }
 
@@ -23,7 +23,7 @@ impl fmt::Display for UnknownCode {
 impl std::error::Error for UnknownCode {}
 
 impl Error {
-    /// An error of `code`; whether it is retriable follows from the code.
+    /// Creates an error. The code determines whether it is retriable.
     #[must_use]
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
@@ -33,41 +33,42 @@ impl Error {
             retriable: matches!(code.kind(), Kind::Retry | Kind::Redirect),
             leader: None,
             retry_after_ms: 0,
-            // This code says so by its meaning; see `with_maybe_written` for the others.
+            // A timeout always has an unknown outcome. For other codes, see `with_maybe_written`.
             maybe_written: code == ErrorCode::RequestTimedOut,
         }
     }
 
-    /// The same, with where the leader is.
+    /// Sets the leader hint.
     #[must_use]
     pub fn with_leader(mut self, leader: Option<LeaderHint>) -> Self {
         self.leader = leader;
         self
     }
 
-    /// The same, with how long to wait; at least a millisecond.
+    /// Sets how long the client should wait before retrying. The minimum is 1 ms, because 0 means
+    /// unset.
     #[must_use]
     pub fn with_retry_after(mut self, pause: Duration) -> Self {
         self.retry_after_ms = u32::try_from(pause.as_millis()).unwrap_or(u32::MAX).max(1);
         self
     }
 
-    /// The same, with whether the records may have been written.
+    /// Sets whether the request may have taken effect.
     #[must_use]
     pub fn with_maybe_written(mut self, maybe_written: bool) -> Self {
         self.maybe_written = maybe_written;
         self
     }
 
-    /// The code.
+    /// The error code as an enum.
     ///
     /// # Errors
-    /// When this version does not know the number; `retriable` and `name` still tell what it is.
+    /// If this version doesn't know the code. The `retriable` and `name` fields are still usable.
     pub fn error_code(&self) -> Result<ErrorCode, UnknownCode> {
         ErrorCode::from_number(self.code).ok_or(UnknownCode { number: self.code })
     }
 
-    /// How long to wait before the next try, if the broker said so.
+    /// How long to wait before retrying, if the broker specified it.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         (self.retry_after_ms > 0).then(|| Duration::from_millis(self.retry_after_ms.into()))
@@ -86,19 +87,19 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {}
 
 impl LeaderHint {
-    /// A hint at `broker`, of which the address may be unknown.
+    /// Creates a hint that points to `broker`. `address` is `None` if it is unknown.
     #[must_use]
     pub fn new(broker: BrokerId, address: Option<String>, leader_epoch: i32) -> Self {
         Self { broker_id: broker.0, address: address.unwrap_or_default(), leader_epoch }
     }
 
-    /// The broker.
+    /// The leader's broker id.
     #[must_use]
     pub const fn broker(&self) -> BrokerId {
         BrokerId(self.broker_id)
     }
 
-    /// The address, if the answering broker knew it.
+    /// The leader's address, if the responding broker knew it.
     #[must_use]
     pub fn known_address(&self) -> Option<&str> {
         (!self.address.is_empty()).then_some(self.address.as_str())

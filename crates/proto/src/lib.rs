@@ -1,22 +1,40 @@
-//! The wire: code generated from the protobuf contract in `/proto`, and the only conversions between
-//! it and Tidelog's types.
+//! Tidelog's gRPC protocol: the code generated from the `.proto` files in `/proto`, and the
+//! conversions between its messages and Tidelog's types.
 //!
-//! The generated code is committed, so that nobody needs a protobuf compiler; a test of this crate
-//! generates it anew and compares. After a change of the contract:
+//! The `.proto` files are the contract, and their comments say how to write a safe client. Start
+//! with `common.proto`. This crate adds three things to the generated messages in [`v1`]:
+//!
+//! - **Errors.** [`v1::Error`] carries one of Kafka's error codes, whether to retry, and a leader
+//!   hint. The failure of one item is reported inside the response. The failure of a whole call is
+//!   a gRPC status with the `Error` in its details; see [`v1::Error::from_status`].
+//! - **Conversions** for offsets, partitions and producer ids. Those from the wire validate their
+//!   input and can fail.
+//! - **[`framing`]**, which sends and receives the streams of record batches with fewer copies than
+//!   tonic. The bytes on the wire are standard gRPC.
+//!
+//! Records travel as batches in Kafka's format (version 2, from KIP-98) inside `bytes` fields.
+//! Protobuf never looks into them, and brokers store and replicate them without re-encoding.
+//!
+//! # Features
+//!
+//! `client` and `server` enable the stubs of the public services, and `reflection` their
+//! descriptors. The protocol between brokers is behind `raft`, so that clients don't link it.
+//!
+//! # Regenerating the code
+//!
+//! The generated code is committed, so that building needs no protobuf compiler. A test fails if it
+//! is out of date. After changing a `.proto` file, run:
 //!
 //! ```text
 //! UPDATE=1 cargo test -p tidelog-proto
 //! ```
-//!
-//! Clients call with the feature `client`, brokers serve with `server`; what brokers say to each other
-//! is behind `raft`, so that a client links none of it.
 
 mod error;
 pub mod framing;
 mod position;
 mod status;
 
-/// Package `tidelog.v1`, as generated.
+/// The generated code for the package `tidelog.v1`.
 #[allow(
     missing_docs,
     unreachable_pub,
@@ -36,7 +54,7 @@ pub mod v1 {
 
 pub use error::UnknownCode;
 
-/// The version of the protocol, which is the number in the name of its package.
+/// The protocol version, as in the package name `tidelog.v1`.
 pub const PROTOCOL: u32 = 1;
 
 /// The response header with which a broker that is not ready marks its descriptions of the cluster.

@@ -1,4 +1,4 @@
-//! Offsets, topic ids, producers and partitions as they are on the wire.
+//! Conversions between protocol messages and Tidelog's offsets, producer ids and partitions.
 
 use tidelog_types::{
     InvalidTopicName, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicName,
@@ -38,7 +38,7 @@ impl From<(ProducerId, ProducerEpoch)> for ProducerIdentity {
 }
 
 impl ProducerIdentity {
-    /// Id and epoch; `None` when one of them is out of bounds.
+    /// The producer id and epoch, or `None` if either is out of range.
     #[must_use]
     pub fn parts(&self) -> Option<(ProducerId, ProducerEpoch)> {
         let epoch = i16::try_from(self.producer_epoch).ok().filter(|epoch| *epoch >= 0)?;

@@ -1,7 +1,8 @@
-//! Errors that end a call or a stream: a gRPC status with the typed error inside.
+//! Converts between an [`Error`] and the gRPC status of a failed call or stream.
 //!
-//! The details follow gRPC's richer error model, so that other languages' helpers read them:
-//! `grpc-status-details-bin` holds a `google.rpc.Status`, and that one `Any` with our error.
+//! The status follows gRPC's richer error model, so that standard libraries in other languages can
+//! read it: `grpc-status-details-bin` holds a `google.rpc.Status`, which holds the `Error` in an
+//! `Any`.
 
 use prost::Message;
 use tidelog_types::ErrorCode;
@@ -48,8 +49,8 @@ impl From<Error> for Status {
 }
 
 impl Error {
-    /// The error inside `status`; `None` when the status is not one of ours, as when a connection
-    /// broke or a proxy answered.
+    /// Extracts the error from a status. Returns `None` if the status has none, for example because
+    /// it came from a proxy or a broken connection.
     #[must_use]
     pub fn from_status(status: &Status) -> Option<Self> {
         let details = RpcStatus::decode(status.details()).ok()?;
@@ -67,8 +68,8 @@ fn truncate(mut text: String, bytes_max: usize) -> String {
     text
 }
 
-/// The gRPC code that stands for `code`. Proxies and generic clients act on it: what may be sent again
-/// as it is becomes `UNAVAILABLE`.
+/// Maps an error code to a gRPC code. Proxies and generic clients retry on `UNAVAILABLE`, so it is
+/// used for requests that can be sent again unchanged.
 fn grpc_code(code: ErrorCode) -> Code {
     match code {
         ErrorCode::OffsetOutOfRange => Code::OutOfRange,

@@ -1,27 +1,33 @@
-//! The byte format of commands and snapshots: fixed-width big-endian integers, and lengths in front.
+//! The encoding of commands, replies and snapshots.
 //!
-//! A text is `u32 length, UTF-8`; a list is `u32 count, items`; an option is a byte 0 or 1 and the
-//! value. Each format begins with its own version number, so that it can grow.
+//! ```text
+//! integer   fixed width, big endian
+//! text      length u32 | UTF-8 bytes
+//! list      count u32 | items
+//! option    0, or 1 followed by the value
+//! ```
+//!
+//! Each format starts with its own version byte, so that it can evolve independently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Why bytes are not a command, a reply or a snapshot of this version.
+/// Why bytes could not be decoded as a command, a reply or a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// A newer version wrote them.
+    /// A newer version of Tidelog wrote the bytes.
     NewerFormat {
-        /// What was decoded.
+        /// The kind of value being decoded, such as "metadata snapshot".
         what: &'static str,
-        /// The version found.
+        /// The format version of the bytes.
         version: u8,
-        /// The newest version that this build reads.
+        /// The newest format version that this build can read.
         known: u8,
     },
-    /// They break the format.
+    /// The bytes are truncated or otherwise invalid.
     Malformed {
-        /// What was decoded.
+        /// The kind of value being decoded, such as "metadata snapshot".
         what: &'static str,
     },
 }
@@ -39,14 +45,14 @@ impl fmt::Display for DecodeError {
 
 impl std::error::Error for DecodeError {}
 
-/// Collects encoded values.
+/// Encodes values into a buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
     bytes: Vec<u8>,
 }
 
 impl Writer {
-    /// An encoding that begins with its version.
+    /// Starts an encoding with the given format version.
     pub(crate) fn new(version: u8) -> Self {
         Self { bytes: vec![version] }
     }
@@ -116,7 +122,7 @@ impl Writer {
     }
 }
 
-/// Takes encoded values off the front of a slice.
+/// Decodes values from the front of a slice.
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
     what: &'static str,
@@ -125,7 +131,8 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Checks the version in front; `what` names the thing in errors.
+    /// Reads the version byte and checks that it is in `1..=known`. `what` names the value in
+    /// errors.
     pub(crate) fn new(what: &'static str, known: u8, bytes: &'a [u8]) -> Result<Self, DecodeError> {
         match bytes.split_first() {
             Some((&version, rest)) if (1..=known).contains(&version) => {
@@ -138,12 +145,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The version in front.
+    /// The format version of the bytes.
     pub(crate) const fn version(&self) -> u8 {
         self.version
     }
 
-    /// Succeeds only when everything was taken.
+    /// Fails if any bytes are left unread.
     pub(crate) fn finish(self) -> Result<(), DecodeError> {
         if self.rest.is_empty() { Ok(()) } else { Err(self.malformed()) }
     }
@@ -209,7 +216,7 @@ impl<'a> Reader<'a> {
         Ok(text.to_owned())
     }
 
-    /// A text with a rule of its own: a name or an id.
+    /// Reads a text and validates it by parsing it, for example as a topic name.
     pub(crate) fn parse<T: std::str::FromStr>(&mut self) -> Result<T, DecodeError> {
         self.text()?.parse().map_err(|_| self.malformed())
     }
@@ -225,7 +232,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A list; memory grows with the bytes that are there, not with the count they claim.
+    /// Reads a list. It doesn't preallocate, because a corrupt count could exhaust memory.
     pub(crate) fn list<T>(
         &mut self,
         mut read: impl FnMut(&mut Self) -> Result<T, DecodeError>,
@@ -238,7 +245,7 @@ impl<'a> Reader<'a> {
         Ok(items)
     }
 
-    /// A list whose items ascend and are never equal, so that equal sets have equal bytes.
+    /// Reads a set. The items must be strictly ascending, so that each set has only one encoding.
     pub(crate) fn ascending<T: Ord>(
         &mut self,
         read: impl FnMut(&mut Self) -> Result<T, DecodeError>,
@@ -250,7 +257,7 @@ impl<'a> Reader<'a> {
         Ok(items.into_iter().collect())
     }
 
-    /// As [`Reader::ascending`], with a value for each key.
+    /// Like [`Reader::ascending`], but reads a map.
     pub(crate) fn ascending_by_key<K: Ord, V>(
         &mut self,
         read: impl FnMut(&mut Self) -> Result<(K, V), DecodeError>,

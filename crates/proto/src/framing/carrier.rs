@@ -1,6 +1,8 @@
-//! Encodes messages as pieces: what is small is copied together, and each large batch stays where it is.
+//! Encodes messages as a sequence of buffers. Small fields are copied into a shared buffer, and
+//! each large batch is passed on without a copy.
 //!
-//! Protobuf takes the fields of a message in any order, so the batches follow what prost encodes of the rest.
+//! Protobuf allows fields in any order, so prost encodes the other fields first and the batches
+//! follow. The field numbers in this file must match the `.proto` files.
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -12,26 +14,27 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use super::LARGE_BYTES;
 use crate::v1;
 
-/// A message of a stream that carries record batches.
+/// A message on one of the streams that carry record batches.
 pub trait Carrier: Message + Default + 'static {
-    /// Adds the [`Message::encoded_len`] bytes of this message to `out`.
+    /// Encodes the message into `out`. This must add exactly [`Message::encoded_len`] bytes.
     fn scatter(self, out: &mut Pieces) {
         out.fields(&self);
     }
 }
 
-/// Encoded messages, in the pieces in which they are sent.
+/// A queue of encoded buffers that are waiting to be sent.
 #[derive(Debug, Default)]
 pub struct Pieces {
     closed: VecDeque<Bytes>,
-    /// Behind those, and takes what is small.
+    /// The buffer that small fields are appended to. It is sent after `closed`.
     open: BytesMut,
-    /// Room to make at the first small batch of a message: growing step by step would copy the others again.
+    /// The capacity to reserve at a message's first small batch. Growing the buffer gradually would
+    /// copy the earlier batches again.
     room: usize,
 }
 
 impl Pieces {
-    /// Adds a message of `bytes` bytes, and gRPC's head before it.
+    /// Appends the gRPC message prefix, followed by a message whose encoded length is `bytes`.
     pub(super) fn push(&mut self, message: impl Carrier, bytes: u32) {
         const UNCOMPRESSED: u8 = 0;
         self.room = bytes as usize;
@@ -40,16 +43,17 @@ impl Pieces {
         message.scatter(self);
     }
 
-    /// Whether there is a piece that should not wait for more.
+    /// Whether enough is buffered that it should be sent before more messages are encoded.
     pub(super) fn is_due(&self) -> bool {
-        /// Smaller: more system calls. Larger: more answers are held for a client that reads none.
+        /// A lower value means more system calls. A higher one buffers more responses for a client
+        /// that has stopped reading.
         const DUE_BYTES: usize = 32 * 1024;
         !self.closed.is_empty() || self.open.len() >= DUE_BYTES
     }
 
-    /// Takes the first piece out.
+    /// Removes and returns the next buffer to send.
     pub(super) fn pop(&mut self) -> Option<Bytes> {
-        // Also when it is empty: a stream that rests holds no room.
+        // Take `open` even if it is empty, so that an idle stream keeps no allocation.
         let open = || Some(take(&mut self.open).freeze()).filter(|open| !open.is_empty());
         self.closed.pop_front().or_else(open)
     }
@@ -83,7 +87,7 @@ impl Carrier for v1::ProduceRequest {
     fn scatter(mut self, out: &mut Pieces) {
         let batch = take(&mut self.batch);
         out.fields(&self);
-        // What is empty is not encoded, unless it is repeated.
+        // Proto3 omits an empty field, unless it is an element of a repeated field.
         if !batch.is_empty() {
             out.batch(4, batch);
         }

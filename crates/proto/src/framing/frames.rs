@@ -1,4 +1,4 @@
-//! What has arrived of a stream and is not decoded yet.
+//! Buffers the received bytes of a stream until they are decoded.
 
 use std::collections::VecDeque;
 
@@ -6,29 +6,29 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{Caller, LARGE_BYTES};
 
-/// Frames of HTTP/2 as one run of bytes.
+/// A sequence of HTTP/2 data frames that reads as one byte stream.
 ///
-/// A slice keeps all of its buffer alive, while budgets count its length. So what is taken out is a copy, unless it is
-/// large and nearly all of its piece.
+/// A `Bytes` slice keeps its whole buffer alive, but memory budgets count only the slice's length.
+/// Reads therefore copy, unless the slice is large and covers almost all of its buffer.
 #[derive(Debug)]
 pub(super) struct Frames {
     caller: Caller,
     closed: VecDeque<Piece>,
-    /// Behind those, and takes small frames.
+    /// The buffer that small frames are appended to. It is read after `closed`.
     open: BytesMut,
     bytes: usize,
 }
 
 #[derive(Debug)]
 struct Piece {
-    /// What is left of it; never nothing.
+    /// The unread bytes. Never empty.
     rest: Bytes,
-    /// The bytes that it keeps alive.
+    /// The size of the buffer that `rest` keeps alive.
     room: usize,
 }
 
 impl Piece {
-    /// Its next so many bytes, if they need no copy.
+    /// Returns the next `bytes` bytes as a slice, if they are large enough to share the buffer.
     fn share(&self, bytes: usize) -> Option<Bytes> {
         let least = LARGE_BYTES.max(self.room - self.room / 64);
         (least..=self.rest.len()).contains(&bytes).then(|| self.rest.slice(..bytes))
@@ -44,7 +44,7 @@ impl Frames {
         self.bytes += frame.len();
         if frame.len() < LARGE_BYTES {
             self.open.extend_from_slice(&frame);
-            // Growing further would copy it all again.
+            // Start a new buffer, because growing this one would copy its contents again.
             if self.open.len() >= LARGE_BYTES {
                 self.close();
             }
@@ -87,7 +87,7 @@ impl Buf for Frames {
         }
         self.open.advance(bytes);
         if self.open.is_empty() {
-            // A stream that rests holds nothing.
+            // Free the buffer, so that an idle stream keeps no allocation.
             self.open = BytesMut::new();
         }
     }

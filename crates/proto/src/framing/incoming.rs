@@ -1,4 +1,4 @@
-//! The body of a request as messages.
+//! Decodes an HTTP/2 request body into gRPC messages.
 
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -14,22 +14,24 @@ use tonic::{Code, Status};
 use super::frames::Frames;
 use super::{Caller, HEAD_BYTES, too_large};
 
-/// The requests of a call. They end after the first error, and without one when the caller cancels.
+/// The stream of requests in a call. It ends after the first error, or without an error if the
+/// client cancels.
 ///
-/// More of the body is asked for only when no whole message is left, and no room is made for what has not arrived.
+/// It reads from the body only when no complete message is buffered, which preserves backpressure.
+/// It allocates only for bytes that have arrived, whatever length a message claims.
 #[derive(Debug)]
 pub struct Incoming<M> {
-    /// `None` once it has ended.
+    /// `None` once the stream has ended.
     body: Option<Body>,
     frames: Frames,
-    /// The length of the message whose head was read.
+    /// The length of the current message, once its prefix has been read.
     expected: Option<usize>,
     bytes_max: usize,
     messages: PhantomData<fn() -> M>,
 }
 
 impl<M: Message + Default> Incoming<M> {
-    /// The messages that `caller` sends as `body`, of at most `bytes_max` bytes each.
+    /// Decodes `body` into messages of at most `bytes_max` bytes each.
     #[must_use]
     pub fn new(body: Body, caller: Caller, bytes_max: usize) -> Self {
         let (body, frames) = (Some(body), Frames::of(caller));
@@ -43,7 +45,7 @@ impl<M: Message + Default> Incoming<M> {
             }
             let Some(body) = &mut self.body else { return Poll::Ready(Ok(None)) };
             match ready!(Pin::new(body).poll_frame(cx)) {
-                // A request has no trailers that mean anything.
+                // gRPC requests have no trailers, so ignore any that arrive.
                 Some(Ok(frame)) => self.frames.push(frame.into_data().unwrap_or_default()),
                 Some(Err(status)) if status.code() == Code::Cancelled => {
                     return Poll::Ready(Ok(None));
@@ -57,7 +59,7 @@ impl<M: Message + Default> Incoming<M> {
         }
     }
 
-    /// The next message, if all of it is there.
+    /// Decodes the next message, if it has arrived completely.
     fn decode(&mut self) -> Result<Option<M>, Status> {
         if self.expected.is_none() && self.frames.remaining() >= HEAD_BYTES {
             let (compressed, bytes) = (self.frames.get_u8(), self.frames.get_u32() as usize);

@@ -1,10 +1,13 @@
-//! The streams that carry record batches, framed without copying the batches.
+//! gRPC framing for the streams that carry record batches, with fewer copies than tonic's.
 //!
-//! tonic encodes each message into one buffer and gathers each message in another, so a batch is copied once or twice
-//! on either side of each connection. Here a large batch goes to HTTP/2 as a frame of its own, and is handed on in the
-//! frame in which it has come, or in one copy of that; see [`Caller`]. One that comes in several frames, by flow control
-//! or for its size, is copied once more. The bytes on the wire are gRPC's as ever
-//! (`PROTOCOL-HTTP2.md` of its repository), without compression: either end may as well be a generated stub.
+//! tonic encodes each message into one buffer and reassembles it in another, so it copies a batch
+//! once or twice on each side of a connection. This module instead hands a large batch to HTTP/2 as
+//! its own frame. The receiver uses that frame directly, or copies it once if the sender is
+//! untrusted; see [`Caller`]. A batch that arrives in several frames, because of its size or flow
+//! control, is copied once more.
+//!
+//! The bytes on the wire are standard, uncompressed gRPC (`PROTOCOL-HTTP2.md` in the gRPC
+//! repository), so either side can also be a generated stub.
 
 mod carrier;
 mod frames;
@@ -34,24 +37,25 @@ pub use self::incoming::Incoming;
 use self::outgoing::{Outgoing, Side};
 use crate::v1;
 
-/// gRPC's head of a message: whether it is compressed, and its length in four bytes.
+/// The size of gRPC's message prefix: a compression flag and a 4-byte length.
 pub const HEAD_BYTES: usize = 5;
 
-/// From this size on a batch is a frame of its own. Smaller: more system calls. Larger: batches of the default size are
-/// copied.
+/// Batches of at least this size are sent as their own frame. A lower value means more system
+/// calls, and a higher one would copy batches of the default size.
 const LARGE_BYTES: usize = 128 * 1024;
 
-/// Who sends the requests of a method.
+/// The kind of peer that calls a method, which determines whether its frames are copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// Its frames are copied once. A frame lies in a buffer of its connection, whose size nobody tells and which the
-    /// caller could pad to 16 times as much, beyond all budgets.
+    /// An untrusted client, whose frames are copied once. A frame shares a connection buffer of
+    /// unknown size, and a client could use padding to pin 16 times more memory than the budgets
+    /// count.
     Anybody,
-    /// Its large frames are kept as they come.
+    /// Another broker, whose large frames are used without a copy.
     Broker,
 }
 
-/// A method with a stream of requests `Q` and a stream of answers `A`.
+/// A bidirectional streaming method with requests `Q` and responses `A`.
 #[derive(Debug)]
 pub struct Method<Q, A> {
     path: &'static str,
@@ -77,7 +81,7 @@ impl<Q, A> Method<Q, A> {
         Self { path, caller, messages: PhantomData }
     }
 
-    /// Where requests for it go.
+    /// The method's HTTP/2 path.
     #[must_use]
     pub const fn path(&self) -> &'static str {
         self.path
@@ -85,11 +89,11 @@ impl<Q, A> Method<Q, A> {
 }
 
 impl<Q: Carrier, A: Carrier> Method<Q, A> {
-    /// Calls it over `channel`; no message may have more than `bytes_max` bytes. Completes when the server has taken
-    /// the call.
+    /// Calls the method over `channel`, with messages limited to `bytes_max` bytes. Returns once
+    /// the server has sent its response headers.
     ///
     /// # Errors
-    /// The connection fails, or the server refuses.
+    /// If the connection fails or the server rejects the call.
     pub async fn call<C: GrpcService<Body, ResponseBody = Body>>(
         &self,
         mut channel: C,
@@ -115,7 +119,8 @@ impl<Q: Carrier, A: Carrier> Method<Q, A> {
         }
     }
 
-    /// The service that has `handler` answer each call; no message may have more than `bytes_max` bytes.
+    /// Creates a service that passes each call to `handler`, with messages limited to `bytes_max`
+    /// bytes.
     pub fn served_by<H, F, S>(&self, bytes_max: usize, handler: H) -> Served<Q, H>
     where
         H: Fn(Incoming<Q>) -> F,
@@ -126,7 +131,7 @@ impl<Q: Carrier, A: Carrier> Method<Q, A> {
     }
 }
 
-/// The service of one [`Method`], to be routed to by its path.
+/// The service for one [`Method`]. Route requests for [`Method::path`] to it.
 #[derive(Clone, Debug)]
 pub struct Served<Q, H> {
     handler: H,
@@ -169,7 +174,8 @@ where
     }
 }
 
-/// The answer to a call whose messages may be compressed, as `compression.md` of gRPC has it.
+/// Returns an error response if the call uses gRPC compression, as gRPC's `compression.md`
+/// specifies.
 fn refuse_compression<B>(request: &Request<B>) -> Option<Response<Body>> {
     request.headers().get("grpc-encoding").filter(|encoding| *encoding != "identity")?;
     let message = "messages are not taken compressed, compress the batches instead";

@@ -1,4 +1,4 @@
-//! Messages as the body of a request or a response.
+//! Encodes gRPC messages into an HTTP/2 request or response body.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,14 +12,16 @@ use tonic::codegen::tokio_stream::Stream;
 use super::carrier::{Carrier, Pieces};
 use super::too_large;
 
-/// Who sends: a server ends with a status, a client just ends.
+/// The sending side. A server ends its stream with a status in the trailers, and a client sends
+/// none.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Side {
     Client,
     Server,
 }
 
-/// A body of messages. No message is asked for before HTTP/2 has taken the large pieces of the one before.
+/// An HTTP/2 body made from a stream of messages. For backpressure, it polls the next message only
+/// after HTTP/2 has taken the large buffers of the previous one.
 pub(super) struct Outgoing<S> {
     state: State<S>,
     pieces: Pieces,
@@ -29,7 +31,7 @@ pub(super) struct Outgoing<S> {
 
 enum State<S> {
     Open(Pin<Box<S>>),
-    /// No more messages come; this is told once their pieces are gone.
+    /// The messages have ended. The result is reported after the remaining buffers are sent.
     Ending(Result<(), Status>),
     Ended,
 }
@@ -39,7 +41,7 @@ impl<M: Carrier, S: Stream<Item = Result<M, Status>>> Outgoing<S> {
         Self { state: State::Open(Box::pin(messages)), pieces: Pieces::default(), side, bytes_max }
     }
 
-    /// Encodes the messages that are there, until a piece is due.
+    /// Encodes the messages that are ready, until there is enough to send.
     fn encode(&mut self, cx: &mut Context<'_>) {
         while !self.pieces.is_due()
             && let State::Open(messages) = &mut self.state

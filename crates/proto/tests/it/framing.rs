@@ -1,4 +1,5 @@
-//! The streams that carry batches: gRPC's bytes, however they are cut, and no large batch copied.
+//! Tests that the custom framing matches gRPC however the bytes are split, and doesn't copy large
+//! batches.
 
 use std::collections::VecDeque;
 use std::future::ready;
@@ -19,10 +20,10 @@ use tonic::{Code, Status};
 const BYTES_MAX: usize = 4 << 20;
 const LARGE: usize = 128 << 10;
 
-/// Sizes of batches: none, small, and on either side of what is not copied.
+/// Batch sizes: empty, small, and on both sides of the threshold for copying.
 const SIZES: [usize; 7] = [0, 1, 70_000, LARGE - 1, LARGE, 300_000, 5];
 
-/// Nothing here waits for anything but its turn.
+/// Polls a future to completion. No runtime is needed, because these tests do no I/O.
 fn now<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     loop {
@@ -42,7 +43,7 @@ fn request(bytes: usize) -> ProduceRequest {
     ProduceRequest { correlation_id: 7, topic, partition: 3, batch, timeout_ms: 9, topic_id }
 }
 
-/// A message as prost and gRPC have it.
+/// Encodes a message with prost and the standard gRPC prefix.
 fn framed(message: &impl Message) -> Vec<u8> {
     let length = message.encoded_len() as u32;
     [&[0][..], &length.to_be_bytes(), &message.encode_to_vec()].concat()
@@ -70,7 +71,7 @@ fn receive(
     now(requests.map(|next| next.map_err(|status| status.code())).collect())
 }
 
-/// The requests as a server gets them.
+/// Sends the requests through the framing, and returns them as the server received them.
 fn passed<Q: Carrier, A: Carrier>(method: &Method<Q, A>, requests: Vec<Q>) -> Vec<Q> {
     let (got, all) = std::sync::mpsc::channel();
     let server = method.served_by(BYTES_MAX, move |requests: Incoming<Q>| {
@@ -101,7 +102,7 @@ fn batches_of_every_size_arrive_as_they_were_sent() {
     assert!(passed(&PRODUCE, sent.clone()) == sent);
 }
 
-/// Or a batch in the cache of a broker would keep many times as much alive as is counted for it.
+/// Otherwise a batch in the broker's cache could pin far more memory than the budget counts.
 #[test]
 fn a_batch_of_a_client_keeps_nothing_of_what_it_came_with() {
     for (bytes, padding) in [(100, 1 << 20), (LARGE, 0), (LARGE, 1 << 20)] {

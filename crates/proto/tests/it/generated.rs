@@ -1,4 +1,4 @@
-//! The committed code is what the contract generates. With `UPDATE=1` it is written instead.
+//! Checks that the committed code matches the `.proto` files. `UPDATE=1` regenerates it instead.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use protox::prost::Message;
 use tonic_prost_build::Builder;
 
-/// Between brokers only: generated on its own, since it stands behind a feature.
+/// The protocol between brokers. It is generated separately because it is behind a Cargo feature.
 const RAFT: &str = "tidelog/v1/raft.proto";
 
 #[test]
@@ -41,7 +41,7 @@ fn generated_code_is_committed() {
     }
 }
 
-/// All files of the contract, by the names that they import each other by.
+/// The import paths of all `.proto` files.
 fn protos(contract: &Path) -> Vec<String> {
     let folder = fs::read_dir(contract.join("tidelog/v1")).unwrap();
     let names = folder.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -51,11 +51,11 @@ fn protos(contract: &Path) -> Vec<String> {
     protos
 }
 
-/// Writes the code of `protos` to `out`.
+/// Generates the code for `protos` and writes it to `out`.
 fn generate(contract: &Path, protos: &[String], builder: Builder, out: &PathBuf) {
     let folder = tempfile::tempdir().unwrap();
     let mut compiler = protox::Compiler::new([contract]).unwrap();
-    // Comments become documentation.
+    // Source info turns the `.proto` comments into rustdoc.
     let compiled = compiler.include_source_info(true).include_imports(true).open_files(protos);
     let descriptors = compiled.unwrap().file_descriptor_set();
     builder

@@ -1,4 +1,4 @@
-//! Tests of the wire against its contract.
+//! Integration tests of the generated code and the framing.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod framing;

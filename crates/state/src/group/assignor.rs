@@ -1,18 +1,18 @@
-//! Who should hold which partition: sticky, and balanced by the number of partitions.
+//! The sticky assignor, which balances the number of partitions per member.
 //!
-//! 1. Everybody keeps what he holds, as far as he subscribes to it.
-//! 2. What nobody holds goes to the member with the fewest partitions; the topics with the fewest
-//!    subscribers come first, for theirs have the least choice.
-//! 3. As long as a partition can go from a member to one that has two fewer, it does: from the member
-//!    that has most, to the one that has least.
+//! 1. Each member keeps the partitions that it owns, if it still subscribes to their topics.
+//! 2. Each unowned partition goes to the subscriber with the fewest partitions. Topics with the
+//!    fewest subscribers go first, because they leave the least choice.
+//! 3. While a partition can move to a member that has at least two fewer partitions than its owner,
+//!    it moves: from the most loaded member to the least loaded one.
 //!
-//! With equal subscriptions each step of 3 takes from a member above its quota and gives to one below,
-//! so nobody gives up more than `max(0, held - quota)`. What is balanced stays as it is. Among
-//! partitions that may move it is one of a topic that the giver has most of, compared with the taker, so
-//! that each topic is spread as well.
+//! With identical subscriptions, each move in step 3 takes from a member above its quota and gives
+//! to a member below it, so a member loses at most `max(0, owned - quota)` partitions. A balanced
+//! assignment is left unchanged. To spread each topic as well, a move picks the topic in which the
+//! giving member has the largest surplus over the receiving member.
 //!
-//! Members with equal subscriptions form a *class*; the work grows with the number of classes, not with
-//! members times topics.
+//! Members with identical subscriptions form a *class*. The work grows with the number of classes,
+//! not with members times topics.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -21,17 +21,17 @@ use tidelog_types::{MemberId, PartitionId, TopicId};
 
 use super::Partition;
 
-/// How many topics of a giver are compared, to choose the one to give from.
+/// The maximum number of a member's topics to compare when choosing which partition to move.
 const TOPICS_COMPARED: usize = 32;
 
-/// How many members with equally few partitions are compared, to choose the one to give to.
+/// The maximum number of equally loaded members to compare when assigning an unowned partition.
 const MEMBERS_COMPARED: usize = 64;
 
-/// Who should hold which partition.
+/// Computes the target owner of every partition that has a subscriber.
 ///
-/// `members` says which topics each member subscribes to, `partitions` how many partitions each topic
-/// has, `held` who holds what now. Each partition that has a subscriber gets one. What is held by a
-/// member that is not there or does not subscribe to it counts as held by nobody.
+/// `members` gives each member's subscribed topics, `partitions` each topic's partition count, and
+/// `held` the current owners. A partition counts as unowned if its owner is not in `members` or no
+/// longer subscribes to the topic.
 #[must_use]
 pub fn assign(
     members: &BTreeMap<MemberId, BTreeSet<TopicId>>,
@@ -45,7 +45,8 @@ pub fn assign(
     assignment.finish(members)
 }
 
-/// An assignment in the making. Topics, members and classes are numbered in the order of their ids.
+/// An assignment being computed. Topics, members and classes are referred to by their index in
+/// these vectors. Topics and members are sorted by id.
 struct Assignment {
     topics: Vec<Topic>,
     classes: Vec<Class>,
@@ -54,25 +55,26 @@ struct Assignment {
 
 struct Topic {
     id: TopicId,
-    /// Classes that subscribe to it.
+    /// The classes that subscribe to this topic.
     classes: Vec<usize>,
     subscribers: usize,
 }
 
-/// Members with equal subscriptions.
+/// A set of members with identical subscriptions.
 struct Class {
     topics: BTreeSet<usize>,
-    /// Its members with the number of their partitions, the fewest first.
+    /// (partition count, member) for each member, least loaded first.
     by_load: BTreeSet<(usize, usize)>,
 }
 
-/// What a member has.
+/// The partitions assigned to one member.
 #[derive(Default)]
 struct Load {
     class: usize,
     total: usize,
     partitions: BTreeMap<usize, Vec<u32>>,
-    /// Its topics with the number of their partitions, the most last.
+    /// (partition count, topic) for each topic of which the member has partitions, in ascending
+    /// order.
     by_count: BTreeSet<(usize, usize)>,
 }
 
@@ -110,7 +112,8 @@ impl Assignment {
         Self { topics, classes, members: loads }
     }
 
-    /// Lets everybody keep what is his. Tells which partitions are free and wanted.
+    /// Step 1: leaves partitions with their owners. Returns the unowned partitions that have a
+    /// subscriber.
     fn keep(
         &mut self,
         members: &BTreeMap<MemberId, BTreeSet<TopicId>>,
@@ -136,6 +139,7 @@ impl Assignment {
         free
     }
 
+    /// Step 2: gives each unowned partition to its least loaded subscriber.
     fn give_out(&mut self, mut free: Vec<(usize, u32)>) {
         free.sort_by_key(|(topic, partition)| {
             (self.topics[*topic].subscribers, *topic, *partition)
@@ -154,8 +158,8 @@ impl Assignment {
         }
     }
 
-    /// Ends when no partition can go to a member that has two fewer. Each move lowers the sum of the
-    /// squares of the loads, so that it does end.
+    /// Step 3: moves partitions until none can go to a member with at least two fewer. This
+    /// terminates because each move lowers the sum of the squared loads.
     fn balance(&mut self) {
         let mut moved = true;
         while moved {
@@ -177,15 +181,15 @@ impl Assignment {
         }
     }
 
-    /// The member with the fewest partitions that can take one of the giver's and has two fewer, and
-    /// the topic to take it from.
+    /// Finds the least loaded member that has at least two fewer partitions than `giver` and
+    /// subscribes to one of its topics. Returns that member and the topic.
     fn find_move(&self, giver: usize) -> Option<(usize, usize)> {
         let limit = self.members[giver].total.checked_sub(2)?;
         let takers = self.classes.iter().enumerate().filter_map(|(number, class)| {
             let (load, member) = *class.by_load.first()?;
             (load <= limit).then_some((load, member, number))
         });
-        // Nearly always the first one fits, so that sorting all would be a waste.
+        // The first candidate almost always fits, so a heap is cheaper than a full sort.
         let mut takers: BinaryHeap<_> = takers.map(Reverse).collect();
         while let Some(Reverse((_, taker, class))) = takers.pop() {
             if let Some(topic) = self.find_topic(giver, taker, class) {
@@ -195,7 +199,8 @@ impl Assignment {
         None
     }
 
-    /// The topic of which the giver has most, compared with the taker.
+    /// Among the topics that `taker` subscribes to, finds the one in which `giver` has the largest
+    /// surplus of partitions.
     fn find_topic(&self, giver: usize, taker: usize, class: usize) -> Option<usize> {
         let descending = self.members[giver].by_count.iter().rev();
         let fitting = descending.filter(|(_, topic)| self.classes[class].topics.contains(topic));

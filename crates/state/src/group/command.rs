@@ -1,4 +1,4 @@
-//! Commands to a coordinator, as they stand in the body of an entry.
+//! The commands in a coordinator's log, and their encoding.
 //!
 //! ```text
 //! version u8 = 1 | tag u8 | group text | body, fields in the order of the enum
@@ -16,9 +16,10 @@
 //!             | metadata text
 //! partitions  list of (topic u128, partition u32), ascending
 //! ```
-//! What depends on anything but the machine (which topics exist, what a pattern matches, random ids)
-//! is found out by the proposer and stands in the command. Each may be proposed again when its answer
-//! was lost.
+//!
+//! The proposer puts everything that the state machine cannot compute into the command: which
+//! topics exist, what a pattern matches, and random ids. Every command is safe to propose again if
+//! its response was lost.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,102 +39,104 @@ const VERSION: u8 = 1;
 /// A command to a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// A member joins, or changes what it subscribes to. Makes the group.
+    /// Adds a member or updates its subscription. Creates the group if necessary.
     Join {
         /// The group.
         group: GroupName,
-        /// The member.
+        /// The member and its settings.
         join: Join,
-        /// What its topics and its pattern stand for now.
+        /// The topics that the member's subscription currently resolves to.
         topics: Topics,
     },
-    /// A member tells what it still holds, after it has given something up.
+    /// Acknowledges revocations: the member releases every revoked partition that it doesn't list.
     Acknowledge {
         /// The group.
         group: GroupName,
         /// The member.
         member: MemberId,
-        /// Everything that it holds.
+        /// All partitions that the member still owns.
         holdings: BTreeSet<(TopicId, PartitionId)>,
     },
-    /// A member leaves. One that is not there has left.
+    /// Removes a member. Succeeds without effect if the member is unknown.
     Leave {
         /// The group.
         group: GroupName,
         /// The member.
         member: MemberId,
     },
-    /// The leader has not heard of a member for a whole session, or it gives up too slowly.
+    /// Removes a member that exceeded its session timeout or rebalance timeout.
     Expire {
         /// The group.
         group: GroupName,
         /// The member.
         member: MemberId,
-        /// The revision that the leader judged by: a member that changed since stays.
+        /// The member's revision when the leader saw the timeout. If the revision has changed
+        /// since, the command has no effect.
         revision: u64,
     },
-    /// The topics of the cluster have changed.
+    /// Updates the group after topics were created, deleted or given more partitions.
     Resolve {
         /// The group.
         group: GroupName,
-        /// What all topics and patterns of the group stand for now; replaces what was known.
+        /// The topics that all of the group's subscriptions now resolve to. Replaces the previous
+        /// set.
         topics: Topics,
     },
-    /// Offsets are committed.
+    /// Commits offsets.
     Commit {
         /// The group.
         group: GroupName,
-        /// Who commits; `None` is nobody, which only a group without members takes.
+        /// The committing member. `None` is allowed only while the group has no members.
         committer: Option<Committer>,
-        /// What, at most once per partition.
+        /// The offsets, at most one per partition.
         offsets: Vec<OffsetChange>,
     },
-    /// Offsets are set, forward or back. Makes the group.
+    /// Resets offsets, forward or back. Creates the group if necessary.
     Seek {
         /// The group.
         group: GroupName,
-        /// Chosen at random and kept over repeats: done once.
+        /// A random idempotency token. A retry with the same token has no further effect.
         token: u128,
-        /// What, at most once per partition.
+        /// The new offsets, at most one per partition.
         offsets: Vec<OffsetChange>,
     },
-    /// The group is deleted with its offsets.
+    /// Deletes the group and its offsets.
     Delete {
         /// The group.
         group: GroupName,
     },
-    /// Offsets are forgotten.
+    /// Deletes committed offsets.
     DeleteOffsets {
         /// The group.
         group: GroupName,
-        /// Of which partitions.
+        /// The partitions whose offsets to delete.
         partitions: BTreeSet<(TopicId, PartitionId)>,
     },
 }
 
-/// What a member says of itself.
+/// The identity and settings that a member sends when it joins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Join {
-    /// Its id.
+    /// The member id.
     pub member: MemberId,
-    /// Set for a static member.
+    /// The instance id of a static member.
     pub instance: Option<InstanceId>,
-    /// Name of its client, for people.
+    /// The client's name, for display.
     pub client_id: String,
-    /// What it subscribes to.
+    /// The topics that the member subscribes to.
     pub subscription: Subscription,
-    /// How long it may be silent.
+    /// The member expires if it sends no heartbeat for this long.
     pub session_timeout: Duration,
-    /// How long giving up may take.
+    /// The member expires if it takes longer than this to release a revoked partition.
     pub rebalance_timeout: Duration,
 }
 
-/// Who commits.
+/// The member that commits offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committer {
     /// The member.
     pub member: MemberId,
-    /// The epoch that it has.
+    /// The member epoch that the client sent.
     pub epoch: u32,
 }
 
@@ -142,20 +145,20 @@ pub struct Committer {
 pub struct OffsetChange {
     /// The topic.
     pub topic: TopicId,
-    /// The topic's name, for lists.
+    /// The topic's name, stored so that offsets can be listed by name.
     pub name: TopicName,
     /// The partition.
     pub partition: PartitionId,
-    /// The first offset that is not done.
+    /// The offset of the next record to process.
     pub offset: Offset,
-    /// Leader epoch of the record before it, if known.
+    /// The leader epoch of the last processed record, if known.
     pub leader_epoch: Option<i32>,
-    /// Whatever the committer wants to keep.
+    /// Arbitrary text that the client stores with the offset.
     pub metadata: String,
 }
 
 impl Command {
-    /// The command's bytes.
+    /// Encodes the command for the Raft log.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(VERSION);
@@ -168,7 +171,7 @@ impl Command {
     /// The inverse of [`Command::encode`].
     ///
     /// # Errors
-    /// When a newer version wrote the bytes, or they are not a command.
+    /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new("group command", VERSION, bytes)?;
         let command = read_command(&mut reader)?;
@@ -176,7 +179,7 @@ impl Command {
         Ok(command)
     }
 
-    /// The group that it is about.
+    /// The consumer group that the command applies to.
     #[must_use]
     pub const fn group(&self) -> &GroupName {
         match self {
@@ -192,7 +195,7 @@ impl Command {
         }
     }
 
-    /// Whether it makes the group when there is none.
+    /// Whether the command creates the group if it doesn't exist.
     pub(super) const fn makes_group(&self) -> bool {
         matches!(self, Self::Join { .. } | Self::Commit { committer: None, .. } | Self::Seek { .. })
     }

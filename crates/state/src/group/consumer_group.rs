@@ -6,26 +6,28 @@ use tidelog_types::{MemberId, PartitionId, Timestamp, TopicId, TopicName};
 
 use super::{Committed, Member, Partition, Topics};
 
-/// How a group is.
+/// The state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It has no members.
+    /// The group has no members.
     Empty,
-    /// A member was asked to give something up, and has not yet.
+    /// A rebalance is in progress: some member has yet to release a revoked partition.
     Reconciling,
-    /// Everything is where it should be.
+    /// Every member owns exactly the partitions assigned to it.
     Stable,
 }
 
 /// A consumer group.
 ///
 /// Invariants:
-/// - A partition is held by one member at most, under a grant above every epoch of an earlier holder.
-/// - `revocations` has exactly the holdings that are revoking. All other holdings are as they should
-///   be, and each partition that has a subscriber is held.
-/// - `topics` has nothing but what members name or match.
-/// - `names` has each topic that is known, held or committed, and no other.
-/// - An instance id belongs to one member at most.
+/// - A partition has at most one owner, and its grant epoch is higher than any epoch in which an
+///   earlier owner had it.
+/// - `revocations` lists exactly the owned partitions that are marked as revoking. Every other
+///   owned partition is with its target member, and every partition with a subscriber has an owner.
+/// - `topics` contains only topics that a member subscribes to, by name or by pattern.
+/// - `names` lists exactly the topics that are in `topics`, have an owned partition or have a
+///   committed offset.
+/// - An instance id belongs to at most one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
     pub(super) epoch: u32,
@@ -37,33 +39,33 @@ pub struct Group {
     pub(super) seek: Option<LastSeek>,
 }
 
-/// A holding that was asked back.
+/// A partition that its owner has been asked to release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Revocation {
-    /// Who gets it next; nobody when nobody else subscribes to it.
+    /// The next owner. `None` if no other member subscribes to the topic.
     pub(super) to: Option<MemberId>,
-    /// When it was asked back.
+    /// When the partition was revoked.
     pub(super) since: Timestamp,
-    /// Its offset was set since, see [`Group::is_fenced`].
+    /// Whether a seek has reset the offset since the revocation; see [`Group::is_fenced`].
     pub(super) fenced: bool,
 }
 
-/// The last seek, so that its repeat is known.
+/// The most recent seek, kept so that a retry returns the same result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LastSeek {
     pub(super) token: u128,
-    /// What it answered.
+    /// The offsets before the seek.
     pub(super) before: Vec<Option<Committed>>,
 }
 
 impl Group {
-    /// The group's epoch: rises with every command that changes what members hold.
+    /// The group epoch, which increases with every command that changes partition ownership.
     #[must_use]
     pub const fn epoch(&self) -> u32 {
         self.epoch
     }
 
-    /// How the group is.
+    /// The state of the group.
     #[must_use]
     pub fn state(&self) -> State {
         match (self.members.is_empty(), self.revocations.is_empty()) {
@@ -73,50 +75,50 @@ impl Group {
         }
     }
 
-    /// The members, by id.
+    /// The members, sorted by id.
     pub fn members(&self) -> impl ExactSizeIterator<Item = (&MemberId, &Member)> {
         self.members.iter()
     }
 
-    /// A member.
+    /// Looks up a member by id.
     #[must_use]
     pub fn member(&self, id: &str) -> Option<&Member> {
         self.members.get(id)
     }
 
-    /// The member that took over the instance of `id`, which is a member no more.
+    /// If `id` was a static member that has been replaced, the member that now has its instance id.
     #[must_use]
     pub fn successor(&self, id: &str) -> Option<&MemberId> {
         let replaced = |member: &Member| member.replaced.iter().any(|other| other.as_str() == id);
         self.members.iter().find(|(_, member)| replaced(member)).map(|(id, _)| id)
     }
 
-    /// What the names and patterns of the members stand for, as far as the machine was told.
+    /// The topics that the members' subscriptions resolved to when they were last updated.
     #[must_use]
     pub const fn topics(&self) -> &Topics {
         &self.topics
     }
 
-    /// All patterns of members.
+    /// The topic patterns of all members.
     #[must_use]
     pub fn patterns(&self) -> BTreeSet<&str> {
         let subscriptions = self.members.values().map(|member| &member.subscription);
         subscriptions.filter_map(|subscription| subscription.pattern.as_deref()).collect()
     }
 
-    /// All topics that members name, whether they exist or not.
+    /// The topics that members subscribe to by name, whether or not they exist.
     #[must_use]
     pub fn named_topics(&self) -> BTreeSet<&TopicName> {
         self.members.values().flat_map(|member| &member.subscription.topics).collect()
     }
 
-    /// The name of a topic that is subscribed to, held, or has a committed offset.
+    /// The name of a topic that has a subscriber, an owned partition or a committed offset.
     #[must_use]
     pub fn topic_name(&self, topic: TopicId) -> Option<&TopicName> {
         self.names.get(&topic)
     }
 
-    /// How far a partition is done.
+    /// The committed offset of a partition.
     #[must_use]
     pub fn committed(&self, topic: TopicId, partition: PartitionId) -> Option<&Committed> {
         self.offsets.get(&(topic, partition))
@@ -127,7 +129,7 @@ impl Group {
         self.offsets.iter()
     }
 
-    /// Who gets a partition that its holder was asked to give up.
+    /// The member that will get a revoked partition once its owner releases it.
     #[must_use]
     pub fn next_holder(&self, topic: TopicId, partition: PartitionId) -> Option<&MemberId> {
         self.revocations.get(&(topic, partition))?.to.as_ref()
@@ -139,23 +141,24 @@ impl Group {
         self.members.values().any(|member| self.topics.subscribed(&member.subscription, topic))
     }
 
-    /// A group that begins at an epoch.
+    /// Creates an empty group that starts at `epoch`.
     pub(super) fn at(epoch: u32) -> Self {
         Self { epoch, ..Self::default() }
     }
 
-    /// Whether there is nothing in it that anybody could miss.
+    /// Whether the group has neither members nor offsets, and can therefore be dropped.
     pub(super) fn is_void(&self) -> bool {
         self.members.is_empty() && self.offsets.is_empty()
     }
 
-    /// Whether the partition is on its way and its offset was set meanwhile: its holder, which no longer
-    /// sees it in its assignment and so cannot begin anew at the right place, commits it no more.
+    /// Whether a seek reset the partition's offset while it was being revoked. The owner no longer
+    /// has the partition in its assignment and cannot learn the new offset, so its commits are
+    /// rejected.
     pub(super) fn is_fenced(&self, topic: TopicId, partition: PartitionId) -> bool {
         self.revocations.get(&(topic, partition)).is_some_and(|revocation| revocation.fenced)
     }
 
-    /// Who holds each partition.
+    /// The owner of each owned partition.
     pub(super) fn holders(&self) -> BTreeMap<Partition, MemberId> {
         let held = |(id, member): (&MemberId, &Member)| {
             let id = id.clone();

@@ -1,4 +1,4 @@
-//! Bytes that commands and the snapshot share. Their layout is drawn in `command.rs`.
+//! Encodings that commands and snapshots share. `command.rs` shows their layout.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,7 +32,8 @@ pub(super) fn read_subscription(reader: &mut Reader<'_>) -> Result<Subscription,
     Ok(Subscription { topics, pattern: reader.option(Reader::text)? })
 }
 
-/// In whole milliseconds. One that is too long for the bytes is also too long to be allowed.
+/// Writes a timeout in milliseconds. Saturating is safe, because such a long timeout is rejected
+/// anyway.
 pub(super) fn write_timeout(writer: &mut Writer, timeout: Duration) {
     writer.u32(u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX));
 }

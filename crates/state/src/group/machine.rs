@@ -1,4 +1,4 @@
-//! The state that all replicas of a coordinator share.
+//! The replicated state of one coordinator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,31 +8,31 @@ use tidelog_types::{ErrorCode, GroupName, LogPosition, Timestamp};
 use super::{Command, Group, Outcome, Refusal};
 use crate::DecodeError;
 
-/// The most groups of a coordinator.
+/// The maximum number of consumer groups per coordinator.
 pub const GROUPS_MAX: usize = 10_000;
 
-/// What an applied command came to.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// For the proposer.
+    /// The response for the proposer.
     pub reply: Result<Outcome, Refusal>,
-    /// Whether the group is another than before.
+    /// Whether the command changed the consumer group.
     pub changed: bool,
 }
 
-/// The groups of a coordinator as its log describes them.
+/// The consumer groups of one coordinator, built by applying its log.
 ///
 /// Invariants:
-/// - Entries are applied once each, by ascending index.
-/// - A group has members or offsets.
-/// - A new group begins at an epoch that no group had that is gone: whoever was a member of one of the
-///   same name is fenced.
-/// - A refused command changes nothing.
+/// - Entries are applied exactly once, in index order.
+/// - Every stored group has members or offsets.
+/// - A new group starts at the highest epoch of any deleted group. This fences the members of an
+///   earlier group with the same id.
+/// - A rejected command changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
     pub(super) applied: Option<LogPosition>,
     pub(super) groups: BTreeMap<GroupName, Arc<Group>>,
-    /// The highest epoch of a group that is gone.
+    /// The highest epoch of any deleted group.
     pub(super) retired_epoch: u32,
 }
 
@@ -43,10 +43,10 @@ impl Machine {
         Self::default()
     }
 
-    /// Passes an entry that is none of the machine's: blank or membership.
+    /// Advances past an entry that has no command: a no-op or a Raft membership change.
     ///
     /// # Panics
-    /// When it does not follow the last one.
+    /// If `position` doesn't directly follow the last applied entry.
     pub fn pass(&mut self, position: LogPosition) {
         if let Some(applied) = self.applied {
             assert_eq!(position.index, applied.index.next(), "entries are applied in order");
@@ -58,7 +58,7 @@ impl Machine {
     /// Applies the committed command at `position`.
     ///
     /// # Panics
-    /// When it does not follow the last entry.
+    /// If `position` doesn't directly follow the last applied entry.
     pub fn apply(
         &mut self,
         position: LogPosition,
@@ -78,18 +78,18 @@ impl Machine {
         self.applied
     }
 
-    /// The groups, by id.
+    /// The groups, sorted by id.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&GroupName, &Arc<Group>)> {
         self.groups.iter()
     }
 
-    /// A group.
+    /// Looks up a group by id.
     #[must_use]
     pub fn group(&self, name: &str) -> Option<&Arc<Group>> {
         self.groups.get(name)
     }
 
-    /// The machine's bytes: equal for equal machines.
+    /// Encodes a snapshot. Equal state machines produce identical bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         super::snapshot::encode(self)
@@ -98,12 +98,12 @@ impl Machine {
     /// The inverse of [`Machine::encode`].
     ///
     /// # Errors
-    /// When a newer version wrote the bytes, or they do not describe a machine.
+    /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         super::snapshot::decode(bytes)
     }
 
-    /// What the command comes to, and whether it changes anything.
+    /// Executes the command. Returns its outcome and whether the group changed.
     fn dispatch(&mut self, command: &Command, now: Timestamp) -> Result<(Outcome, bool), Refusal> {
         let name = command.group();
         self.check_group(command)?;
@@ -134,7 +134,8 @@ impl Machine {
         })
     }
 
-    /// Refuses commands that need a group that is there, or room for one that is not.
+    /// If the group doesn't exist, rejects commands that require it or that would exceed
+    /// [`GROUPS_MAX`] by creating it.
     fn check_group(&self, command: &Command) -> Result<(), Refusal> {
         let name = command.group();
         if self.groups.contains_key(name) {
@@ -153,7 +154,8 @@ impl Machine {
         }
     }
 
-    /// Changes a group, or an empty one when there is none, and keeps it when there is something in it.
+    /// Runs `change` on the group, or on a new empty group if it doesn't exist. Afterwards, drops
+    /// the group if it has neither members nor offsets.
     fn with_group<T>(&mut self, name: &GroupName, change: impl FnOnce(&mut Group) -> T) -> T {
         let (name, mut group) = self
             .groups

@@ -1,4 +1,4 @@
-//! Members and what they hold.
+//! Group members and the partitions that they own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,52 +7,53 @@ use tidelog_types::{InstanceId, MemberId, Timestamp, TopicName};
 
 use super::Partition;
 
-/// What a member wants.
+/// The topics that a member subscribes to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subscription {
-    /// Topics by name; they need not exist.
+    /// Topic names. The topics don't have to exist.
     pub topics: BTreeSet<TopicName>,
-    /// Topics by a pattern.
+    /// A regular expression that selects further topics.
     pub pattern: Option<String>,
 }
 
-/// A partition that a member holds.
+/// A member's ownership of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holding {
-    /// The group's epoch when it was granted.
+    /// The group epoch in which the partition was granted.
     pub granted: u32,
-    /// It was asked back, and is not given up yet.
+    /// Whether the partition was revoked and the member has yet to release it.
     pub revoking: bool,
 }
 
 /// A member of a group.
 ///
 /// Invariants:
-/// - `epoch` changes exactly when the keys of `holdings` or a grant in it change.
-/// - `revision` rises with every change of `epoch` or `holdings`, and when the member itself changes
-///   what it said when it joined. It begins at 1.
-/// - `revoking_since` is set exactly while a holding is revoking.
+/// - `epoch` changes exactly when the member gains or releases a partition, or is granted one
+///   again.
+/// - `revision` starts at 1. It increases whenever `epoch` or `holdings` changes, and when the
+///   member rejoins with different settings.
+/// - `revoking_since` is set exactly while one of the member's partitions is being revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Set for a static member.
+    /// The instance id of a static member.
     pub instance: Option<InstanceId>,
-    /// Name of its client.
+    /// The client's name, for display.
     pub client_id: String,
-    /// What it subscribes to.
+    /// The topics that the member subscribes to.
     pub subscription: Subscription,
-    /// How long it may be silent.
+    /// The member expires if it sends no heartbeat for this long.
     pub session_timeout: Duration,
-    /// How long giving up may take.
+    /// The member expires if it takes longer than this to release a revoked partition.
     pub rebalance_timeout: Duration,
-    /// The group's epoch at the last change of what it holds.
+    /// The member epoch: the group epoch at the last change to this member's partitions.
     pub epoch: u32,
-    /// Counts the changes that the member has to hear of.
+    /// Increases whenever the member's heartbeat response changes.
     pub revision: u64,
-    /// What it holds.
+    /// The partitions that the member owns, including revoked ones that it has yet to release.
     pub holdings: BTreeMap<Partition, Holding>,
-    /// When the first of its holdings that are revoking was asked back, by the log's time.
+    /// The append time of the member's oldest unacknowledged revocation.
     pub revoking_since: Option<Timestamp>,
-    /// From whom it took its instance over, and they from others: the last first, at most
-    /// [`REPLACED_MAX`](super::REPLACED_MAX). They are fenced: none may take it back.
+    /// The earlier members with this instance id, newest first, at most
+    /// [`REPLACED_MAX`](super::REPLACED_MAX). They are fenced and cannot rejoin.
     pub replaced: Vec<MemberId>,
 }

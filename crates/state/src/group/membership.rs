@@ -1,4 +1,5 @@
-//! Members come, give up, and go; topics come and go.
+//! Commands that trigger or advance a rebalance: joins, acknowledgements, departures and topic
+//! changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,17 +9,18 @@ use tidelog_types::{ErrorCode, MemberId, Timestamp};
 use super::reconcile::Step;
 use super::{Group, Join, Member, Partition, Refusal, Subscription, Topics};
 
-/// The most members of a group.
+/// The maximum number of members in a group.
 pub const MEMBERS_MAX: usize = 1_000;
-/// The most topics that a member may name.
+/// The maximum number of topics that a member can subscribe to by name.
 pub const SUBSCRIBED_TOPICS_MAX: usize = 1_000;
-/// The longest pattern in bytes.
+/// The maximum length of a topic pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 1_024;
-/// The most different patterns of a group: each stands for a list of topics in every change of them.
+/// The maximum number of distinct patterns in a group. Every topic update lists the matches of each
+/// pattern, so this bounds the size of a command.
 pub const PATTERNS_MAX: usize = 32;
-/// The longest name of a client in bytes.
+/// The maximum length of a client id, in bytes.
 pub const CLIENT_ID_BYTES_MAX: usize = 255;
-/// Of so many members that had an instance before, one after the other, a group remembers that they lost it.
+/// How many replaced members a group remembers per instance id, in order to fence them.
 pub const REPLACED_MAX: usize = 8;
 /// The shortest session and rebalance timeout.
 pub const TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -26,7 +28,7 @@ pub const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
 
 impl Group {
-    /// A member joins, or says something else of itself. Tells whether that changed anything.
+    /// Adds a member or updates its settings, and rebalances. Returns whether anything changed.
     pub(super) fn join(
         &mut self,
         join: &Join,
@@ -51,8 +53,8 @@ impl Group {
         }
         let replaced = rival.as_ref().map(|rival| step.group.line_of(rival));
         if let Some(rival) = &rival {
-            // One that was a member before has partitions of its own, and would have to give them up
-            // in exchange.
+            // Only a new member inherits the partitions. An existing member already has its own,
+            // and would have to release them in exchange.
             step.remove(rival, (!known).then_some(&join.member));
         }
         let resolved = step.replace_topics(merged);
@@ -65,7 +67,8 @@ impl Group {
         Ok(resolved || moved)
     }
 
-    /// A member gives up what it was asked for and does not list. Tells whether that was anything.
+    /// Releases the member's revoked partitions that are not in `holdings`. Returns whether there
+    /// were any.
     pub(super) fn acknowledge(
         &mut self,
         id: &MemberId,
@@ -76,8 +79,8 @@ impl Group {
         let revoking = member.holdings.iter().filter(|(_, holding)| holding.revoking);
         let given_up = revoking.map(|(partition, _)| *partition);
         let given_up: Vec<_> = given_up.filter(|key| !holdings.contains(key)).collect();
-        // Who should hold what does not depend on who holds what when nothing else has changed: so
-        // whoever was to get it gets it, and nothing is decided anew.
+        // The subscriptions haven't changed, so the target assignment is still valid. Grant each
+        // partition to its recorded next owner without running the assignor again.
         let mut step = Step::begin(self, now);
         for partition in given_up {
             if let Some(next) = step.release(id, partition) {
@@ -88,7 +91,7 @@ impl Group {
         Ok(step.finish())
     }
 
-    /// A member is there no more. Tells whether it had been.
+    /// Removes a member and rebalances. Returns whether the member existed.
     pub(super) fn remove(&mut self, id: &MemberId, now: Timestamp) -> bool {
         if !self.members.contains_key(id) {
             return false;
@@ -101,11 +104,11 @@ impl Group {
         true
     }
 
-    /// The topics of the cluster have changed. Tells whether that concerns the group.
+    /// Replaces the subscribed topics and rebalances. Returns whether anything changed.
     pub(super) fn resolve(&mut self, topics: &Topics, now: Timestamp) -> Result<bool, Refusal> {
         let mut resolved = topics.clone();
         resolved.keep_partitions(&self.topics);
-        // What is stored must pass: a start point that says more could not be read again.
+        // Check the merged result: a snapshot that exceeds these limits could not be decoded.
         resolved.check()?;
         let mut step = Step::begin(self, now);
         let resolved = step.replace_topics(resolved);
@@ -114,7 +117,7 @@ impl Group {
         Ok(resolved || moved)
     }
 
-    /// What a member or a stranger is told that is none.
+    /// The error for a member id that is not in the group.
     pub(super) fn unknown_member(&self, id: &MemberId) -> Refusal {
         match self.successor(id.as_str()) {
             Some(_) => fenced_instance(id),
@@ -124,7 +127,7 @@ impl Group {
         }
     }
 
-    /// Another member with the same instance.
+    /// Finds another member that has the joining member's instance id.
     fn rival(&self, join: &Join) -> Option<MemberId> {
         let instance = join.instance.as_ref()?;
         let mut others = self.members.iter().filter(|(id, _)| **id != join.member);
@@ -133,7 +136,7 @@ impl Group {
             .map(|(id, _)| id.clone())
     }
 
-    /// A member, and those that had its instance before it.
+    /// The member `id` followed by the earlier members with its instance id, newest first.
     fn line_of(&self, id: &MemberId) -> Vec<MemberId> {
         let before = self.members.get(id).into_iter().flat_map(|member| &member.replaced);
         [id].into_iter().chain(before).take(REPLACED_MAX).cloned().collect()
@@ -160,7 +163,7 @@ impl Group {
         Err(Refusal::new(ErrorCode::InvalidRequest, message))
     }
 
-    /// Takes down what a member says of itself. Tells whether anything of it is new.
+    /// Stores the member's settings, adding the member if it is new. Returns whether they changed.
     fn note_member(&mut self, join: &Join) -> bool {
         let before = self.members.get(&join.member).cloned();
         let epoch = self.epoch;
@@ -186,8 +189,8 @@ impl Group {
 }
 
 impl Step<'_> {
-    /// Puts new topics in the place of the old ones. What was held of those that are gone is free at
-    /// once: nobody can read them, so there is nothing to finish. Tells whether they are others.
+    /// Replaces the group's topics and returns whether they changed. Partitions of deleted topics
+    /// are released without a revocation, because their owners have nothing left to commit.
     fn replace_topics(&mut self, topics: Topics) -> bool {
         let old = std::mem::replace(&mut self.group.topics, topics);
         let known: BTreeSet<_> = self.group.topics.known.values().map(|(id, _)| *id).collect();
@@ -204,7 +207,7 @@ impl Step<'_> {
         self.group.topics != old
     }
 
-    /// Forgets topics and patterns that nobody subscribes to any more.
+    /// Drops the topics and patterns that no member subscribes to.
     fn forget_topics(&mut self) {
         let subscriptions = self.group.members.values().map(|member| &member.subscription);
         self.group.topics.retain_subscribed(subscriptions);
@@ -245,7 +248,7 @@ fn fenced_instance(id: &MemberId) -> Refusal {
     Refusal::new(ErrorCode::FencedInstanceId, message)
 }
 
-/// Timeouts are stored, and sent, in whole milliseconds.
+/// Truncates a timeout to whole milliseconds, so that it survives a snapshot unchanged.
 fn whole_ms(timeout: Duration) -> Duration {
     Duration::from_millis(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX))
 }

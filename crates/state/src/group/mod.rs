@@ -1,16 +1,55 @@
-//! Consumer groups: members, what they hold, and how far they are.
+//! The consumer group coordinator: membership, partition assignment and committed offsets.
 //!
-//! Coordinators are Raft groups; each holds the consumer groups whose names hash to it. The machine
-//! decides everything when a command is applied, the assignment included, so that a new leader goes on
-//! without asking anybody. See docs/adr/0006.
+//! A coordinator is a Raft group, one per partition of `__consumer_groups`. It holds the consumer
+//! groups whose ids hash to that partition. [`Machine`] is its replicated state, with one [`Group`]
+//! for each consumer group.
+//!
+//! The coordinator's leader turns client requests into [`Command`]s. It also does the work that is
+//! not deterministic: it tracks heartbeats in memory and proposes [`Command::Expire`] when a member
+//! times out, and it matches subscriptions against the cluster's topics and proposes
+//! [`Command::Resolve`]. A heartbeat that changes nothing never reaches the log.
+//!
+//! # Rebalancing
+//!
+//! Rebalances are incremental and computed on the server, as in KIP-848. When a member joins,
+//! leaves or expires, or the subscribed topics change, [`assign`] computes a target assignment. A
+//! partition without an owner is granted to its target member immediately. A partition that another
+//! member owns moves in two steps:
 //!
 //! ```text
-//! join, leave, expire, resolve ─> target (who should hold what)
-//!                                   │ differs from the holder
-//!                                   v
-//!   held ──> revoking ──> free ──> held by the next, under a new epoch
-//!                  acknowledge
+//!               revoke                     A acknowledges
+//! owned by A ───────────> revoking at A ───────────────────> owned by B, in a new epoch
+//!                         (A can still commit)
 //! ```
+//!
+//! The revoked partition disappears from A's assignment. A stops processing it, commits, and sends
+//! [`Command::Acknowledge`]. Only then does B get the partition, so two members never own it at the
+//! same time. If A takes longer than its rebalance timeout, the leader expires it. All other
+//! partitions are consumed without interruption.
+//!
+//! # Epochs and fencing
+//!
+//! - The *group epoch* increases with every command that changes which member owns a partition.
+//! - A *member epoch* is the group epoch at the last change to that member's partitions. A commit
+//!   must carry exactly this epoch, which fences commits from zombie consumers.
+//! - Each owned partition ([`Holding`]) records the epoch in which it was granted. When that epoch
+//!   changes, the member must resume from the committed offset.
+//! - A member's *revision* increases whenever its heartbeat response changes. Heartbeats are long
+//!   polls that wait for a new revision.
+//!
+//! A static member (KIP-345) has an instance id. A member that joins with the same instance id
+//! takes over its partitions without a rebalance, and the old member is fenced.
+//!
+//! # Differences from Kafka
+//!
+//! - Kafka's coordinator computes changes on the leader and logs the results. Here the log holds
+//!   the requests, and every replica computes the assignment when it applies them. The assignor is
+//!   therefore fixed, and must stay deterministic.
+//! - A commit never lowers an offset. Only [`Command::Seek`] does, and it works while the group has
+//!   members: it grants the partition to its owner again, which fences commits in flight.
+//! - Committed offsets never expire.
+//!
+//! The invariants are listed on [`Machine`], [`Group`] and [`Member`].
 
 mod assignor;
 mod command;
@@ -41,5 +80,5 @@ pub use outcome::{Outcome, Refusal};
 pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use topics::Topics;
 
-/// A partition of a topic, as groups know it: by the topic's id, not by its name.
+/// A topic partition. It uses the topic's id, so that a re-created topic doesn't inherit offsets.
 type Partition = (TopicId, PartitionId);

@@ -8,26 +8,27 @@ use super::consumer_group::LastSeek;
 use super::reconcile::Step;
 use super::{Committer, Group, OffsetChange, Partition, Refusal};
 
-/// The most bytes of metadata beside an offset, as in Kafka.
+/// The maximum size of the metadata stored with an offset, as in Kafka.
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4_096;
-/// The most partitions that a group has offsets of, those of deleted topics included.
+/// The maximum number of committed offsets per group, including those of deleted topics.
 pub const OFFSETS_MAX: usize = 200_000;
 
-/// How far a partition is done.
+/// A committed offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// The first offset that is not done.
+    /// The offset of the next record to process.
     pub offset: Offset,
-    /// Leader epoch of the record before it, if known.
+    /// The leader epoch of the last processed record, if known.
     pub leader_epoch: Option<i32>,
-    /// Whatever the committer wanted to keep.
+    /// Arbitrary text that the client stored with the offset.
     pub metadata: String,
-    /// When it was committed, by the log's time.
+    /// The append time of the commit's log entry.
     pub time: Timestamp,
 }
 
 impl Group {
-    /// Commits each offset that may be committed. Tells what holds now, and whether anything changed.
+    /// Commits each offset independently, and never lowers one. Returns the stored offset or the
+    /// error for each, and whether anything changed.
     pub(super) fn commit(
         &mut self,
         committer: Option<&Committer>,
@@ -54,8 +55,8 @@ impl Group {
         (results, changed)
     }
 
-    /// Sets offsets, forward or back, all or none, once per token. Tells what held before, and whether
-    /// anything changed.
+    /// Resets offsets atomically, forward or back. A retry with the same token has no effect.
+    /// Returns the previous offsets and whether anything changed.
     pub(super) fn seek(
         &mut self,
         token: u128,
@@ -85,7 +86,7 @@ impl Group {
         Ok((before, true))
     }
 
-    /// Forgets offsets, all or none. Tells whether there were any.
+    /// Deletes offsets atomically. Returns whether any existed.
     pub(super) fn delete_offsets(
         &mut self,
         partitions: &BTreeSet<Partition>,
@@ -144,7 +145,7 @@ impl Group {
         Err(Refusal::new(ErrorCode::ResourceExhausted, message))
     }
 
-    /// What holds for the partition, when it is above the change.
+    /// The partition's committed offset, if it is higher than the one in `change`.
     fn higher(&self, change: &OffsetChange) -> Option<&Committed> {
         self.offsets.get(&change.key()).filter(|holds| holds.offset > change.offset)
     }
@@ -169,7 +170,7 @@ impl OffsetChange {
 
     fn check(&self) -> Result<(), Refusal> {
         if self.offset.to_wire() < 0 {
-            // Ours never pass what the wire can carry, so this one was negative there.
+            // Real offsets never exceed `i64::MAX`, so the client must have sent a negative one.
             let message = format!("offset {} is negative", self.offset.to_wire());
             return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message));
         }

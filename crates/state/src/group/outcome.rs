@@ -1,16 +1,17 @@
-//! What an applied command came to.
+//! The results of group commands.
 
 use super::Committed;
 
 pub use crate::metadata::Refusal;
 
-/// What an applied command came to. What a member has to hear is read from the machine.
+/// The result of an accepted command. A member's assignment is not included: read it from the
+/// [`Machine`](super::Machine).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took effect, or had before.
+    /// The command took effect, now or on an earlier attempt.
     Done,
-    /// Commits, in the order of the command: what holds for each now, or why it was refused.
+    /// For each offset of a commit, in order: the offset now stored, or why it was rejected.
     Committed(Vec<Result<Committed, Refusal>>),
-    /// A seek, in the order of the command: what held for each before.
+    /// For each partition of a seek, in order: the previously committed offset.
     Sought(Vec<Option<Committed>>),
 }

@@ -1,5 +1,5 @@
-//! From what members hold to what they should hold, in steps that never take a partition from a member
-//! that still works on it.
+//! Moves a group towards its target assignment, without ever granting a partition that another
+//! member still owns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,21 +8,21 @@ use tidelog_types::{MemberId, Timestamp, TopicId};
 use super::consumer_group::Revocation;
 use super::{Group, Holding, Member, Partition, assign};
 
-/// What one command changes in a group's holdings: all of it under one new epoch.
+/// Collects one command's changes to partition ownership, so that they share one new epoch.
 ///
-/// [`Step::finish`] gives the epoch to the group and to whoever it concerns.
+/// [`Step::finish`] then updates the epochs of the group and of the affected members.
 pub(super) struct Step<'a> {
     pub(super) group: &'a mut Group,
     now: Timestamp,
-    /// The epoch of what is granted in this step.
+    /// The epoch of the grants in this step.
     epoch: u32,
-    /// Whether anybody holds anything else than before.
+    /// Whether any partition was granted or released.
     regrouped: bool,
-    /// Members that hold something else than before.
+    /// Members that gained or released a partition, and so get a new member epoch.
     regranted: BTreeSet<MemberId>,
-    /// Members that have to hear of something.
+    /// Members that get a new revision even if their epoch stays the same.
     told: BTreeSet<MemberId>,
-    /// Partitions that were freed in this step, and who should rather have them.
+    /// The partitions of removed members, each with its preferred next owner.
     freed: BTreeMap<Partition, MemberId>,
 }
 
@@ -40,13 +40,13 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// The member has to hear of something.
+    /// Marks the member for a new revision, which completes its waiting heartbeat.
     pub(super) fn tell(&mut self, member: &MemberId) {
         self.told.insert(member.clone());
     }
 
-    /// Takes a member out. What it held is free; with an `heir` it goes there rather, except for what
-    /// was on its way to somebody else.
+    /// Removes a member and frees its partitions. If a static member is being replaced, `heir` is
+    /// the preferred next owner of those that were not already moving to another member.
     pub(super) fn remove(&mut self, id: &MemberId, heir: Option<&MemberId>) {
         let Some(member) = self.group.members.remove(id) else { return };
         if let Some(heir) = heir {
@@ -62,7 +62,8 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Takes a partition from its holder. Tells who should have it next.
+    /// Takes a partition from its owner. Returns the next owner, if the partition was being
+    /// revoked.
     pub(super) fn release(&mut self, holder: &MemberId, partition: Partition) -> Option<MemberId> {
         let member = self.group.members.get_mut(holder)?;
         member.holdings.remove(&partition)?;
@@ -71,7 +72,7 @@ impl<'a> Step<'a> {
         self.group.revocations.remove(&partition)?.to
     }
 
-    /// Gives a partition to a member, or anew to its holder.
+    /// Grants a partition to a member. If the member already owns it, only the grant epoch changes.
     pub(super) fn grant(&mut self, member: &MemberId, partition: Partition) {
         let granted = self.epoch;
         let Some(holder) = self.group.members.get_mut(member) else { return };
@@ -80,14 +81,15 @@ impl<'a> Step<'a> {
         self.regranted.insert(member.clone());
         self.regrouped = true;
         if let Some(revocation) = self.group.revocations.get_mut(&partition) {
-            // Granted anew to a holder that does not see it any more.
+            // A seek hit a revoked partition. Its owner cannot see the new offset, so fence it.
             revocation.fenced = true;
         }
     }
 
-    /// Finds out who should hold what, and does of it what can be done now.
+    /// Computes the target assignment, grants unowned partitions, and revokes those that must move.
     ///
-    /// A partition on its way stays on it, as far as who gets it is there and still subscribes to it.
+    /// A partition that is already moving keeps its next owner, as long as that member is still in
+    /// the group and subscribes to the topic.
     pub(super) fn reconcile(&mut self) {
         let subscribed = self.group.subscribed_topics();
         let partitions = self.group.topics.known.values().copied().collect();
@@ -114,7 +116,8 @@ impl<'a> Step<'a> {
         self.group.forget_names();
     }
 
-    /// Gives the new epoch to whom it concerns. Tells whether anything changed.
+    /// Updates the epochs and revisions of the group and the affected members. Returns whether
+    /// anything changed.
     pub(super) fn finish(self) -> bool {
         let group = self.group;
         if self.regrouped {
@@ -133,11 +136,13 @@ impl<'a> Step<'a> {
         self.regrouped || !self.told.is_empty()
     }
 
+    /// Leaves a partition with its owner, and cancels its revocation if there is one.
     fn keep(&mut self, holder: &MemberId, partition: Partition) {
         let Some(revocation) = self.group.revocations.remove(&partition) else { return };
         self.mark(holder, partition, false);
         if revocation.fenced {
-            // It was sought meanwhile. What the holder still commits of before must not undo that.
+            // A seek reset the offset during the revocation. Start a new epoch, so that a commit of
+            // the owner's earlier progress cannot undo the seek.
             self.grant(holder, partition);
         }
     }
@@ -162,13 +167,13 @@ impl<'a> Step<'a> {
 }
 
 impl Group {
-    /// Forgets the names of topics that are no longer known, held or committed.
+    /// Drops the names of topics that are no longer in use.
     pub(super) fn forget_names(&mut self) {
         let used = self.used_topics();
         self.names.retain(|topic, _| used.contains(topic));
     }
 
-    /// The topics that are known, held or committed.
+    /// The topics that have a subscriber, an owned partition or a committed offset.
     pub(super) fn used_topics(&self) -> BTreeSet<TopicId> {
         let known = self.topics.known.values().map(|(id, _)| *id);
         let held = self.members.values().flat_map(|member| member.holdings.keys());

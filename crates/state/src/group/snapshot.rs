@@ -1,4 +1,4 @@
-//! The machine in bytes.
+//! The snapshot format of a coordinator.
 //!
 //! ```text
 //! version u8 = 1
@@ -36,7 +36,7 @@ use super::{
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
-/// The newest version that this build reads and writes.
+/// The newest snapshot version that this build reads and writes.
 pub const VERSION: u8 = 1;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
@@ -69,7 +69,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     Ok(Machine { applied, groups, retired_epoch })
 }
 
-/// Whether a group that was read is one that commands can lead to, as far as anything relies on it.
+/// Whether a decoded group satisfies the invariants that `apply` relies on.
 fn is_sound(group: &Group) -> bool {
     let holders = group.holders();
     let members = || group.members.values();

@@ -1,4 +1,4 @@
-//! What the names and patterns of a group stand for.
+//! The topics that a group's subscriptions resolve to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,17 +7,17 @@ use tidelog_types::{ErrorCode, TopicId, TopicName};
 use super::{Refusal, Subscription};
 use crate::metadata::{PARTITIONS_MAX, TOPICS_MAX};
 
-/// What names and patterns stand for.
+/// The result of resolving subscriptions against the cluster's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topics {
-    /// Topics that exist, of those that are named or matched: id and number of partitions.
+    /// The id and partition count of each subscribed topic that exists.
     pub known: BTreeMap<TopicName, (TopicId, u32)>,
-    /// Which of the topics each pattern matches.
+    /// The topics that each pattern matches.
     pub matched: BTreeMap<String, BTreeSet<TopicName>>,
 }
 
 impl Topics {
-    /// Refuses more than a cluster can have.
+    /// Rejects more topics or partitions than a cluster can have.
     pub(super) fn check(&self) -> Result<(), Refusal> {
         let partitions: u64 = self.known.values().map(|(_, count)| u64::from(*count)).sum();
         let counts = [
@@ -33,14 +33,15 @@ impl Topics {
         }
     }
 
-    /// Adds what was found out for one member.
+    /// Adds the topics resolved for a joining member.
     pub(super) fn merge(&mut self, mut newer: Self) {
         newer.keep_partitions(self);
         self.known.append(&mut newer.known);
         self.matched.append(&mut newer.matched);
     }
 
-    /// A topic never has fewer partitions than it had: whoever says so has looked earlier.
+    /// Keeps the higher partition count of each topic. Counts never shrink, so a lower count means
+    /// that the proposer read stale metadata.
     pub(super) fn keep_partitions(&mut self, earlier: &Self) {
         for (name, (id, partitions)) in &mut self.known {
             if let Some((_, had)) = earlier.known.get(name).filter(|(known, _)| known == id) {
@@ -49,7 +50,7 @@ impl Topics {
         }
     }
 
-    /// Forgets what none of these subscriptions names or matches.
+    /// Drops the topics and patterns that none of the subscriptions uses.
     pub(super) fn retain_subscribed<'a>(
         &mut self,
         subscriptions: impl Iterator<Item = &'a Subscription> + Clone,
@@ -65,14 +66,14 @@ impl Topics {
         self.known.retain(|name, _| named.contains(name) || matched.contains(name));
     }
 
-    /// Whether a subscription has the topic.
+    /// Whether the subscription includes the topic, by name or by pattern.
     pub(super) fn subscribed(&self, subscription: &Subscription, topic: &TopicName) -> bool {
         let pattern = subscription.pattern.as_ref();
         let matched = pattern.and_then(|pattern| self.matched.get(pattern));
         subscription.topics.contains(topic) || matched.is_some_and(|names| names.contains(topic))
     }
 
-    /// The existing topics that a subscription has.
+    /// The ids of the existing topics that the subscription includes.
     pub(super) fn ids(&self, subscription: &Subscription) -> BTreeSet<TopicId> {
         let pattern = subscription.pattern.as_ref();
         let matched = pattern.and_then(|pattern| self.matched.get(pattern)).into_iter().flatten();

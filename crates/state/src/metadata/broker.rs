@@ -1,4 +1,4 @@
-//! Brokers as the cluster knows them.
+//! Brokers as the metadata records them.
 
 use std::fmt;
 
@@ -6,28 +6,28 @@ use tidelog_types::{BrokerId, FeatureLevels, Incarnation, NodeId};
 
 use super::Software;
 
-/// The most brokers of a cluster.
+/// The maximum number of brokers in a cluster.
 pub const BROKERS_MAX: usize = 1_000;
 
-/// The largest number of a broker: what fits into Kafka's 32 bits with a sign.
+/// The highest broker id. Kafka's broker ids are signed 32-bit integers.
 pub const BROKER_ID_MAX: u32 = 2_147_483_647;
 
-/// The most listeners of a broker.
+/// The maximum number of listeners per broker.
 pub const LISTENERS_MAX: usize = 16;
 
-/// The longest host name in bytes, as in DNS; also bounds a listener's name.
+/// The maximum length of a host name (as in DNS) or a listener name, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 255;
 
-/// The longest rack name in bytes.
+/// The maximum length of a rack name, in bytes.
 pub const RACK_BYTES_MAX: usize = 255;
 
-/// The cluster's id, made once when it forms; written as a UUID.
+/// The cluster id, generated once at bootstrap and displayed as a UUID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u128);
 
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The same notation as a topic's id, and one place that writes it.
+        // Reuse the UUID formatting of topic ids.
         tidelog_types::TopicId(self.0).fmt(f)
     }
 }
@@ -38,7 +38,7 @@ impl fmt::Debug for ClusterId {
     }
 }
 
-/// Where one listener of a broker is reached.
+/// The advertised address of one of a broker's listeners.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     /// The listener's name: `client`, `internal`, `http`.
@@ -49,29 +49,30 @@ pub struct Address {
     pub port: u16,
 }
 
-/// A broker as it describes itself.
+/// The description of itself that a broker sends when it registers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerSpec {
-    /// Its number.
+    /// The broker id.
     pub id: BrokerId,
-    /// The incarnation in its data directory.
+    /// The incarnation stored in the broker's data directory.
     pub incarnation: Incarnation,
-    /// Where it stands; replicas of a partition are spread over racks.
+    /// The broker's rack. The replicas of a partition are spread across racks.
     pub rack: Option<String>,
-    /// Its advertised addresses, one per listener.
+    /// The advertised addresses, one per listener.
     pub addresses: Vec<Address>,
-    /// What it runs; `None` from a build that does not say, and of a broker that has not registered.
+    /// The build that the broker runs. `None` if the build doesn't report it, or if the broker has
+    /// not registered yet.
     pub software: Option<Software>,
 }
 
 impl BrokerSpec {
-    /// The feature levels that it supports.
+    /// The feature levels that the broker supports.
     #[must_use]
     pub fn levels(&self) -> FeatureLevels {
         levels(self.software.as_ref())
     }
 
-    /// What is wrong with the description, if anything.
+    /// Returns an error message if the description is invalid.
     pub(super) fn problem(&self) -> Option<String> {
         let id = self.id;
         if self.addresses.len() > LISTENERS_MAX {
@@ -102,23 +103,24 @@ impl BrokerSpec {
     }
 }
 
-/// A registered broker. Whether it is alive is not replicated: liveness is each broker's own view.
+/// A registered broker. Liveness is not stored here, because each broker tracks it independently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
-    /// Its number.
+    /// The broker id.
     pub id: BrokerId,
-    /// Its newest incarnation.
+    /// The broker's current incarnation.
     pub incarnation: Incarnation,
-    /// Where it stands.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// Its advertised addresses, by listener name; empty until it registers.
+    /// The advertised addresses, sorted by listener name. Empty until the broker registers.
     pub addresses: Vec<Address>,
-    /// What it ran when it registered last; `None` until it has, or when that build does not say.
+    /// The build that the broker ran when it last registered. `None` before the first registration,
+    /// or if the build doesn't report it.
     pub software: Option<Software>,
-    /// Whether its replicas are to go elsewhere: it is given no new ones.
+    /// Whether the broker is draining: its replicas move to other brokers, and it gets no new ones.
     pub is_draining: bool,
-    /// The token with which its newest incarnation was asked for, so that a repeated request
-    /// does not raise it twice.
+    /// The idempotency token of the request for the current incarnation, so that a retry doesn't
+    /// raise the incarnation again.
     pub(super) incarnation_token: u128,
 }
 
@@ -137,13 +139,13 @@ impl Broker {
         broker
     }
 
-    /// Whether it has joined and was not heard of since: it may have died before it wrote down who it is,
-    /// and if the cluster gave it its id, nobody comes under that again.
+    /// Whether the broker has joined but never registered. It may have crashed before it stored its
+    /// identity. If the cluster assigned its id, no broker will then ever use that id.
     pub(super) fn is_on_its_way(&self) -> bool {
         self.incarnation_token != 0 && self.addresses.is_empty()
     }
 
-    /// Takes over rack, addresses and software; tells whether anything changed.
+    /// Updates the rack, addresses and software from `spec`. Returns whether anything changed.
     pub(super) fn describe(&mut self, spec: BrokerSpec) -> bool {
         let BrokerSpec { rack, mut addresses, software, .. } = spec;
         addresses.sort();
@@ -152,19 +154,19 @@ impl Broker {
         changed
     }
 
-    /// The feature levels that it supports.
+    /// The feature levels that the broker supports.
     #[must_use]
     pub fn levels(&self) -> FeatureLevels {
         levels(self.software.as_ref())
     }
 
-    /// The Raft node that it is now.
+    /// The Raft node id of the broker's current incarnation.
     #[must_use]
     pub const fn node(&self) -> NodeId {
         NodeId { broker: self.id, incarnation: self.incarnation }
     }
 
-    /// Where the listener of this name is reached.
+    /// The advertised address of the named listener.
     #[must_use]
     pub fn address(&self, listener: &str) -> Option<&Address> {
         self.addresses.iter().find(|address| address.listener == listener)

@@ -1,28 +1,30 @@
-//! What an applied command changed, for brokers that reconcile.
+//! Notifications of metadata changes, which brokers use to update their replicas.
 
 use tidelog_types::{BrokerId, GroupId, TopicId};
 
-/// One thing that changed; the machine tells what it is now.
+/// Identifies something that a command changed. Read the new state from the
+/// [`Machine`](super::Machine).
 ///
-/// A feed of hints: a broker that missed some, after a snapshot or a restart, looks at everything.
+/// Changes are only hints. After a restart or a snapshot, a broker has missed some and must check
+/// all of the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// The cluster formed.
+    /// The cluster was bootstrapped.
     Formed,
-    /// A broker is new or gone, or has another incarnation, rack or address, or is being drained.
+    /// A broker was added or removed, or its incarnation, registration or drain state changed.
     Broker(BrokerId),
     /// The cluster's feature level was raised.
     FeatureLevel,
-    /// A config of the whole cluster changed: every topic may be concerned.
+    /// A cluster-wide topic default changed, which can affect every topic.
     ClusterConfig,
-    /// A topic is new, with its partitions.
+    /// A topic and its partitions were created.
     TopicCreated(TopicId),
     /// A config of the topic changed.
     TopicConfig(TopicId),
-    /// The topic was deleted: replicas remove their data and report.
+    /// The topic was deleted. Its replicas must delete their data and report that they have.
     TopicDeleting(TopicId),
-    /// Every replica of the topic is gone, and so is its description.
+    /// All replicas of a deleted topic are gone, and the topic has been removed from the metadata.
     TopicGone(TopicId),
-    /// A partition is new, or its state, target or reported leader changed.
+    /// A partition was added, or its state, target, reported leader or reported voters changed.
     Partition(GroupId),
 }

@@ -1,4 +1,4 @@
-//! Commands to the metadata group, as they stand in the body of an entry.
+//! The commands in the metadata log, and their encoding.
 //!
 //! ```text
 //! version u8 = 1 | tag u8 | body, fields in the order of the enum
@@ -8,11 +8,12 @@
 //!   10 add partitions   11 move partitions    12 report members
 //!   13 report left        14 drain broker       15 remove broker
 //!   16 finalize upgrade   17 form cluster at a level above the first: cluster, level, brokers
+//!   18 join broker
 //! ```
-//! What a broker runs stands among its addresses, see `software`.
 //!
-//! Random values (ids, tokens, where placement begins) are chosen by the proposer and stand in the
-//! command, so that every replica applies the same.
+//! A broker's software version is encoded as an extra address; see `software.rs`.
+//!
+//! The proposer chooses all random values (ids, tokens and the placement rotation) and puts them into the command, so that every replica gets the same result.
 
 use tidelog_types::{
     BrokerId, FeatureLevel, GroupId, Incarnation, LogIndex, LogPosition, NodeId, PartitionId, Term,
@@ -25,187 +26,189 @@ use crate::codec::{Reader, Writer};
 
 const VERSION: u8 = 1;
 
-/// A command to the metadata group. Each may be proposed again when its answer was lost.
+/// A command to the metadata Raft group. Every command is safe to propose again if its response was
+/// lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// The first command of a cluster.
+    /// Bootstraps the cluster. All other commands are rejected until this one is applied.
     FormCluster {
         /// The new cluster's id.
         cluster: ClusterId,
-        /// The feature level that it begins at; all its brokers support it.
+        /// The initial feature level, which all initial brokers support.
         level: FeatureLevel,
-        /// Its brokers.
+        /// The initial brokers.
         brokers: Vec<BrokerSpec>,
     },
-    /// A broker tells, when it starts, where it is reached; it must have an incarnation.
+    /// Records a broker's addresses, rack and software when it starts. The broker must already have
+    /// an incarnation.
     RegisterBroker {
         /// The broker.
         broker: BrokerSpec,
     },
-    /// A broker with an empty disk asks for a new incarnation; an unknown one joins so.
+    /// Gives a broker with an empty data directory a new incarnation. An unknown broker id is added
+    /// to the cluster.
     RenewBroker {
         /// The broker.
         broker: BrokerId,
-        /// Chosen at random for this request and kept over its repeats; not zero.
+        /// A random, nonzero idempotency token that stays the same across retries.
         token: u128,
     },
-    /// A broker with an empty disk joins without an id of its own.
+    /// Adds a broker that has no configured id, and assigns it an unused one.
     JoinBroker {
-        /// Chosen at random for this request and kept over its repeats; not zero.
+        /// A random, nonzero idempotency token that stays the same across retries.
         token: u128,
     },
     /// Creates a topic.
     CreateTopic {
-        /// Its id, chosen at random.
+        /// The topic's random id.
         topic: TopicId,
-        /// Its name.
+        /// The topic's name.
         name: String,
-        /// How many partitions; the default when `None`.
+        /// The number of partitions, or `None` for the default.
         partitions: Option<u32>,
-        /// How many replicas each; the default when `None`.
+        /// The number of replicas per partition, or `None` for the default.
         replication_factor: Option<u32>,
-        /// Configs by Kafka's names.
+        /// Config overrides, as pairs of Kafka's config name and a value.
         configs: Vec<(String, String)>,
-        /// Where placement begins in the circle of brokers.
+        /// The random starting position for round-robin placement; see [`place`](super::place).
         rotation: u32,
-        /// Brokers that the proposer cannot reach: none of them becomes an initializer, as far as
-        /// others are among the replicas.
+        /// Brokers that the proposer cannot reach. They start a partition's first election only if
+        /// no other replica can. From [`FeatureLevel::PLACEMENT`] on, they also get replicas only
+        /// if there are too few other brokers.
         unreachable: Vec<BrokerId>,
     },
-    /// Deletes a topic; its name is free at once.
+    /// Deletes a topic. Its name can be reused immediately.
     DeleteTopic {
         /// The topic.
         topic: TopicId,
     },
-    /// Changes configs, all or none.
+    /// Changes configs atomically.
     SetConfigs {
-        /// Whose.
+        /// The topic to configure, or the cluster-wide defaults.
         scope: ConfigScope,
-        /// What, by Kafka's names.
+        /// The changes.
         changes: Vec<ConfigChange>,
     },
-    /// Leaders report that they lead; the first report makes a partition active.
+    /// Records partition leaders. The first report for a partition makes it active.
     ReportLeaders {
         /// One per partition.
         reports: Vec<LeaderReport>,
     },
-    /// A node reports that it holds nothing of these deleted topics any more.
+    /// Records that a node has deleted its replicas of these deleted topics.
     ReportDeleted {
         /// The node.
         node: NodeId,
         /// The topics.
         topics: Vec<TopicId>,
     },
-    /// Gives a topic more partitions. Proposed again, it finds them there.
+    /// Raises a topic's partition count.
     AddPartitions {
         /// The topic.
         topic: TopicId,
-        /// How many it has then, the present ones included.
+        /// The new total number of partitions.
         partitions: u32,
-        /// Where placement begins in the circle of brokers.
+        /// The random starting position for round-robin placement.
         rotation: u32,
-        /// As when a topic is created.
+        /// Brokers that the proposer cannot reach; see [`Command::CreateTopic`].
         unreachable: Vec<BrokerId>,
     },
-    /// Tells which brokers should hold the replicas of partitions, all or none of it. Proposed again,
-    /// it finds them told so.
+    /// Sets the target replicas of partitions, atomically.
     MovePartitions {
         /// One per partition.
         moves: Vec<PartitionMove>,
     },
-    /// Leaders report who votes in their groups; a report older than what is known is passed over.
+    /// Records the voters of partitions, as reported by their leaders. Stale reports are ignored.
     ReportMembers {
         /// One per partition.
         reports: Vec<MembersReport>,
     },
-    /// A node reports that it holds nothing any more of partitions that have released it.
+    /// Records that a node has deleted its replicas of partitions that released it.
     ReportLeft {
         /// The node.
         node: NodeId,
-        /// The partitions' groups.
+        /// The partitions' Raft groups.
         groups: Vec<GroupId>,
     },
-    /// Tells that a broker's replicas are to go elsewhere, or that it may keep and take some after all.
-    /// Proposed again, it finds that told.
+    /// Starts or cancels the drain of a broker.
     DrainBroker {
         /// The broker.
         broker: BrokerId,
-        /// `false`: no more.
+        /// True to start the drain, false to cancel it.
         draining: bool,
     },
-    /// Takes a broker that is drained out of the cluster, for good. Proposed again, it finds it gone.
+    /// Permanently removes a drained broker from the cluster.
     RemoveBroker {
         /// The broker.
         broker: BrokerId,
     },
-    /// Raises the feature level, for good. Proposed again, it finds it raised. A broker that does not know
-    /// this command cannot read the metadata behind it: it must not be proposed before
-    /// [`Machine::check_finalize`](super::Machine::check_finalize) allows it.
+    /// Raises the feature level irreversibly. An old broker that doesn't know this command cannot
+    /// apply the log past it, so propose it only after
+    /// [`Machine::check_finalize`](super::Machine::check_finalize) succeeds.
     FinalizeUpgrade {
-        /// The level.
+        /// The new level.
         level: FeatureLevel,
     },
-    /// A broker asks for a block of producer ids. Repeated, it gets another block: ids are many.
+    /// Allocates a block of producer ids to a broker. A retry wastes a block, which is harmless.
     AllocateProducerIds {
-        /// The broker, for the log's reader.
+        /// The requesting broker, recorded only for debugging.
         broker: BrokerId,
     },
 }
 
-/// Whose configs.
+/// The scope to which a config change applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigScope {
-    /// The default of all topics.
+    /// The cluster-wide defaults for all topics.
     Cluster,
-    /// One topic's.
+    /// One topic.
     Topic(TopicId),
 }
 
-/// One change of a config.
+/// A change to one config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigChange {
     /// Kafka's name of the key.
     pub key: String,
-    /// The new value; `None` takes the present one away, so that the wider scope's holds.
+    /// The new value. `None` removes the override, so that the default applies again.
     pub value: Option<String>,
 }
 
-/// A leader's report.
+/// A report that a node leads a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderReport {
-    /// The partition's group.
+    /// The partition's Raft group.
     pub group: GroupId,
-    /// The term it leads.
+    /// The leader's term.
     pub term: Term,
     /// The leader.
     pub leader: NodeId,
 }
 
-/// Where the replicas of a partition should be.
+/// A new target assignment for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMove {
-    /// The partition's group.
+    /// The partition's Raft group.
     pub group: GroupId,
-    /// The brokers; the first should lead.
+    /// The brokers that should hold a replica. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
 }
 
-/// Who votes in a partition's group.
+/// A leader's report of the voters in its partition's Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembersReport {
-    /// The partition's group.
+    /// The partition's Raft group.
     pub group: GroupId,
-    /// Where the membership stands in the group's log; it is committed.
+    /// The position of the committed membership entry in the partition's log.
     pub at: LogPosition,
-    /// The voters; never those of a change that is only half done.
+    /// The voters. A joint configuration is never reported.
     pub voters: Vec<NodeId>,
-    /// The revision of the partition's target that the leader knew before a majority of the group
-    /// confirmed it as leader and it looked who votes.
+    /// The [`Partition::revision`](super::Partition::revision) that the leader read before it
+    /// confirmed its leadership with a quorum and then read the voters.
     pub revision: u32,
 }
 
 impl Command {
-    /// The command's bytes.
+    /// Encodes the command for the Raft log.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(VERSION);
@@ -216,7 +219,7 @@ impl Command {
     /// The inverse of [`Command::encode`].
     ///
     /// # Errors
-    /// When a newer version wrote the bytes, or they are not a command.
+    /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new("metadata command", VERSION, bytes)?;
         let command = read_command(&mut reader)?;
@@ -228,7 +231,7 @@ impl Command {
 fn write_command(writer: &mut Writer, command: &Command) {
     match command {
         Command::FormCluster { cluster, level, brokers } => {
-            // As before there were levels, where that says the same.
+            // At the first level, use the old encoding so that older brokers can read it.
             let has_level = *level != FeatureLevel::FIRST;
             writer.u8(if has_level { 17 } else { 1 });
             writer.u128(cluster.0);
@@ -453,7 +456,8 @@ fn read_broker(reader: &mut Reader<'_>) -> Result<BrokerSpec, DecodeError> {
     Ok(BrokerSpec { id, incarnation, rack, addresses, software })
 }
 
-/// A level that is written only when it is not the first, so that equal values have equal bytes.
+/// Reads a feature level other than the first. The first is always encoded by omission, so that
+/// each value has only one encoding.
 pub(super) fn read_raised_level(reader: &mut Reader<'_>) -> Result<FeatureLevel, DecodeError> {
     let level = FeatureLevel(reader.u32()?);
     if level == FeatureLevel::FIRST { Err(reader.malformed()) } else { Ok(level) }
@@ -475,7 +479,7 @@ pub(super) fn write_place(
     });
 }
 
-/// Where a broker is, and what it runs.
+/// A broker's rack, addresses and software.
 type Place = (Option<String>, Vec<Address>, Option<Software>);
 
 pub(super) fn read_place(reader: &mut Reader<'_>) -> Result<Place, DecodeError> {
@@ -485,7 +489,7 @@ pub(super) fn read_place(reader: &mut Reader<'_>) -> Result<Place, DecodeError> 
         let port = u16::try_from(reader.u32()?).map_err(|_| reader.malformed())?;
         Ok(Address { listener, host, port })
     })?;
-    // Whatever is not understood stays an address, on this build and on every other.
+    // If the last address doesn't parse as software, keep it as an address, as older builds do.
     let software = match addresses.last().and_then(Software::from_address) {
         None => None,
         said => {

@@ -1,4 +1,4 @@
-//! Topic configs under Kafka's names: what is allowed, what holds, and where it comes from.
+//! Topic configs: their Kafka names, valid values and defaults.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,51 +8,55 @@ use tidelog_types::{Durability, FeatureLevel};
 
 use crate::partition::CompactionPolicy;
 
-/// A config of topics.
+/// A topic config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigKey {
-    /// `cleanup.policy`: what happens to old records: `delete`, `compact` (of each key the newest record
-    /// stays) or `compact,delete`. Default `delete`.
+    /// `cleanup.policy`: how old records are removed. One of `delete` (the default), `compact`
+    /// (keep the latest record per key) or `compact,delete`.
     CleanupPolicy,
-    /// `compression.type`: `producer`, so batches stay as they were sent.
+    /// `compression.type`: only `producer` is supported, so batches are stored as they were sent.
     CompressionType,
-    /// `delete.retention.ms`: how long a tombstone of a compacted topic stays once all replicas have
-    /// taken out what it supersedes. Default 1 day. Too short, and who reads from the start slowly
-    /// misses that a key was deleted.
+    /// `delete.retention.ms`: how long a tombstone is kept after all replicas have compacted away
+    /// the records that it deletes. Default: 1 day. If it is too short, a slow consumer that reads
+    /// from the beginning can miss a deletion.
     DeleteRetentionMs,
-    /// `durability`: what an ack means: `fsync`, on stable storage at a majority, or `replicated`, handed to
-    /// the operating system at a majority. Default `fsync`. With `replicated` a majority that loses power
-    /// at once may lose the last second.
+    /// `durability`: when a write is acknowledged. With `fsync` (the default), a quorum has it on
+    /// stable storage. With `replicated`, a quorum has handed it to the operating system, so the
+    /// last second of writes can be lost if a quorum loses power at the same time.
     Durability,
-    /// `max.compaction.lag.ms`: after so long a record is compacted at the latest. Default: no limit.
-    /// Too short, and whole logs are rewritten for few records.
+    /// `max.compaction.lag.ms`: the longest time before a record is compacted. Default: no limit.
+    /// If it is too short, whole logs are rewritten to remove only a few records.
     MaxCompactionLagMs,
-    /// `max.message.bytes`: the largest batch. Default 1 MiB and 1 KiB. Too small refuses producers;
-    /// too large lets one batch hold up a partition.
+    /// `max.message.bytes`: the maximum size of a record batch. Default: 1 MiB plus 1 KiB. Larger
+    /// batches are rejected. If it is too high, a single batch can stall a partition.
     MaxMessageBytes,
-    /// `message.timestamp.type`: `CreateTime`, so records keep the producer's time.
+    /// `message.timestamp.type`: only `CreateTime` is supported, so records keep the producer's
+    /// timestamp.
     MessageTimestampType,
-    /// `min.cleanable.dirty.ratio`: how much of a compacted log must be new before it is compacted
-    /// again. Default 0.5. Too low, and logs are rewritten again and again; too high, and they hold
-    /// more that is superseded.
+    /// `min.cleanable.dirty.ratio`: the fraction of a log that must be uncompacted before
+    /// compaction runs again. Default: 0.5. A lower value rewrites logs more often, and a higher
+    /// one keeps more obsolete records.
     MinCleanableDirtyRatio,
-    /// `min.compaction.lag.ms`: so long a record stays whatever supersedes it. Default 0.
+    /// `min.compaction.lag.ms`: the minimum age of a record before compaction can remove it.
+    /// Default: 0.
     MinCompactionLagMs,
-    /// `min.insync.replicas`: accepted for Kafka's tools. Default 1. An ack always means a majority.
+    /// `min.insync.replicas`: accepted for compatibility with Kafka's tools, but has no effect,
+    /// because every write needs a Raft quorum. Default: 1.
     MinInsyncReplicas,
-    /// `retention.bytes`: how much a partition keeps. Default -1, everything.
+    /// `retention.bytes`: the size above which a partition deletes its oldest segments. Default: -1
+    /// (no limit).
     RetentionBytes,
-    /// `retention.ms`: how long a partition keeps records. Default 7 days; -1 is for ever.
+    /// `retention.ms`: how long a partition keeps records, or -1 for no limit. Default: 7 days.
     RetentionMs,
-    /// `segment.bytes`: the size at which a segment is closed. Default 64 MiB. Too small makes many
-    /// files; too large makes retention coarse.
+    /// `segment.bytes`: the size at which a segment is closed. Default: 64 MiB. Smaller segments
+    /// mean more files, and larger ones make retention less precise.
     SegmentBytes,
-    /// `segment.ms`: the age at which a segment is closed, though it is not full. Default 7 days. Only
-    /// closed segments are deleted or compacted.
+    /// `segment.ms`: the age at which a segment is closed even if it isn't full. Default: 7 days.
+    /// Only closed segments are deleted or compacted.
     SegmentMs,
 }
 
-/// All keys, by name.
+/// All config keys, sorted by name.
 pub const CONFIG_KEYS: [ConfigKey; 14] = [
     ConfigKey::CleanupPolicy,
     ConfigKey::CompressionType,
@@ -73,21 +77,21 @@ pub const CONFIG_KEYS: [ConfigKey; 14] = [
 const MIB: i64 = 1024 * 1024;
 const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
 
-/// What stands for no bound in `max.compaction.lag.ms`, as in Kafka.
+/// The value of `max.compaction.lag.ms` that means no limit, as in Kafka.
 const NO_LAG_MAX: Duration = Duration::from_millis(i64::MAX as u64);
 
-/// What a key takes.
+/// The values that a config accepts, and its default.
 enum Rule {
-    /// A number within bounds, or -1 where that has a meaning.
+    /// A number in `min..=max`. -1 is also valid if `minus_one` describes its meaning.
     Number { default: i64, min: i64, max: i64, unit: &'static str, minus_one: Option<&'static str> },
-    /// A number from 0 to 1, of which three decimals count.
+    /// A number from 0 to 1 with up to three decimals.
     Ratio { default_permille: u16 },
-    /// One of these words; the first is the default.
+    /// One of these words. The first is the default.
     Word(&'static [&'static str]),
 }
 
 impl ConfigKey {
-    /// Kafka's name.
+    /// The config's name, as in Kafka.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -108,17 +112,17 @@ impl ConfigKey {
         }
     }
 
-    /// The key of this name.
+    /// Looks up a key by name.
     ///
     /// # Errors
-    /// When there is none.
+    /// If no config has this name.
     pub fn from_name(name: &str) -> Result<Self, InvalidConfig> {
         let found = CONFIG_KEYS.into_iter().find(|key| key.name() == name);
         found.ok_or_else(|| InvalidConfig::UnknownKey { key: quotable(name) })
     }
 
-    /// The feature level that a cluster must have for the key to be set: a broker of before does not know
-    /// it, and would refuse what the others take.
+    /// The feature level required to set this key. An older broker would reject the key while newer
+    /// ones accept it, and their metadata would diverge.
     #[must_use]
     pub const fn since(self) -> FeatureLevel {
         match self {
@@ -132,7 +136,7 @@ impl ConfigKey {
         }
     }
 
-    /// The feature level that a cluster must have for the key to be set to `value`.
+    /// The feature level required to set this key to `value`.
     #[must_use]
     pub fn since_with(self, value: ConfigValue) -> FeatureLevel {
         match (self, value) {
@@ -143,7 +147,7 @@ impl ConfigKey {
         }
     }
 
-    /// What holds when nothing is set.
+    /// The built-in default.
     #[must_use]
     pub const fn default_value(self) -> ConfigValue {
         match self.rule() {
@@ -153,10 +157,10 @@ impl ConfigKey {
         }
     }
 
-    /// Checks a value.
+    /// Parses and validates a value.
     ///
     /// # Errors
-    /// When it is not allowed; the error says what is.
+    /// If the value is invalid. The error describes the valid values.
     pub fn parse(self, text: &str) -> Result<ConfigValue, InvalidConfig> {
         let value = match self.rule() {
             Rule::Number { min, max, minus_one, .. } => text
@@ -165,7 +169,7 @@ impl ConfigKey {
                 .filter(|n| (min..=max).contains(n) || (*n == -1 && minus_one.is_some()))
                 .map(ConfigValue::Number),
             Rule::Ratio { .. } => permille(text).map(ConfigValue::Permille),
-            // In Kafka a list, in any order.
+            // Kafka treats `cleanup.policy` as a list, so accept either order.
             Rule::Word(words) if text == "delete,compact" => {
                 words.iter().find(|word| **word == "compact,delete").map(|w| ConfigValue::Word(w))
             }
@@ -176,7 +180,7 @@ impl ConfigKey {
         value.ok_or_else(|| InvalidConfig::Value { key: self, value: quotable(text) })
     }
 
-    /// What is allowed, for a person.
+    /// Describes the valid values, for error messages.
     #[must_use]
     pub fn allowed(self) -> String {
         match self.rule() {
@@ -259,7 +263,7 @@ impl ConfigKey {
     }
 }
 
-/// The thousandths of a number from 0 to 1 that is written with up to three decimals.
+/// Parses a number from 0 to 1 with up to three decimals, and returns it in thousandths.
 fn permille(text: &str) -> Option<u16> {
     let (whole, decimals) = text.split_once('.').unwrap_or((text, ""));
     let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
@@ -276,14 +280,14 @@ impl fmt::Display for ConfigKey {
     }
 }
 
-/// A checked value; displayed as it was written.
+/// A validated config value. Its `Display` output parses back to the same value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigValue {
-    /// A number, in the unit of its key; -1 has the key's own meaning.
+    /// A number in the key's unit. For some keys, -1 means no limit.
     Number(i64),
-    /// Thousandths of one.
+    /// A ratio in thousandths.
     Permille(u16),
-    /// A word.
+    /// One of the key's fixed choices.
     Word(&'static str),
 }
 
@@ -301,47 +305,48 @@ impl fmt::Display for ConfigValue {
     }
 }
 
-/// Where a value comes from, the narrowest last.
+/// Where a value comes from. Later variants override earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigSource {
-    /// Nobody set it.
+    /// The built-in default.
     Default,
-    /// It was set for the cluster.
+    /// A cluster-wide default.
     Cluster,
-    /// It was set for the topic.
+    /// An override on the topic.
     Topic,
 }
 
-/// A value that holds, and its source.
+/// The effective value of a config, and its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
     /// The key.
     pub key: ConfigKey,
-    /// Its value.
+    /// The effective value.
     pub value: ConfigValue,
     /// Where the value was set.
     pub source: ConfigSource,
 }
 
-/// What was set in one scope.
+/// The configs that are explicitly set in one scope: a topic or the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfigOverrides {
     values: BTreeMap<ConfigKey, ConfigValue>,
 }
 
 impl ConfigOverrides {
-    /// The value set here.
+    /// The value of `key`, if it is set in this scope.
     #[must_use]
     pub fn find(&self, key: ConfigKey) -> Option<ConfigValue> {
         self.values.get(&key).copied()
     }
 
-    /// What was set here, by name.
+    /// The configs set in this scope, sorted by name.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (ConfigKey, ConfigValue)> {
         self.values.iter().map(|(key, value)| (*key, *value))
     }
 
-    /// Applies changes of (name, value), all or none; tells whether anything is different.
+    /// Applies (name, value) changes atomically. A value of `None` removes the override. Returns
+    /// whether anything changed.
     pub(super) fn change<'a>(
         &mut self,
         changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
@@ -365,41 +370,42 @@ impl ConfigOverrides {
     }
 }
 
-/// The config of a topic as it holds, typed.
+/// The effective configuration of a topic, as typed values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicConfig {
-    /// How long records are kept; `None` is for ever, as if the topic is only compacted.
+    /// How long records are kept. `None` if there is no limit or `cleanup.policy` is `compact`.
     pub retention: Option<Duration>,
-    /// How much a partition keeps; `None` is everything, as if the topic is only compacted.
+    /// How many bytes a partition keeps. `None` if there is no limit or `cleanup.policy` is
+    /// `compact`.
     pub retention_bytes: Option<u64>,
-    /// How the topic is compacted, if it is.
+    /// The compaction settings, if the topic is compacted.
     pub compaction: Option<CompactionPolicy>,
-    /// What an ack means.
+    /// When a write is acknowledged.
     pub durability: Durability,
     /// The age at which a segment is closed.
     pub segment_age: Duration,
     /// The size at which a segment is closed.
     pub segment_bytes: u64,
-    /// The largest batch.
+    /// The maximum size of a record batch.
     pub batch_bytes_max: u32,
 }
 
-/// Why a config is refused.
+/// Why a config change was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InvalidConfig {
     /// No key has this name.
     UnknownKey {
-        /// The name, cut to a readable length.
+        /// The name, truncated for display.
         key: String,
     },
-    /// The value is not allowed.
+    /// The value is not valid for the key.
     Value {
         /// The key.
         key: ConfigKey,
-        /// The value, cut to a readable length.
+        /// The value, truncated for display.
         value: String,
     },
-    /// The key is given twice.
+    /// The request sets the key more than once.
     Twice {
         /// The key.
         key: ConfigKey,
@@ -423,7 +429,8 @@ impl fmt::Display for InvalidConfig {
 
 impl std::error::Error for InvalidConfig {}
 
-/// The entries that hold, from the widest scope to the narrowest.
+/// The effective value of every config: the topic's override, else the cluster's, else the built-in
+/// default.
 pub(super) fn resolve(
     cluster: &ConfigOverrides,
     topic: &ConfigOverrides,
@@ -443,7 +450,7 @@ impl TopicConfig {
         let number = |key: ConfigKey| -> Option<u64> {
             let entry = entries.iter().find(|entry| entry.key == key)?;
             match entry.value {
-                // -1 does not convert: no limit.
+                // -1 fails the conversion and becomes `None`, which means no limit.
                 ConfigValue::Number(number) => u64::try_from(number).ok(),
                 ConfigValue::Permille(permille) => Some(u64::from(permille)),
                 ConfigValue::Word(_) => None,
@@ -485,7 +492,7 @@ impl TopicConfig {
     }
 }
 
-/// The text, cut so that a message stays one readable line.
+/// Truncates user input so that an error message that quotes it stays short.
 fn quotable(text: &str) -> String {
     const CHARACTERS_MAX: usize = 60;
     match text.char_indices().nth(CHARACTERS_MAX) {

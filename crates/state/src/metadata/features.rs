@@ -1,4 +1,4 @@
-//! The cluster's feature level: what it allows, and how it is raised (decision record 0014).
+//! The cluster's feature level: checking it and raising it. Compare KIP-584.
 
 use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels};
 
@@ -11,10 +11,11 @@ impl Machine {
         self.feature_level
     }
 
-    /// Whether the cluster has reached the level that `what` needs.
+    /// Checks that the cluster has reached the level `needed`. `what` names the feature in the
+    /// error.
     ///
     /// # Errors
-    /// `UNSUPPORTED` when it has not; the message says what to do.
+    /// `UNSUPPORTED` if the level is too low. The message explains how to raise it.
     pub fn require(&self, needed: FeatureLevel, what: &str) -> Result<(), Refusal> {
         let level = self.feature_level;
         if level >= needed {
@@ -27,12 +28,12 @@ impl Machine {
         Err(Refusal::new(ErrorCode::Unsupported, message))
     }
 
-    /// Whether the cluster has reached the level that a command came with. Below it, it must not even be
-    /// proposed: a build from before cannot read on behind a command that it does not know, refused or not.
-    /// As levels only rise, who asks first is right.
+    /// Checks that the feature level allows this command. Call this before proposing it: an older
+    /// broker cannot apply the log past a command that it doesn't know, even a rejected one. The
+    /// check cannot become stale, because the level never goes down.
     ///
     /// # Errors
-    /// As of [`Machine::require`].
+    /// See [`Machine::require`].
     pub fn permits(&self, command: &Command) -> Result<(), Refusal> {
         match command {
             Command::JoinBroker { .. } => {
@@ -42,11 +43,11 @@ impl Machine {
         }
     }
 
-    /// Whether the cluster has reached the level that changes of configs, as (name, value), need.
+    /// Checks that the feature level allows these (name, value) config changes.
     ///
     /// # Errors
-    /// As of [`Machine::require`]. What no config is called, or may not have as its value, is left to
-    /// others.
+    /// See [`Machine::require`]. Unknown names and invalid values are left for the caller to
+    /// reject.
     pub(super) fn require_for_configs<'a>(
         &self,
         changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
@@ -63,18 +64,18 @@ impl Machine {
         Ok(())
     }
 
-    /// The newest level that all brokers support.
+    /// The highest level that all brokers support.
     #[must_use]
     pub fn newest_common_level(&self) -> FeatureLevel {
         let newest = self.brokers.values().map(|broker| broker.levels().max).min();
         newest.unwrap_or_default().max(self.feature_level)
     }
 
-    /// Whether the feature level may be raised to `level`. One that the cluster has already may be.
+    /// Checks that the feature level can be set to `level`. The current level always passes.
     ///
     /// # Errors
-    /// `FEATURE_UPDATE_FAILED` when it would be lowered, or some brokers do not support it: the message
-    /// names them.
+    /// `FEATURE_UPDATE_FAILED` if `level` is below the current level, or if some brokers don't
+    /// support it. The message names those brokers.
     pub fn check_finalize(&self, level: FeatureLevel) -> Result<(), Refusal> {
         let present = self.feature_level;
         if level < present {
@@ -104,10 +105,10 @@ impl Machine {
     }
 }
 
-/// Whether a broker that supports `levels` can be part of a cluster at `level`.
+/// Checks that a broker that supports `levels` can run in a cluster at `level`.
 ///
 /// # Errors
-/// One line that says what to do.
+/// A one-line message that tells the operator which version to run.
 pub fn check_levels(
     level: FeatureLevel,
     levels: FeatureLevels,

@@ -1,4 +1,4 @@
-//! The state that all members of the metadata group share.
+//! The replicated state of the metadata Raft group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,31 +18,31 @@ use crate::DecodeError;
 /// How many producer ids a broker gets at a time.
 pub const PRODUCER_IDS_PER_BLOCK: u32 = 1_000;
 
-/// What an applied command came to, and what it changed.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// For the proposer.
+    /// The response for the proposer.
     pub reply: Reply,
-    /// For whoever reconciles; empty when nothing changed.
+    /// The changes that brokers have to react to.
     pub changes: Vec<Change>,
 }
 
-/// The metadata as the group's log describes it.
+/// The cluster's metadata, built by applying the metadata log.
 ///
 /// Invariants:
-/// - Entries are applied once each, by ascending index.
-/// - Nothing but the cluster's formation is accepted before it, and it happens once.
-/// - `names` holds each live topic once, and no other.
-/// - Producer ids, incarnations and the feature level only go up.
-/// - A refused command changes nothing.
+/// - Entries are applied exactly once, in index order.
+/// - The cluster is bootstrapped once, and no other command is accepted before that.
+/// - `names` indexes exactly the live topics.
+/// - Producer ids, incarnations and the feature level never decrease.
+/// - A rejected command changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
     pub(super) applied: Option<LogPosition>,
     pub(super) cluster: Option<ClusterId>,
     pub(super) feature_level: FeatureLevel,
     pub(super) brokers: BTreeMap<BrokerId, Broker>,
-    /// The last incarnations of brokers that were removed. One that comes back under such an id gets a
-    /// later one: what the old disk holds is another node's.
+    /// The last incarnation of each removed broker. A broker that reuses the id gets a higher
+    /// incarnation, so that it is never confused with the old broker's data.
     pub(super) removed: BTreeMap<BrokerId, Incarnation>,
     pub(super) topics: BTreeMap<TopicId, Topic>,
     pub(super) names: BTreeMap<TopicName, TopicId>,
@@ -51,16 +51,16 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A cluster that has not formed.
+    /// The metadata of a cluster that has not been bootstrapped.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Passes an entry that is none of the machine's: blank or membership.
+    /// Advances past an entry that has no command: a no-op or a Raft membership change.
     ///
     /// # Panics
-    /// When it does not follow the last one.
+    /// If `position` doesn't directly follow the last applied entry.
     pub fn pass(&mut self, position: LogPosition) {
         if let Some(applied) = self.applied {
             assert_eq!(position.index, applied.index.next(), "entries are applied in order");
@@ -72,7 +72,7 @@ impl Machine {
     /// Applies the committed command at `position`.
     ///
     /// # Panics
-    /// When it does not follow the last entry.
+    /// If `position` doesn't directly follow the last applied entry.
     pub fn apply(
         &mut self,
         position: LogPosition,
@@ -86,10 +86,10 @@ impl Machine {
         Applied { reply, changes }
     }
 
-    /// What the command would be answered if it came next.
+    /// Does a dry run of the command on a copy of the state, and returns its result.
     ///
     /// # Errors
-    /// As it would be refused.
+    /// If applying the command now would reject it.
     pub fn rehearse(&self, command: &Command, now: Timestamp) -> Result<Outcome, Refusal> {
         let mut copy = self.clone();
         let at = copy.applied().unwrap_or_default();
@@ -103,24 +103,25 @@ impl Machine {
         self.applied
     }
 
-    /// The cluster's id, once it has formed.
+    /// The cluster id, or `None` before bootstrap.
     #[must_use]
     pub const fn cluster(&self) -> Option<ClusterId> {
         self.cluster
     }
 
-    /// The brokers, by number.
+    /// The brokers, sorted by id.
     pub fn brokers(&self) -> impl ExactSizeIterator<Item = &Broker> {
         self.brokers.values()
     }
 
-    /// A broker.
+    /// Looks up a broker by id.
     #[must_use]
     pub fn broker(&self, id: BrokerId) -> Option<&Broker> {
         self.brokers.get(&id)
     }
 
-    /// The brokers that take new replicas, by number: none that is being drained or has not come yet.
+    /// The brokers that can receive new replicas, sorted by id. Excludes draining brokers, and
+    /// brokers that have joined but not yet registered.
     pub fn takers(&self) -> impl Iterator<Item = &Broker> {
         let newcomers_wait = self.feature_level >= FeatureLevel::IDS;
         self.brokers.values().filter(move |broker| {
@@ -129,8 +130,8 @@ impl Machine {
         })
     }
 
-    /// Whether the node was removed, or its broker has come back as a later incarnation: nobody will be
-    /// this node again.
+    /// Whether the node is permanently gone, because its broker was removed or has a later
+    /// incarnation.
     #[must_use]
     pub fn has_removed(&self, node: NodeId) -> bool {
         let known = self.brokers.get(&node.broker).map(|broker| broker.incarnation);
@@ -139,80 +140,80 @@ impl Machine {
             || known.is_some_and(|known| node.incarnation < known)
     }
 
-    /// Whether a broker of this id was removed, and none has come under it since.
+    /// Whether the broker with this id was removed, and the id has not been reused since.
     #[must_use]
     pub fn was_removed(&self, id: BrokerId) -> bool {
         self.removed.contains_key(&id)
     }
 
-    /// All topics by id, deleting ones included.
+    /// All topics, sorted by id, including those being deleted.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &Topic> {
         self.topics.values()
     }
 
-    /// The live topics, by name.
+    /// The live topics, sorted by name.
     pub fn live_topics(&self) -> impl ExactSizeIterator<Item = &Topic> {
         self.names.values().map(|id| &self.topics[id])
     }
 
-    /// A topic by id, also while it is being deleted.
+    /// Looks up a topic by id, even if it is being deleted.
     #[must_use]
     pub fn topic(&self, id: TopicId) -> Option<&Topic> {
         self.topics.get(&id)
     }
 
-    /// A live topic by name.
+    /// Looks up a live topic by name.
     #[must_use]
     pub fn topic_by_name(&self, name: &str) -> Option<&Topic> {
         self.names.get(name).map(|id| &self.topics[id])
     }
 
-    /// A partition, also while its topic is being deleted.
+    /// Looks up a partition, even if its topic is being deleted.
     #[must_use]
     pub fn partition(&self, group: GroupId) -> Option<&Partition> {
         self.topics.get(&group.topic)?.partitions.get(group.partition.0 as usize)
     }
 
-    /// The partitions of live topics that the broker should hold a replica of.
+    /// The partitions of live topics that are assigned to the broker.
     pub fn hosted_by(&self, broker: BrokerId) -> impl Iterator<Item = (GroupId, &Partition)> {
         self.live_partitions().filter(move |(_, partition)| partition.replicas.contains(&broker))
     }
 
-    /// The partitions of live topics with their groups.
+    /// The partitions of live topics, with their Raft group ids.
     pub fn live_partitions(&self) -> impl Iterator<Item = (GroupId, &Partition)> {
         let live = self.topics.values().filter(|topic| topic.state == TopicState::Live);
         live.flat_map(groups)
     }
 
-    /// Whether a replica of the partition belongs on the node: it votes, or is to, or its group may
-    /// still need it.
+    /// Whether the node should host a replica of the partition: it is a voter, is in the target, or
+    /// is leaving but has not been released.
     #[must_use]
     pub fn belongs_on(&self, node: NodeId, partition: &Partition) -> bool {
         if partition.has_released(node) {
             return false;
         }
         let is_current = self.brokers.get(&node.broker).is_some_and(|known| known.node() == node);
-        // While nobody has led it, only those that found it may.
+        // Until the partition has had a leader, only its initial voters may host it.
         let is_target =
             !partition.is_creating() && is_current && partition.replicas.contains(&node.broker);
         is_target || partition.voters.contains(&node) || partition.may_need(node)
     }
 
-    /// The nodes that should hold a replica of the partition: its brokers' newest incarnations.
+    /// The partition's target as nodes, using each broker's current incarnation.
     #[must_use]
     pub fn target_nodes(&self, partition: &Partition) -> Vec<NodeId> {
         let registered = |id: &BrokerId| self.brokers.get(id).map(Broker::node);
         partition.replicas.iter().filter_map(registered).collect()
     }
 
-    /// The config of a topic as it holds.
+    /// The effective configuration of a topic.
     #[must_use]
     pub fn topic_config(&self, id: TopicId) -> Option<TopicConfig> {
         let topic = self.topics.get(&id)?;
         Some(TopicConfig::resolve(&self.configs, &topic.configs))
     }
 
-    /// The configs that hold in a scope with their sources, by name; `None` when the topic is
+    /// The effective configs of a scope with their sources, sorted by name. `None` if the topic is
     /// unknown.
     #[must_use]
     pub fn describe_configs(&self, scope: ConfigScope) -> Option<[ConfigEntry; CONFIG_KEYS.len()]> {
@@ -222,7 +223,7 @@ impl Machine {
         }
     }
 
-    /// The machine's bytes: equal for equal machines.
+    /// Encodes a snapshot. Equal state machines produce identical bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         super::snapshot::encode(self)
@@ -231,7 +232,7 @@ impl Machine {
     /// The inverse of [`Machine::encode`].
     ///
     /// # Errors
-    /// When a newer version wrote the bytes, or they do not describe a machine.
+    /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         super::snapshot::decode(bytes)
     }
@@ -333,8 +334,8 @@ impl Machine {
         Outcome::Reported { accepted }
     }
 
-    /// Takes nodes off the deleting topics, and forgets the topics that no node is left on. Tells
-    /// how many topics were concerned.
+    /// Stops waiting for the (node, deleted topic) pairs that `gone` selects, and drops each topic
+    /// that has no nodes left. Returns the number of topics affected.
     pub(super) fn forget_deleted(
         &mut self,
         gone: impl Fn(NodeId, TopicId) -> bool,
@@ -382,7 +383,7 @@ pub(super) fn unknown_broker(id: BrokerId) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, format!("the cluster has no broker {id}"))
 }
 
-/// The partitions of a topic with their groups.
+/// The partitions of a topic, with their Raft group ids.
 pub(super) fn groups(topic: &Topic) -> impl Iterator<Item = (GroupId, &Partition)> {
     let group = |n: usize| GroupId::new(topic.id, PartitionId(n as u32));
     topic.partitions.iter().enumerate().map(move |(n, partition)| (group(n), partition))

@@ -1,9 +1,48 @@
-//! The cluster's metadata: topics, partitions, configs, brokers and producer ids.
+//! The cluster's metadata: brokers, topics, partition assignments, configs and producer ids.
 //!
-//! One Raft group holds it; every broker follows that group and reconciles what it hosts with what
-//! [`Machine`] says. The machine holds the *target*: which replicas a partition should have. Who
-//! votes in a partition's group now is known by that group alone; its leader reports it, so that a
-//! node that is no more needed learns of it.
+//! One Raft group holds the metadata, like Kafka's KRaft quorum (KIP-500), and its leader is the
+//! controller. Every broker replicates that log and applies it to a [`Machine`]. Each applied
+//! [`Command`] produces a [`Reply`] for the proposer and a list of [`Change`]s. Brokers react to
+//! the changes by creating or deleting replicas until they match the metadata.
+//!
+//! # What the controller doesn't decide
+//!
+//! Kafka's controller elects partition leaders and tracks the in-sync replicas. In Tidelog each
+//! partition is a Raft group that elects its own leader and manages its own membership, so it stays
+//! available while the controller is down. The metadata holds only the *target*: the brokers that
+//! should have a replica. Partition leaders report their leadership and their voters, and the
+//! metadata's copy of both can lag. Broker liveness is not replicated at all.
+//!
+//! # Brokers, incarnations and nodes
+//!
+//! Raft assumes that a voter never forgets its log or its vote, which is false for a broker that
+//! has lost its disk. Such a broker gets a new *incarnation* ([`Command::RenewBroker`]). Raft
+//! members are *nodes*, meaning a broker id plus an incarnation, so the broker returns as a new
+//! node that has to be added to its Raft groups again.
+//!
+//! # The life of a partition
+//!
+//! 1. [`Command::CreateTopic`] chooses the replicas with [`place`]. Each partition starts as
+//!    [`PartitionState::Creating`], and its initial voters bootstrap the Raft group.
+//! 2. The first leader's report makes it [`PartitionState::Active`]. From then on, a broker with no
+//!    data for the partition must not bootstrap it again, because that could discard committed
+//!    records.
+//! 3. [`Command::MovePartitions`] changes the target, and the partition's leader changes the Raft
+//!    membership to match. An old replica is first *leaving*, and then *released* once the Raft
+//!    group no longer needs it. Only then does its broker delete the data. [`evacuate`],
+//!    [`rebalance`] and [`change_replication_factor`] compute such moves.
+//! 4. [`Command::DeleteTopic`] frees the name immediately. The topic stays [`TopicState::Deleting`]
+//!    until every node has reported that its data is gone.
+//!
+//! # Feature levels
+//!
+//! The cluster has a finalized feature level, and each broker registers the range of levels that it
+//! supports, as in KIP-584. Unlike Kafka, there is a single level for all features, and it can
+//! never be lowered. New commands, configs and behaviour stay disabled until
+//! [`Command::FinalizeUpgrade`] raises the level, which requires every broker to support it. Until
+//! then, the brokers can be downgraded again.
+//!
+//! The invariants are listed on [`Machine`] and [`Partition`].
 
 mod admission;
 mod broker;

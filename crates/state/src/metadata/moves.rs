@@ -1,15 +1,19 @@
-//! Where the replicas of partitions should be, and who says that they are there.
+//! Partition reassignment.
 //!
-//! A move is only a new target. The leader of the partition's group brings the group there, one change
-//! of its membership at a time, and reports each one. Who is in no target any more is *leaving*: the
-//! group may still need it, so it keeps its replica until a report shows that the group stands where
-//! it should. Then it is *released*: it deletes its replica, says so, and only then may the partition
-//! come back to it.
+//! A move only sets a new target. The partition's leader then changes the Raft membership step by
+//! step, and reports each change. A node that is dropped from the target goes through three states:
 //!
-//! A node that deletes must never be made a voter meanwhile, whichever news it or a leader has missed.
-//! So a report releases only for the revision of the target that its leader knew *before* a majority
-//! confirmed it, and a leader takes no step towards a target that it has not asked for since it was
-//! elected: whoever would make the node a voter again has heard of the release, or is deposed.
+//! 1. *Leaving.* The Raft group may still need the node for its quorum, so the node keeps its
+//!    replica.
+//! 2. *Released.* A report has shown that the voters match the target. The node deletes its
+//!    replica.
+//! 3. Gone. The node has reported the deletion, and the partition can be assigned to it again.
+//!
+//! A node that is deleting its replica must never become a voter again, even if it or a leader has
+//! stale metadata. Two rules ensure this. First, a report releases nodes only for the target
+//! revision that its leader read *before* confirming its leadership with a quorum. Second, a leader
+//! acts only on a target that it has read since it was elected. So any leader that could add the
+//! node back has either seen the release or been deposed.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +26,7 @@ use super::{
 };
 
 impl Machine {
-    /// Sets where partitions should be, all or none.
+    /// Sets the targets of partitions, atomically.
     pub(super) fn move_partitions(
         &mut self,
         moves: &[PartitionMove],
@@ -56,7 +60,8 @@ impl Machine {
         Ok(Outcome::PartitionsMove { changed })
     }
 
-    /// Takes over who votes in groups, and releases whoever a group has done without.
+    /// Records the reported voters, and releases a partition's leaving nodes once its voters match
+    /// the target.
     pub(super) fn report_members(
         &mut self,
         reports: &[MembersReport],
@@ -68,7 +73,7 @@ impl Machine {
             let target: BTreeSet<NodeId> = self.target_nodes(known).into_iter().collect();
             let Some(partition) = self.live_partition_mut(*group) else { continue };
             let is_news = partition.voters_at.is_none_or(|known| known < *at);
-            // The same membership once more is news where the target has come to meet it.
+            // A repeated report still matters if the target has since changed to match the voters.
             let is_same = partition.voters_at == Some(*at);
             let is_there = partition.revision == *revision
                 && voters.iter().copied().collect::<BTreeSet<_>>() == target;
@@ -87,7 +92,7 @@ impl Machine {
         Outcome::Reported { accepted }
     }
 
-    /// Forgets a node that partitions have released and that has deleted its replicas.
+    /// Removes a released node from the partitions whose replicas it has deleted.
     pub(super) fn report_left(
         &mut self,
         node: NodeId,
@@ -106,7 +111,7 @@ impl Machine {
         Outcome::Reported { accepted }
     }
 
-    /// Forgets nodes whose disk is gone.
+    /// Removes the nodes that `is_gone` selects from all leaving lists. They will never report.
     pub(super) fn forget_left(&mut self, is_gone: impl Fn(NodeId) -> bool) {
         let partitions = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
         for partition in partitions {
@@ -174,7 +179,8 @@ impl Machine {
 }
 
 impl Partition {
-    /// Notes who has to go: whoever may hold a replica and is not in the target.
+    /// Marks the nodes in `holders` that are not in `target` as leaving, and unmarks those in
+    /// `target`.
     fn leave(&mut self, holders: BTreeSet<NodeId>, target: &[NodeId]) {
         self.leaving.retain(|leaving| !target.contains(&leaving.node));
         for node in holders.into_iter().filter(|node| !target.contains(node)) {

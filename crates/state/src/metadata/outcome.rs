@@ -1,4 +1,5 @@
-//! What a command came to, and its bytes: the broker that took a request gets them from the leader.
+//! The result of a metadata command, and its encoding. The controller sends it back to the broker
+//! that forwarded the command.
 //!
 //! ```text
 //! version u8 = 1 | tag u8 | body
@@ -22,84 +23,85 @@ use crate::codec::{Reader, Writer};
 
 const VERSION: u8 = 1;
 
-/// What an accepted command came to.
+/// The result of an accepted command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The cluster formed, now or when the same command was applied before.
+    /// The cluster was bootstrapped, by this command or an earlier attempt of it.
     Formed {
-        /// Its id.
+        /// The cluster id.
         cluster: ClusterId,
     },
     /// The broker is registered.
     Registered {
-        /// Its incarnation.
+        /// The broker's incarnation.
         incarnation: Incarnation,
     },
     /// The broker has a new incarnation.
     Incarnation {
-        /// The incarnation to write into its data directory.
+        /// The incarnation that the broker must store in its data directory.
         incarnation: Incarnation,
     },
-    /// The broker has an id of its own.
+    /// The broker has been assigned an id.
     Joined {
-        /// Who it is from now on.
+        /// The broker's id and incarnation.
         node: NodeId,
     },
-    /// The topic exists.
+    /// The topic was created, by this command or an earlier attempt of it.
     TopicCreated {
-        /// Its id.
+        /// The topic id.
         topic: TopicId,
-        /// How many partitions it has.
+        /// The number of partitions.
         partitions: u32,
-        /// How many replicas each has.
+        /// The number of replicas per partition.
         replication_factor: u32,
     },
-    /// The topic is deleted; its name is free.
+    /// The topic is deleted, and its name can be reused.
     TopicDeleted,
     /// The configs are set.
     ConfigsSet,
-    /// Reports were taken; those about unknown, deleted or newer things were not.
+    /// The reports were processed. Stale reports, and those about unknown or deleted partitions,
+    /// were ignored.
     Reported {
-        /// How many changed something.
+        /// The number of reports that changed the metadata.
         accepted: u32,
     },
-    /// The topic has its partitions.
+    /// The topic has the requested number of partitions.
     PartitionsAdded {
-        /// How many it has.
+        /// The total number of partitions.
         partitions: u32,
     },
-    /// The partitions are to move, or are where they should be.
+    /// The new targets are stored. The replicas move in the background.
     PartitionsMove {
-        /// How many are told something new.
+        /// The number of partitions whose target changed.
         changed: u32,
     },
-    /// The broker is being drained, or no more.
+    /// The drain was started or cancelled.
     BrokerDrains {
-        /// Partitions that have a replica there.
+        /// The number of partitions assigned to the broker.
         replicas: u32,
     },
-    /// The broker is no part of the cluster any more.
+    /// The broker is no longer in the cluster.
     BrokerRemoved,
-    /// The cluster has this feature level, now or since the same command was applied before.
+    /// The cluster is now at the requested feature level.
     FeatureLevel {
         /// The level.
         level: FeatureLevel,
     },
-    /// Producer ids that nobody else gets.
+    /// A block of producer ids that is never allocated again.
     ProducerIds {
-        /// The first.
+        /// The first id in the block.
         first: ProducerId,
-        /// How many, with this one.
+        /// The number of ids in the block.
         count: u32,
     },
 }
 
-/// Why a command changed nothing.
+/// Why a command was rejected. A rejected command changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// What a client's code looks at.
+    /// The error code, for programs.
     pub code: ErrorCode,
-    /// What a person reads: one line that says what is allowed.
+    /// One line for the user that says what was wrong and what is allowed.
     pub message: String,
 }
 
@@ -117,10 +119,10 @@ impl fmt::Display for Refusal {
 
 impl std::error::Error for Refusal {}
 
-/// What the proposer of a command gets.
+/// The response to the proposer of a command.
 pub type Reply = Result<Outcome, Refusal>;
 
-/// The reply's bytes.
+/// Encodes a reply for sending to another broker.
 #[must_use]
 pub fn encode_reply(reply: &Reply) -> Vec<u8> {
     let mut writer = Writer::new(VERSION);
@@ -139,7 +141,7 @@ pub fn encode_reply(reply: &Reply) -> Vec<u8> {
 /// `UNKNOWN_SERVER_ERROR` with the same message.
 ///
 /// # Errors
-/// When a newer version wrote the bytes, or they are not a reply.
+/// If the bytes are malformed or have a newer format version.
 pub fn decode_reply(bytes: &[u8]) -> Result<Reply, DecodeError> {
     let mut reader = Reader::new("metadata reply", VERSION, bytes)?;
     let reply = match reader.u8()? {

@@ -1,6 +1,6 @@
-//! What becomes of the replicas of brokers that are gone, if they are made anew elsewhere.
+//! Predicts where the replicas of dead brokers would be rebuilt, for health reports.
 //!
-//! It is foretold with the very plan by which it is done, and changes nothing.
+//! The prediction uses the same planner as the real rebuild, and changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,26 +9,26 @@ use tidelog_types::BrokerId;
 use super::Machine;
 use super::plan::{Grounds, evacuate};
 
-/// What becomes of the replicas of one broker.
+/// The prediction for the replicas of one broker.
 ///
 /// Invariant: `replicas` is the sum of `onto`, `without_place` and `without_quorum`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outlook {
-    /// Partitions that should have a replica there.
+    /// The number of partitions assigned to the broker.
     pub replicas: u32,
-    /// Partitions that should have none there any more, and still count it as a member.
+    /// The number of partitions that are moving off the broker but still have it as a Raft member.
     pub moving: u32,
-    /// How many replicas other brokers would be given.
+    /// The number of replicas that each other broker would receive.
     pub onto: BTreeMap<BrokerId, u32>,
-    /// Replicas that no broker can take.
+    /// The number of replicas that no other broker can take.
     pub without_place: u32,
-    /// Replicas of partitions that cannot move: most of their voters are gone, or they never had a
-    /// leader.
+    /// The number of replicas that cannot move, because their partition has lost its quorum or has
+    /// never had a leader.
     pub without_quorum: u32,
 }
 
-/// What becomes of the replicas of each of the brokers `from`, if all of them are emptied, when `live` are
-/// alive and `takers` may be given replicas.
+/// Predicts the result of moving all replicas off the brokers in `from`. `live` lists the live
+/// brokers, and `takers` those that can receive replicas.
 #[must_use]
 pub fn outlook(
     machine: &Machine,
@@ -45,7 +45,7 @@ pub fn outlook(
         let after = planned.get(&group).unwrap_or(&partition.replicas);
         let has_majority = partition.has_majority(|node| live.contains(&node.broker));
         let can_move = !partition.is_creating() && has_majority;
-        // A plan leaves every replica at its place in the order.
+        // A plan replaces replicas in place, so the old and new lists line up.
         for (old, new) in partition.replicas.iter().zip(after) {
             let Some(outlook) = all.get_mut(old) else { continue };
             outlook.replicas += 1;

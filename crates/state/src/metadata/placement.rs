@@ -1,25 +1,26 @@
-//! Which brokers hold which replicas.
+//! Rack-aware, round-robin placement of the replicas of new partitions.
 
 use std::collections::BTreeMap;
 
 use tidelog_types::BrokerId;
 
-/// A broker and its rack, in the circle along which replicas are laid.
+/// A broker and the index of its rack, as one position in the placement ring.
 #[derive(Clone, Copy, Debug)]
 struct Seat {
     broker: BrokerId,
     rack: usize,
 }
 
-/// Lays `replication_factor` replicas of each partition on `brokers`, the preferred leader first.
+/// Chooses `replication_factor` brokers for each partition. The first is the preferred leader.
 ///
-/// Leaders go round the circle of brokers from `rotation` on, so their numbers differ by one at
-/// most. Followers come from the racks with the fewest replicas of the partition, the next in the
-/// circle first; each lap begins one further, so a broker shares its partitions with all others. A
-/// broker without a rack counts as a rack of its own.
+/// The brokers form a ring. Leaders are assigned round-robin from position `rotation`, so leader
+/// counts differ by at most one. Each follower comes from the rack with the fewest replicas of the
+/// partition, and ties go to the next broker in the ring. The followers shift by one position on
+/// each lap, so that a broker shares partitions with all other brokers. A broker without a rack
+/// counts as its own rack.
 ///
 /// # Panics
-/// When there are fewer brokers than replicas, or none.
+/// If there are no brokers, or fewer brokers than `replication_factor`.
 #[must_use]
 pub fn place<'a>(
     brokers: impl Iterator<Item = (BrokerId, Option<&'a str>)>,
@@ -35,15 +36,15 @@ pub fn place<'a>(
     let seats = circle.len() as u64;
     let lay = |partition: u32| {
         let leader = (u64::from(rotation) + u64::from(partition)) % seats;
-        // Counted from partition 0, so that whole laps are even wherever the rotation begins.
+        // Count laps from partition 0, so that each full lap is balanced for any rotation.
         let lap = u64::from(partition) / seats + u64::from(rotation) / seats;
         replicas(&circle, racks, leader as usize, lap, replication_factor as usize)
     };
     (0..partitions).map(lay).collect()
 }
 
-/// The brokers in a circle that changes the rack from seat to seat as long as it can, and the
-/// number of racks.
+/// Arranges the brokers in a ring that alternates between racks as far as possible. Also returns
+/// the number of racks.
 fn seats<'a>(brokers: impl Iterator<Item = (BrokerId, Option<&'a str>)>) -> (Vec<Seat>, usize) {
     let mut by_rack: BTreeMap<(Option<&str>, Option<BrokerId>), Vec<BrokerId>> = BTreeMap::new();
     for (broker, rack) in brokers {
@@ -67,7 +68,7 @@ fn replicas(
     lap: u64,
     replicas: usize,
 ) -> Vec<BrokerId> {
-    // Seats behind the leader, beginning one further each lap.
+    // The candidates follow the leader in the ring, shifted by one more position on each lap.
     let others = circle.len() - 1;
     let shift = if others == 0 { 0 } else { (lap % others as u64) as usize };
     let seat = |n: usize| circle[(leader + 1 + (shift + n) % others) % circle.len()];

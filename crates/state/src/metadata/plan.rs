@@ -1,7 +1,8 @@
-//! Where replicas should rather be: away from brokers that are emptied, or spread evenly over all.
+//! Plans partition moves that empty brokers, add replicas or balance the cluster.
 //!
-//! A plan is a list of moves and changes nothing. It is made from the metadata, and from what only
-//! brokers know: who may be given replicas, and how many bytes partitions have.
+//! Planning changes nothing: the caller proposes the resulting moves. Besides the metadata, the
+//! planner needs facts that are not replicated, such as which brokers are alive and how large the
+//! partitions are.
 
 mod replication_factor;
 
@@ -13,46 +14,46 @@ pub use replication_factor::change_replication_factor;
 
 use super::{Broker, Machine, PartitionMove};
 
-/// How far the bytes on two brokers may lie apart, in hundredths of what each holds on average, before
-/// replicas are swapped for it, and by how much a swap has to bring them closer. Smaller: more is moved
-/// for little, and back again as partitions grow.
+/// The byte imbalance between two brokers that justifies swapping replicas, as a percentage of the
+/// average bytes per broker. A swap must also reduce the imbalance by this much. A smaller value
+/// moves more data for little gain, and moves it back as partitions grow.
 const BYTES_APART_PERCENT: u64 = 10;
 
-/// What a plan goes by besides the metadata.
+/// The planner's inputs besides the metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct Grounds<'a> {
-    /// Brokers that may be given replicas: alive, and not being drained.
+    /// The brokers that can receive replicas: those that are alive and not draining.
     pub takers: &'a BTreeSet<BrokerId>,
-    /// Bytes of partitions' logs; none are known of those that are missing.
+    /// The log size of each partition. A missing partition counts as empty.
     pub bytes: &'a BTreeMap<GroupId, u64>,
-    /// The most partitions that move.
+    /// The maximum number of partitions to move.
     pub moves_max: usize,
 }
 
-/// What is to move, and what that makes of the brokers that may take replicas.
+/// A list of moves, and their effect on the brokers that can receive replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// What is to move.
+    /// The new target of each partition that changes.
     pub moves: Vec<PartitionMove>,
-    /// What each broker carries, before and after.
+    /// Each broker's load before and after the moves.
     pub loads: BTreeMap<BrokerId, (Load, Load)>,
 }
 
-/// What a broker carries, by the partitions' targets.
+/// A broker's load according to the partitions' targets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Replicas.
+    /// The number of replicas.
     pub replicas: u64,
-    /// Bytes of their logs, as far as they are known.
+    /// The total size of the replicas' logs, where known.
     pub bytes: u64,
-    /// Partitions that it should lead.
+    /// The number of partitions with this broker as preferred leader.
     pub leaders: u64,
 }
 
-/// Moves that take replicas off the brokers `from`, each to the broker that then holds the fewest, from
-/// a rack that has the fewest of the partition.
+/// Plans moving all replicas off the brokers in `from`. Each replica goes to the rack with the
+/// fewest replicas of its partition, and there to the least loaded broker.
 ///
-/// A partition for which there is no such broker is left out, and so is one without a first leader.
+/// Skips replicas that no broker can take, and partitions that have never had a leader.
 #[must_use]
 pub fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, grounds: Grounds<'_>) -> Plan {
     let mut board = Board::new(machine, grounds);
@@ -71,8 +72,11 @@ pub fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, grounds: Grounds<'
     board.plan()
 }
 
-/// Moves after which partitions of `topic` have `replicas` replicas that have fewer, where there are brokers for all of
-/// them: two are worth less than one. Those that hold any on other brokers than the takers are left as they are.
+/// Plans adding replicas until each partition of `topic` has `replicas` of them.
+///
+/// Skips a partition that cannot reach the full count, because two replicas are less available than
+/// one: both are needed for a quorum. Also skips a partition that has a replica outside
+/// `grounds.takers`.
 #[must_use]
 pub fn widen(machine: &Machine, topic: TopicId, replicas: usize, grounds: Grounds<'_>) -> Plan {
     let mut board = Board::new(machine, grounds);
@@ -93,8 +97,8 @@ pub fn widen(machine: &Machine, topic: TopicId, replicas: usize, grounds: Ground
     board.plan()
 }
 
-/// Moves after which brokers hold as many replicas as each other, as far as racks allow, then about as
-/// many bytes, and should lead as many partitions.
+/// Plans balancing the cluster. It spreads each partition across racks, and then evens out the
+/// brokers' replica counts (as far as racks allow), bytes and preferred leaders, in that order.
 #[must_use]
 pub fn rebalance(machine: &Machine, grounds: Grounds<'_>) -> Plan {
     let mut board = Board::new(machine, grounds);
@@ -105,27 +109,27 @@ pub fn rebalance(machine: &Machine, grounds: Grounds<'_>) -> Plan {
     board.plan()
 }
 
-/// A partition, and where its replicas are planned.
+/// A partition with its current and planned replicas.
 #[derive(Debug)]
 struct Place {
     group: GroupId,
     before: Vec<BrokerId>,
     replicas: Vec<BrokerId>,
     bytes: u64,
-    /// Brokers that still delete a replica of it.
+    /// Brokers that cannot take a replica because they are still deleting their old one.
     barred: Vec<BrokerId>,
 }
 
-/// All partitions that can be moved, and what that makes of the brokers.
+/// A plan in progress: all movable partitions, and the broker loads that result.
 #[derive(Debug)]
 struct Board<'a> {
     places: Vec<Place>,
     loads: BTreeMap<BrokerId, Load>,
     loads_before: BTreeMap<BrokerId, Load>,
-    /// Racks of all brokers; one without is a rack of its own.
+    /// Each broker's rack. A broker without a rack counts as its own rack.
     racks: BTreeMap<BrokerId, (Option<&'a str>, Option<BrokerId>)>,
     moves_max: usize,
-    /// Partitions that move by now.
+    /// The number of partitions that the plan moves so far.
     moved: usize,
 }
 
@@ -170,7 +174,7 @@ impl<'a> Board<'a> {
         board
     }
 
-    /// Whatever differs from what is.
+    /// Returns the plan, with a move for each partition whose replicas changed.
     fn plan(self) -> Plan {
         let moved = self.places.into_iter().filter(|place| place.replicas != place.before);
         let moves = moved.map(|Place { group, replicas, .. }| PartitionMove { group, replicas });
@@ -179,12 +183,12 @@ impl<'a> Board<'a> {
         Plan { moves: moves.collect(), loads: both.collect() }
     }
 
-    /// Whether so many more partitions may move.
+    /// Whether `more` further partitions can move without exceeding `moves_max`.
     fn has_room(&self, more: usize) -> bool {
         self.moved + more <= self.moves_max
     }
 
-    /// Changes where a partition should be, and counts whether it moves by that.
+    /// Changes a partition's planned replicas, and updates the count of moved partitions.
     fn change(&mut self, at: usize, change: impl FnOnce(&mut Vec<BrokerId>)) {
         let place = &mut self.places[at];
         let moved = place.replicas != place.before;
@@ -193,7 +197,7 @@ impl<'a> Board<'a> {
         self.moved -= usize::from(moved);
     }
 
-    /// How many replicas of a partition stand in the rack of `broker`, not counting the one on `without`.
+    /// Counts the partition's replicas in the rack of `broker`, ignoring the replica on `without`.
     fn in_rack_of(&self, at: usize, broker: BrokerId, without: Option<BrokerId>) -> usize {
         let others = self.places[at].replicas.iter().filter(|id| Some(**id) != without);
         others.filter(|id| self.racks.get(id) == self.racks.get(&broker)).count()
@@ -204,7 +208,7 @@ impl<'a> Board<'a> {
         !place.replicas.contains(&broker) && !place.barred.contains(&broker)
     }
 
-    /// Who should have a replica, instead of `old` or besides all others.
+    /// Picks the best broker for a new replica, which replaces `old` if that is given.
     fn best_for(&self, at: usize, old: Option<BrokerId>) -> Option<BrokerId> {
         let free = self.loads.iter().filter(|(id, _)| self.may_take(at, **id));
         let key = |(id, load): &(&BrokerId, &Load)| {
@@ -213,7 +217,7 @@ impl<'a> Board<'a> {
         free.min_by_key(key).map(|(id, _)| *id)
     }
 
-    /// Has another replica made, the last in the order.
+    /// Adds a replica at the end of the partition's list.
     fn add(&mut self, at: usize, new: BrokerId) {
         self.change(at, |replicas| replicas.push(new));
         let bytes = self.places[at].bytes;
@@ -223,7 +227,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Puts a replica elsewhere, at the same place in the order.
+    /// Moves a replica from `old` to `new`, keeping its position in the list.
     fn put(&mut self, at: usize, old: BrokerId, new: BrokerId) {
         let place = &self.places[at];
         let n = place.replicas.iter().position(|id| *id == old).expect("it holds a replica");
@@ -241,7 +245,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Moves replicas out of racks that have several of a partition while others have none.
+    /// Moves replicas from racks with several replicas of a partition to racks with fewer.
     fn spread_over_racks(&mut self) {
         for at in 0..self.places.len() {
             if !self.has_room(1) {
@@ -259,14 +263,15 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Takers by what they carry, the least first.
+    /// The brokers that can receive replicas, sorted by `key` in ascending order.
     fn by_load(&self, key: impl Fn(&Load) -> u64) -> Vec<(BrokerId, u64)> {
         let mut all: Vec<_> = self.loads.iter().map(|(id, load)| (*id, key(load))).collect();
         all.sort_by_key(|(id, carried)| (*carried, *id));
         all
     }
 
-    /// Brokers between which something should go, the furthest apart first.
+    /// The (more loaded, less loaded) pairs of brokers whose `key` differs by at least `apart`,
+    /// largest difference first.
     fn pairs(&self, key: impl Fn(&Load) -> u64, apart: u64) -> Vec<(BrokerId, BrokerId)> {
         let all = self.by_load(key);
         let mut pairs = Vec::new();
@@ -278,7 +283,8 @@ impl<'a> Board<'a> {
         pairs.into_iter().map(|(_, high, low)| (high, low)).collect()
     }
 
-    /// Partitions of which a replica could go from one broker to the other without crowding a rack.
+    /// The partitions whose replica can move from `from` to `to` without worsening their rack
+    /// spread.
     fn movable(&self, from: BrokerId, to: BrokerId) -> impl Iterator<Item = usize> {
         (0..self.places.len()).filter(move |at| {
             self.places[*at].replicas.contains(&from)
@@ -288,11 +294,11 @@ impl<'a> Board<'a> {
     }
 
     fn even_counts(&mut self) {
-        // Each pass moves one replica from a broker with at least two more, so it ends.
+        // This terminates because each pass moves a replica to a broker with at least two fewer.
         while self.has_room(1) {
             let pairs = self.pairs(|load| load.replicas, 2);
             let step = pairs.into_iter().find_map(|(high, low)| {
-                // The one after which the bytes of both are closest.
+                // Pick the partition that best evens out the two brokers' bytes.
                 let gap = self.loads[&high].bytes as i128 - self.loads[&low].bytes as i128;
                 let off = |at: &usize| (gap - 2 * i128::from(self.places[*at].bytes)).abs();
                 Some((self.movable(high, low).min_by_key(off)?, high, low))
@@ -307,7 +313,7 @@ impl<'a> Board<'a> {
         let all: u64 = self.loads.values().map(|load| load.bytes).sum();
         let average = all / self.loads.len().max(1) as u64;
         let apart = (average / 100 * BYTES_APART_PERCENT).max(1);
-        // Each pass brings two brokers closer; there are never more passes than partitions.
+        // Each pass narrows the gap between two brokers. The partition count bounds the work.
         for _ in 0..self.places.len() {
             if !self.has_room(2) {
                 return;
@@ -322,13 +328,14 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Two partitions whose swap brings the bytes of two brokers closest, at least `by_at_least` closer.
+    /// Finds the two partitions whose swap best evens out two brokers' bytes. The swap must narrow
+    /// the gap by `by_at_least` or more.
     fn swap(&self, high: BrokerId, low: BrokerId, by_at_least: u64) -> Option<(usize, usize)> {
         let gap = self.loads[&high].bytes - self.loads[&low].bytes;
         let mut back: Vec<_> = self.movable(low, high).collect();
         back.sort_by_key(|at| (self.places[*at].bytes, *at));
         let best = self.movable(high, low).filter_map(|large| {
-            // The small one that is closest to half of the gap below the large one.
+            // The ideal partner is smaller than the large partition by half of the gap.
             let bytes = self.places[large].bytes;
             let ideal = bytes.saturating_sub(gap / 2);
             let n = back.partition_point(|at| self.places[*at].bytes < ideal);
@@ -343,8 +350,9 @@ impl<'a> Board<'a> {
         best.min().map(|(_, large, small)| (large, small))
     }
 
-    /// Changes who should lead among the replicas that are there, until no broker should lead two more
-    /// than another that could have one of them, directly or by way of others.
+    /// Evens out the preferred leaders by reordering replica lists, which copies no data. Stops
+    /// when no broker can pass a leadership, directly or through other brokers, to one with at
+    /// least two fewer.
     fn even_leaders(&mut self) {
         loop {
             let by_leaders = self.by_load(|load| load.leaders);
@@ -361,8 +369,8 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// The shortest way to hand on one leadership after the other, from a broker to one that leads at
-    /// least two fewer.
+    /// Finds the shortest chain of leadership changes from `from` to a broker with at least two
+    /// fewer preferred leaderships, by breadth-first search.
     fn path(&self, from: BrokerId, leads: u64) -> Option<Vec<(usize, BrokerId)>> {
         let mut led: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
         for (at, place) in self.places.iter().enumerate() {
@@ -391,7 +399,7 @@ impl<'a> Board<'a> {
     }
 }
 
-/// The steps that led from `from` to `to`, the last first: each frees a place for the one before it.
+/// Reconstructs the chain from `from` to `to` as (partition, new leader) steps, last step first.
 fn way_back(
     came_by: &BTreeMap<BrokerId, (usize, BrokerId)>,
     from: BrokerId,

@@ -1,4 +1,4 @@
-//! The cluster's formation, the registration of its brokers, and how they leave.
+//! Cluster bootstrap, and the registration, draining and removal of brokers.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use super::{
 };
 
 impl Machine {
-    /// Forms the cluster, once.
+    /// Bootstraps the cluster. A retry with the same cluster id succeeds without effect.
     pub(super) fn form(
         &mut self,
         cluster: ClusterId,
@@ -54,7 +54,7 @@ impl Machine {
         Ok(Outcome::Formed { cluster })
     }
 
-    /// Takes over where a broker is reached and what it runs.
+    /// Records a broker's addresses, rack and software.
     pub(super) fn register(&mut self, spec: &BrokerSpec, changes: &mut Vec<Change>) -> Reply {
         let invalid = |message| Err(Refusal::new(ErrorCode::InvalidRequest, message));
         if let Some(problem) = spec.problem() {
@@ -85,7 +85,8 @@ impl Machine {
         Ok(Outcome::Registered { incarnation: broker.incarnation })
     }
 
-    /// Gives a broker that has no id one that nobody ever had, once per token.
+    /// Adds a broker under an id that has never been used. A retry with the same token gets the
+    /// same id.
     pub(super) fn join(&mut self, token: u128, changes: &mut Vec<Change>) -> Reply {
         let joined = self.brokers.values().find(|broker| broker.incarnation_token == token);
         let id = match joined.filter(|_| token != 0) {
@@ -112,9 +113,9 @@ impl Machine {
         Ok(BrokerId(id))
     }
 
-    /// Gives a broker its next incarnation, once per token.
+    /// Gives a broker its next incarnation. A retry with the same token gets the same incarnation.
     pub(super) fn renew(&mut self, id: BrokerId, token: u128, changes: &mut Vec<Change>) -> Reply {
-        // Zero is what a broker has that never asked.
+        // Zero is reserved for brokers that have never requested an incarnation.
         if token == 0 {
             let message = "the token of a new incarnation is not zero";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
@@ -142,8 +143,8 @@ impl Machine {
         self.removed.remove(&id);
         changes.push(Change::Broker(id));
         changes.extend(self.hosted_by(id).map(|(group, _)| Change::Partition(group)));
-        // Its earlier disk is gone, and with it what was left of deleted topics and of partitions that
-        // have moved away.
+        // The broker's old disk is gone, and with it any replicas that it still had to delete. Stop
+        // waiting for the old incarnation's reports.
         self.forget_left(|node| node.broker == id && node.incarnation != incarnation);
         self.forget_deleted(
             |node, _| node.broker == id && node.incarnation != incarnation,
@@ -152,7 +153,7 @@ impl Machine {
         Ok(Outcome::Incarnation { incarnation })
     }
 
-    /// Tells whether a broker's replicas are to go elsewhere.
+    /// Starts or cancels the drain of a broker.
     pub(super) fn drain(
         &mut self,
         id: BrokerId,
@@ -172,8 +173,8 @@ impl Machine {
         Ok(Outcome::BrokerDrains { replicas })
     }
 
-    /// Whether the brokers that take replicas without this one are as many as each partition has that is
-    /// to leave some broker.
+    /// Checks that enough brokers would remain for the replicas of every partition that has to
+    /// move.
     fn check_drain(&self, id: BrokerId) -> Result<(), Refusal> {
         let others = self.takers_without(id).count();
         let refused = |message| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
@@ -191,13 +192,13 @@ impl Machine {
         }
     }
 
-    /// The brokers that would take replicas if `id` was drained.
+    /// The brokers that could still receive replicas if `id` were drained.
     pub fn takers_without(&self, id: BrokerId) -> impl Iterator<Item = BrokerId> {
         self.takers().map(|broker| broker.id).filter(move |taker| *taker != id)
     }
 
-    /// The partitions that would have to leave some broker if `id` was drained, and could not: they have more replicas
-    /// than there would be brokers for.
+    /// The partitions that would block a drain of `id`: they have a replica on `id` or on another
+    /// draining broker, and more replicas than there would be brokers left.
     pub fn stuck_without(&self, id: BrokerId) -> impl Iterator<Item = (GroupId, &Partition)> {
         let others = self.takers_without(id).count();
         let leaves = move |broker: &BrokerId| {
@@ -208,7 +209,7 @@ impl Machine {
         })
     }
 
-    /// Takes a drained broker out of the cluster.
+    /// Removes a drained broker from the cluster.
     pub(super) fn remove(&mut self, id: BrokerId, changes: &mut Vec<Change>) -> Reply {
         let Some(broker) = self.brokers.get(&id) else {
             let gone = self.removed.contains_key(&id);
@@ -230,7 +231,7 @@ impl Machine {
         self.brokers.remove(&id);
         self.removed.insert(id, incarnation);
         changes.push(Change::Broker(id));
-        // Whatever its disk still holds belongs to a node that nobody will ever be again.
+        // The removed broker will never report its deletions, so stop waiting for them.
         self.forget_left(|node| node.broker == id);
         self.forget_deleted(|node, _| node.broker == id, changes);
         Ok(Outcome::BrokerRemoved)

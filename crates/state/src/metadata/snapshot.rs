@@ -1,7 +1,7 @@
-//! The metadata machine in bytes.
+//! The snapshot format of the metadata.
 //!
 //! ```text
-//! version u8 = 4, at the first feature level 3
+//! version u8 = 4, or 3 at the first feature level
 //! applied      option (term u64, index u64)
 //! cluster      option u128
 //! feature_level u32, in version 4
@@ -17,13 +17,14 @@
 //!              leader option (term u64, node u64), voters_at option (term u64, index u64),
 //!              revision u32, leaving list of (node u64, released u8))
 //! ```
-//! In version 1 a partition ended with its leader, for none ever moved; up to version 2 no broker was
-//! drained or removed. Up to version 3 there were no feature levels, which is to say the first: there
-//! nothing newer is written, so that the version before can come back.
 //!
-//! What a broker runs stands among its addresses, see `software`.
+//! Version 2 added `voters_at`, `revision` and `leaving`. Version 3 added `draining` and `removed`.
+//! Version 4 added `feature_level`. A cluster at the first feature level still writes version 3, so
+//! that its brokers can be downgraded.
 //!
-//! Configs stand as text, so that a later version may widen what a key takes.
+//! A broker's software version is encoded as an extra address; see `software.rs`.
+//!
+//! Configs are stored as text, so that a later version can accept more values without a new format.
 
 use std::collections::BTreeMap;
 
@@ -40,10 +41,10 @@ use super::{
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
-/// The newest version that this build reads and writes.
+/// The newest snapshot version that this build reads and writes.
 pub const VERSION: u8 = 4;
 
-/// The version of clusters at the first feature level, and of single topics and brokers.
+/// The version written at the first feature level, and for individually encoded topics and brokers.
 const VERSION_OF_FIRST_LEVEL: u8 = 3;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
@@ -111,7 +112,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
 }
 
 impl Topic {
-    /// The topic's bytes, as they stand in the snapshot, for views that keep one value per topic.
+    /// Encodes one topic in the snapshot format, for stores that keep one value per topic.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(VERSION_OF_FIRST_LEVEL);
@@ -122,7 +123,7 @@ impl Topic {
     /// The inverse of [`Topic::encode`].
     ///
     /// # Errors
-    /// When a newer version wrote the bytes, or they do not describe a topic.
+    /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new("topic", VERSION, bytes)?;
         let topic = read_topic(&mut reader)?;
@@ -132,7 +133,7 @@ impl Topic {
 }
 
 impl Broker {
-    /// The broker's bytes, as they stand in the snapshot.
+    /// Encodes one broker in the snapshot format.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(VERSION_OF_FIRST_LEVEL);
@@ -143,7 +144,7 @@ impl Broker {
     /// The inverse of [`Broker::encode`].
     ///
     /// # Errors
-    /// When a newer version wrote the bytes, or they do not describe a broker.
+    /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new("broker", VERSION, bytes)?;
         let broker = read_broker(&mut reader)?;

@@ -1,12 +1,14 @@
-//! What a broker runs, as the registry keeps it.
+//! The software version that a broker registers, and its encoding.
 //!
 //! ```text
-//! an address, the last one of its broker:
+//! encoded as the broker's last address:
 //!   listener "software" | host "version commit level_min level_max" | port 1
 //! ```
-//! Why among the addresses: a build from before feature levels takes this for one address more, keeps it, hands it on in its snapshots, and
-//! drops it when it registers itself. So whatever mix of builds leads the metadata, the registry tells of
-//! each broker what it runs, and a broker that goes back to an old build is known to have done so.
+//!
+//! Encoding it as an address keeps it compatible with builds that predate feature levels. Such a
+//! build treats it as one more address, and preserves it in snapshots. When that build registers
+//! itself, it replaces its own addresses and so drops the entry. The metadata therefore shows each
+//! broker's version with any mix of builds, even after a downgrade.
 
 use std::fmt;
 
@@ -14,39 +16,39 @@ use tidelog_types::{FeatureLevel, FeatureLevels};
 
 use super::Address;
 
-/// No listener has this name.
+/// The listener name that marks the entry. No real listener uses it.
 const LISTENER: &str = "software";
 
-/// The port of such an address, which has to have one.
+/// A dummy port, because older builds reject an address with port 0.
 const PORT: u16 = 1;
 
-/// The longest version or commit in bytes, so that all of it fits into a host.
+/// The maximum length of the version and of the commit, so that both fit in the host field.
 const WORD_BYTES_MAX: usize = 64;
 
-/// What a broker runs.
+/// The build that a broker runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Software {
     version: String,
     commit: String,
-    /// The feature levels that it supports.
+    /// The feature levels that the build supports.
     pub levels: FeatureLevels,
 }
 
 impl Software {
-    /// Of version and commit it takes what can stand in one word of 64 bytes; `unknown` where that is
-    /// nothing.
+    /// Describes a build. The version and commit are each reduced to at most 64 visible ASCII
+    /// characters, or to `unknown` if none remain.
     #[must_use]
     pub fn new(version: &str, commit: &str, levels: FeatureLevels) -> Self {
         Self { version: word(version), commit: word(commit), levels }
     }
 
-    /// Its version.
+    /// The Tidelog version.
     #[must_use]
     pub fn version(&self) -> &str {
         &self.version
     }
 
-    /// The commit that it was built from.
+    /// The Git commit of the build.
     #[must_use]
     pub fn commit(&self) -> &str {
         &self.commit
@@ -67,7 +69,7 @@ impl Software {
         let mut level = || words.next()?.parse().ok().map(FeatureLevel);
         let levels = FeatureLevels { min: level()?, max: level()? };
         let software = Self::new(version, commit, levels);
-        // Only what is written the same way again: equal machines have equal bytes.
+        // Accept only the canonical form, so that decoding and encoding again gives the same bytes.
         let is_same = software.to_address() == *address;
         is_same.then_some(software)
     }

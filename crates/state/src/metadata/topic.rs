@@ -6,110 +6,115 @@ use tidelog_types::{BrokerId, LogPosition, NodeId, Term, Timestamp, TopicId, Top
 
 use super::ConfigOverrides;
 
-/// The most topics of a cluster, deleting ones included.
+/// The maximum number of topics in a cluster, including those being deleted.
 pub const TOPICS_MAX: usize = 100_000;
 
-/// The most partitions of a cluster, deleting ones included.
+/// The maximum number of partitions in a cluster, including those being deleted.
 pub const PARTITIONS_MAX: usize = 200_000;
 
-/// The most partitions of a topic.
+/// The maximum number of partitions in a topic.
 pub const PARTITIONS_PER_TOPIC_MAX: u32 = 10_000;
 
-/// The number of partitions of a topic for which none is given.
+/// The default number of partitions in a topic.
 pub const PARTITIONS_PER_TOPIC_DEFAULT: u32 = 1;
 
-/// The most replicas of a partition.
+/// The maximum replication factor.
 pub const REPLICATION_FACTOR_MAX: u32 = 15;
 
-/// The replication factor where none is given, if there are so many brokers.
+/// The default replication factor. With fewer brokers, the default is the number of brokers.
 pub const REPLICATION_FACTOR_DEFAULT_MAX: u32 = 3;
 
-/// How far a topic's life is.
+/// The lifecycle state of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicState {
-    /// It exists; each partition has a state of its own.
+    /// The topic exists. Each partition has its own [`PartitionState`].
     Live,
-    /// It is deleted and its name is free; replicas still have to remove their data.
+    /// The topic is deleted and its name can be reused, but some replicas have yet to delete their
+    /// data.
     Deleting,
 }
 
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its id, never used again.
+    /// The topic id, which is never reused.
     pub id: TopicId,
-    /// Its name.
+    /// The topic name.
     pub name: TopicName,
-    /// How far its life is.
+    /// Whether the topic is live or being deleted.
     pub state: TopicState,
-    /// When it was created.
+    /// When the topic was created.
     pub created: Timestamp,
-    /// What was set for this topic.
+    /// The topic's config overrides.
     pub configs: ConfigOverrides,
-    /// Its partitions, by number.
+    /// The partitions, indexed by partition number.
     pub partitions: Vec<Partition>,
-    /// While deleting: the nodes that still have to report that their data is gone, ascending.
+    /// See [`Topic::deleting_on`].
     pub(super) deleting_on: Vec<NodeId>,
 }
 
 impl Topic {
-    /// While deleting: the nodes that still have to report that their data is gone, ascending.
+    /// For a deleted topic, the nodes that have yet to report deleting their data, in ascending
+    /// order.
     #[must_use]
     pub fn deleting_on(&self) -> &[NodeId] {
         &self.deleting_on
     }
 }
 
-/// How far a partition's life is.
+/// The lifecycle state of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionState {
-    /// No leader has reported yet: a voter without data may write the group's first membership.
+    /// No leader has reported yet. An initial voter without data may bootstrap the Raft group.
     Creating,
-    /// It had a leader: a replica without data is a lost replica.
+    /// The partition has had a leader. A replica without data has lost it, and must not bootstrap
+    /// the Raft group again.
     Active,
 }
 
-/// The last reported leader of a partition. The partition's own group knows better.
+/// The last reported leader of a partition. It can lag behind the partition's Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leader {
-    /// Its term.
+    /// The leader's term.
     pub term: Term,
-    /// The node.
+    /// The leader's node id.
     pub node: NodeId,
 }
 
-/// A node that a partition moves away from.
+/// A node that has been dropped from a partition's target but may still have a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leaving {
     /// The node.
     pub node: NodeId,
-    /// Whether its group does without it: its replica is to be deleted, and the node to say so. Until
-    /// then the group may need it.
+    /// Whether the Raft group no longer needs the node. The node must then delete its replica and
+    /// report that it has.
     pub released: bool,
 }
 
-/// A partition's target, and the members of its group as last reported.
+/// A partition's target assignment, and the last reported state of its Raft group.
 ///
 /// Invariants:
-/// - A node of the target that is current is not leaving.
-/// - Whoever may hold a replica is a voter, or in the target, or leaving.
-/// - A released node stays released until it has said that it holds nothing.
+/// - The current incarnation of a target broker is never in `leaving`.
+/// - Every node that may have a replica is in `voters`, in the target or in `leaving`.
+/// - A released node stays released until it reports that its replica is deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
-    /// How far its life is.
+    /// Whether the partition has had a leader.
     pub state: PartitionState,
-    /// The brokers that should hold a replica; the first should lead.
+    /// The target: the brokers that should hold a replica. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// The voters of its group, as nodes: those that found it, then those that its leader reported. A
-    /// broker that comes back with an empty disk is not among them.
+    /// The voters last reported by the leader, or the initial voters before any report. A broker
+    /// that returns with an empty disk is a new node, and is not listed until it is added again.
     pub voters: Vec<NodeId>,
-    /// Where in the group's log the reported voters stand; `None` for those that found it.
+    /// The position of the reported membership in the partition's log. `None` for the initial
+    /// voters.
     pub voters_at: Option<LogPosition>,
-    /// How often the target has changed; a report that releases nodes names the one it is about.
+    /// Counts the changes to the target. A report releases nodes only if it names the current
+    /// revision.
     pub revision: u32,
-    /// Nodes that hold a replica which should not be there any more, ascending.
+    /// The nodes whose replicas are to be removed, in ascending order.
     pub leaving: Vec<Leaving>,
-    /// The voter that stands for the group's first election; the others follow it.
+    /// The voter that starts the first election, so that the replicas don't split the vote.
     pub initializer: NodeId,
     /// The last reported leader.
     pub leader: Option<Leader>,
@@ -122,13 +127,14 @@ impl Partition {
         self.state == PartitionState::Creating
     }
 
-    /// Whether the group has not yet done without this node's replica.
+    /// Whether the node is leaving but has not been released, so that the Raft group may still need
+    /// it.
     #[must_use]
     pub fn may_need(&self, node: NodeId) -> bool {
         self.leaving.iter().any(|leaving| leaving.node == node && !leaving.released)
     }
 
-    /// The brokers that are to have a replica, or have one that the group may need.
+    /// The brokers that are in the target, are voters, or are leaving but not yet released.
     #[must_use]
     pub fn brokers(&self) -> BTreeSet<BrokerId> {
         let voters = self.voters.iter().map(|node| node.broker);
@@ -137,13 +143,13 @@ impl Partition {
         self.replicas.iter().copied().chain(voters).chain(needed).collect()
     }
 
-    /// Whether a majority of the voters, as far as was reported, is among those that count.
+    /// Whether `counts` is true for a majority of the last reported voters.
     #[must_use]
     pub fn has_majority(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
         self.voters.iter().filter(|node| counts(node)).count() > self.voters.len() / 2
     }
 
-    /// Whether this node's replica is to be deleted.
+    /// Whether the node has been released and must delete its replica.
     #[must_use]
     pub fn has_released(&self, node: NodeId) -> bool {
         self.leaving.iter().any(|leaving| leaving.node == node && leaving.released)

@@ -1,4 +1,4 @@
-//! Creation and deletion of topics.
+//! Creating topics, adding partitions and deleting topics.
 
 use std::collections::BTreeSet;
 
@@ -66,8 +66,8 @@ impl Machine {
         Ok(outcome)
     }
 
-    /// Gives a topic more partitions, with as many replicas as it has of the others; once more is as
-    /// good.
+    /// Raises a topic's partition count to `wanted`. The new partitions get the replication factor
+    /// of partition 0. A retry succeeds without effect.
     pub(super) fn add_partitions(
         &mut self,
         id: TopicId,
@@ -105,7 +105,7 @@ impl Machine {
         Ok(Outcome::PartitionsAdded { partitions: wanted })
     }
 
-    /// Deletes a topic; once more is as good.
+    /// Deletes a topic. A retry succeeds as long as the deletion is still in progress.
     pub(super) fn delete_topic(&mut self, id: TopicId, changes: &mut Vec<Change>) -> Reply {
         if id.is_internal() {
             return Err(internal_topic(id));
@@ -115,8 +115,8 @@ impl Machine {
             return Ok(Outcome::TopicDeleted);
         }
         topic.state = TopicState::Deleting;
-        // Whoever may hold data: first voters, later replicas and leaders. Nodes of an earlier
-        // incarnation have lost their disk and will never report.
+        // Wait for every node that may have data. Skip earlier incarnations, which have lost their
+        // disk and will never report.
         let mut nodes: BTreeSet<NodeId> = BTreeSet::new();
         for partition in &topic.partitions {
             nodes.extend(&partition.voters);
@@ -137,7 +137,8 @@ impl Machine {
         Ok(Outcome::TopicDeleted)
     }
 
-    /// The outcome of the same command applied before; refuses what would clash.
+    /// Returns the original outcome if this is a retry of a successful creation. Fails if the name
+    /// or id is unavailable, or if the cluster has too many topics.
     fn find_same_creation(
         &self,
         id: TopicId,
@@ -212,7 +213,8 @@ impl Machine {
         Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message))
     }
 
-    /// Where new replicas go, with the racks: to brokers that answer, and to others only where those are too few.
+    /// The brokers to place new replicas on, with their racks. From [`FeatureLevel::PLACEMENT`] on,
+    /// unreachable brokers are included only if there are too few reachable ones.
     fn homes(
         &self,
         replication_factor: u32,
@@ -255,7 +257,7 @@ fn creation_outcome(topic: &Topic) -> Outcome {
     }
 }
 
-/// The answer to whoever would delete or configure the cluster's own topics.
+/// The error for an attempt to delete or change an internal topic.
 pub(super) fn internal_topic(id: TopicId) -> Refusal {
     let message = format!("topic id {id} is the cluster's own, it cannot be changed");
     Refusal::new(ErrorCode::InvalidTopic, message)

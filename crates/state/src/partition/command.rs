@@ -1,4 +1,4 @@
-//! Commands to a partition, as they stand in the body of an entry.
+//! The commands in a partition's log, and their encoding.
 //!
 //! ```text
 //! version u8 = 1 | tag u8 | body
@@ -19,17 +19,17 @@ const COMPACT: u8 = 2;
 /// A command to one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Forget the records below `to`.
+    /// Deletes the records below `to` by advancing the log start offset.
     Trim {
-        /// The wanted log start; moved into `log_start..=high_watermark` when it is applied.
+        /// The new log start offset. It is clamped to `log_start..=high_watermark` when applied.
         to: Offset,
     },
-    /// Take records out that are superseded.
+    /// Advances the compaction goal.
     Compact(Goal),
 }
 
 impl Command {
-    /// The command's bytes.
+    /// Encodes the command for the Raft log.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(VERSION);
@@ -51,7 +51,7 @@ impl Command {
     /// The inverse of [`Command::encode`].
     ///
     /// # Errors
-    /// When a newer version wrote the bytes, or they are not a command.
+    /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new("partition command", VERSION, bytes)?;
         let command = match reader.u8()? {

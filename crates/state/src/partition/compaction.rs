@@ -1,66 +1,69 @@
-//! How far a partition is to be compacted, as its replicas agree on it.
+//! The replicated compaction goal of a partition.
 //!
-//! The leader raises the goal; each replica compacts its own log up to it, when it comes to that. A
-//! tombstone may only go once nothing that it supersedes is left anywhere: a replica that still holds
-//! the old value, or fetches it from one that does, would bring it back to life. So the leader first
-//! asks all replicas whether they have compacted so far, and from then on counts the time for which
-//! tombstones stay to be read.
+//! The leader advances the goal, and each replica compacts its own log up to it in the background.
+//!
+//! A tombstone can be removed only after every replica has removed the records that it deletes.
+//! Otherwise a replica that still has the old value, or copies it from another replica, would
+//! resurrect the key. So the leader first checks that all replicas have compacted up to some
+//! offset. The log below that offset is then *mature*, and `delete.retention.ms` starts to count
+//! for its tombstones.
 
 use std::time::Duration;
 
 use tidelog_types::{Offset, Timestamp};
 
-/// How far a partition is to be compacted.
+/// The offsets up to which the replicas should compact their logs and remove tombstones.
 ///
-/// Invariants: `tombstones_to <= mature.offset <= to`, and `to` is not above the high watermark. None of
-/// them moves back.
+/// Invariant: `tombstones_to <= mature.offset <= to <= high watermark`, and none of them decreases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compaction {
-    /// Below this offset only the newest record of each key is to stay.
+    /// Below this offset, only the latest record of each key is kept.
     pub to: Offset,
-    /// Below this offset no tombstone is to stay.
+    /// Below this offset, tombstones are removed too.
     pub tombstones_to: Offset,
-    /// Up to where tombstones go next.
+    /// The range whose tombstones are waiting for `delete.retention.ms` to pass.
     pub mature: Option<Mature>,
 }
 
-/// A part of the log that all replicas have compacted.
+/// A prefix of the log that all replicas have compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mature {
-    /// It ends here.
+    /// The exclusive end of the prefix.
     pub offset: Offset,
-    /// Since then at least.
+    /// When the leader recorded that all replicas had compacted it.
     pub since: Timestamp,
 }
 
-/// What a topic's configuration says of compaction.
+/// A topic's compaction settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionPolicy {
-    /// `min.cleanable.dirty.ratio`, in thousandths: how much of the log must be new before it is
-    /// compacted again.
+    /// `min.cleanable.dirty.ratio` in thousandths: the fraction of the log that must be uncompacted
+    /// before compaction runs again.
     pub dirty_permille_min: u16,
-    /// `min.compaction.lag.ms`: for so long no record is superseded.
+    /// `min.compaction.lag.ms`: records younger than this are not compacted.
     pub lag_min: Duration,
-    /// `max.compaction.lag.ms`: after so long records are compacted, however few they are.
+    /// `max.compaction.lag.ms`: records older than this are compacted regardless of the dirty
+    /// ratio.
     pub lag_max: Option<Duration>,
-    /// `delete.retention.ms`: for so long a tombstone stays once all that it supersedes is gone.
+    /// `delete.retention.ms`: how long a tombstone is kept after all replicas have compacted past
+    /// it.
     pub delete_retention: Duration,
 }
 
-/// A closed segment, as far as compaction is concerned.
+/// The facts about a closed segment that determine when compaction is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Closed {
-    /// The offset behind its last record.
+    /// The offset after the segment's last record.
     pub end: Offset,
-    /// Its bytes.
+    /// The size of the segment.
     pub bytes: u64,
-    /// The newest append time in it or before it.
+    /// The latest append time in this segment or any earlier one.
     pub append_time: Timestamp,
 }
 
 impl Compaction {
-    /// Up to where the log is to be compacted at `now`, if it is to be compacted further. `closed` are
-    /// the closed segments, oldest first.
+    /// The new compaction goal, if compaction is due at `now`. `closed` lists the closed segments,
+    /// oldest first.
     #[must_use]
     pub fn due(
         &self,
@@ -69,7 +72,8 @@ impl Compaction {
         closed: &[Closed],
     ) -> Option<Offset> {
         let settled = before(now, policy.lag_min);
-        // Without a lag no clock counts: append times stay ahead for long where one once was.
+        // With no minimum lag, ignore the times. If a leader's clock once jumped ahead, append
+        // times stay in the future for long and would block compaction.
         let is_settled =
             |segment: &&Closed| policy.lag_min.is_zero() || segment.append_time <= settled;
         let count = closed.iter().take_while(is_settled).count();
@@ -86,21 +90,21 @@ impl Compaction {
         let (clean_bytes, dirty_bytes) = (bytes(clean), bytes(dirty));
         let enough = dirty_bytes * 1000
             >= (clean_bytes + dirty_bytes) * u128::from(policy.dirty_permille_min);
-        // Nothing in the first dirty segment was appended before this.
+        // This is a lower bound on the append times in the first dirty segment.
         let oldest = clean.last().map_or(Timestamp(0), |segment| segment.append_time);
         let late = policy.lag_max.is_some_and(|lag| oldest <= before(now, lag));
         (enough || late).then_some(to)
     }
 
-    /// Up to where tombstones may go at `now`, if further than before.
+    /// The offset up to which tombstones can be removed, if their retention has passed at `now`.
     #[must_use]
     pub fn tombstones_due(&self, policy: &CompactionPolicy, now: Timestamp) -> Option<Offset> {
         let mature = self.mature?;
         (mature.since <= before(now, policy.delete_retention)).then_some(mature.offset)
     }
 
-    /// Up to where all replicas must have compacted before their tombstones begin to wait; `None`
-    /// while others wait, or when none are left.
+    /// The offset that all replicas must have compacted to before the next tombstones start their
+    /// retention. `None` if earlier tombstones are still waiting, or if no compacted range is left.
     #[must_use]
     pub fn to_mature(&self) -> Option<Offset> {
         (self.mature.is_none() && self.to > self.tombstones_to).then_some(self.to)
@@ -121,14 +125,14 @@ impl Compaction {
     }
 }
 
-/// What a command asks for; what lies below what holds already changes nothing.
+/// The offsets that a compaction command requests. Values below the current state have no effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Goal {
-    /// Compact up to here, or to the high watermark if that is lower.
+    /// Compact up to this offset, or up to the high watermark if that is lower.
     pub to: Offset,
-    /// All replicas have compacted up to here.
+    /// All replicas have compacted up to this offset.
     pub mature_to: Offset,
-    /// The tombstones that wait below this need stay no longer.
+    /// Remove the tombstones in the mature range, if that range ends at or before this offset.
     pub tombstones_to: Offset,
 }
 
@@ -194,7 +198,7 @@ mod tests {
         assert_eq!(state.tombstones_due(&POLICY, Timestamp(1 << 40)), None, "nobody said so");
         state.apply(Goal { mature_to: Offset(40), ..Goal::default() }, end, Timestamp(50));
         assert_eq!(state.to_mature(), None, "one after the other");
-        // A goal that is raised meanwhile does not make them wait longer.
+        // Raising the goal does not restart the retention of the waiting tombstones.
         state.apply(
             Goal { to: Offset(60), mature_to: Offset(60), ..Goal::default() },
             end,

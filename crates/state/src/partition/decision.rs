@@ -1,4 +1,4 @@
-//! What goes into a sequencer and what comes out.
+//! The inputs and outputs of the [`Sequencer`](super::Sequencer).
 
 use std::fmt;
 
@@ -6,116 +6,119 @@ use tidelog_types::{ErrorCode, LogPosition, Offset, Term, Timestamp};
 
 use super::Outcome;
 
-/// Names a batch that the sequencer let in, until it is answered. Tickets ascend.
+/// Identifies an accepted batch until its result is known. Tickets increase in the order of
+/// acceptance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// What becomes of an offered batch.
+/// The sequencer's decision about an offered batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// It goes into the entry that the next [`Sequencer::seal`](super::Sequencer::seal) closes, after those before it.
+    /// The batch is accepted. It goes at the end of the entry that the next
+    /// [`Sequencer::seal`](super::Sequencer::seal) closes.
     Append {
-        /// Its name in the answers.
+        /// Identifies the batch in the later [`BatchAnswer`].
         ticket: Ticket,
     },
-    /// It was appended before: answer with that.
+    /// The batch is a retry of a committed batch. Respond with the original position.
     Duplicate {
-        /// The offset of its first record.
+        /// The offset of the original batch's first record.
         base_offset: Offset,
-        /// When it was appended.
+        /// When the original batch was appended.
         append_time: Timestamp,
     },
-    /// The same batch is on its way: wait for its answer.
+    /// The batch is a retry of a batch that is still in flight. Wait for that batch's result.
     InFlight {
-        /// The ticket of the first send.
+        /// The ticket of the original batch.
         ticket: Ticket,
     },
-    /// The sequencer takes nothing now: offer it again after [`Sequencer::restart`](super::Sequencer::restart), or answer
-    /// `NOT_LEADER` when the state is [`State::Ended`].
+    /// The sequencer is not running. Offer the batch again after
+    /// [`Sequencer::restart`](super::Sequencer::restart), or respond with `NOT_LEADER_OR_FOLLOWER`
+    /// if the state is [`State::Ended`].
     Hold,
-    /// It may not be appended.
+    /// The batch is rejected with this error.
     Reject(ErrorCode),
 }
 
 /// A closed entry, ready to be proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sealed {
-    /// Goes into the entry.
+    /// The entry's sequence number within the term, to be stored in the entry.
     pub ordinal: u64,
-    /// Goes into the entry.
+    /// The append time to store in the entry.
     pub append_time: Timestamp,
-    /// How many batches it holds: all that were let in since the last seal, in order.
+    /// The number of batches in the entry: all those accepted since the last seal.
     pub batches: usize,
 }
 
-/// How a proposed entry ended.
+/// The result of proposing an entry to Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Settlement {
-    /// It was applied: [`Outcome::Appended`] or [`Outcome::Void`].
+    /// The entry was committed and applied, as [`Outcome::Appended`] or [`Outcome::Void`].
     Applied(Outcome),
-    /// It certainly never entered the log, and never will.
+    /// Raft rejected the proposal. The entry is not in the log and never will be.
     Refused,
-    /// Unknown: leadership or the group is lost, and the entry may or may not be in the log.
+    /// Leadership was lost or the Raft group stopped. The entry may or may not be committed.
     Lost,
 }
 
-/// What to tell the sender of a batch.
+/// The result of an accepted batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It is in the log for good.
+    /// The batch is committed.
     Appended {
-        /// The offset of its first record.
+        /// The offset of the batch's first record.
         base_offset: Offset,
-        /// When it was appended.
+        /// When the batch was appended.
         append_time: Timestamp,
     },
-    /// It was not written: offer it again after the restart, in the order of the tickets, or tell
-    /// the sender to retry.
+    /// The batch was not written. Offer it again after the restart, in ticket order, or tell the
+    /// producer to retry.
     Again,
-    /// It may have been written; the sender's retry will tell.
+    /// The batch may have been written. An idempotent producer finds out by retrying.
     Unknown,
 }
 
-/// The answer to one batch, and to every resend that waits for its ticket.
+/// The result for one ticket. It also applies to any retries that wait on that ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchAnswer {
-    /// Which batch.
+    /// The batch's ticket.
     pub ticket: Ticket,
-    /// What became of it.
+    /// The batch's result.
     pub answer: Answer,
 }
 
-/// Whether the sequencer takes batches.
+/// The state of a sequencer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It does.
+    /// The sequencer accepts batches.
     Running,
-    /// Not until everything on its way has ended.
+    /// The sequencer accepts no batches, and is waiting for its entries in flight to settle.
     Draining,
-    /// Everything has ended: [`Sequencer::restart`](super::Sequencer::restart) is due.
+    /// All entries have settled. Call [`Sequencer::restart`](super::Sequencer::restart) to resume.
     Drained,
-    /// Never again; the next term has its own sequencer.
+    /// The sequencer has stopped permanently. The next term gets a new one.
     Ended,
 }
 
 /// Why a sequencer cannot start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartError {
-    /// The leader's own blank entry is not applied yet, or a later term has begun.
+    /// The leader's no-op entry has not been applied yet, or a later term has begun.
     OtherTerm {
         /// The sequencer's term.
         term: Term,
         /// The last applied entry.
         applied: Option<LogPosition>,
     },
-    /// An entry that was settled as refused has been applied after all.
+    /// An entry that was settled as [`Settlement::Refused`] was applied after all.
     OtherOrdinal {
-        /// The ordinal after the settled entries.
+        /// The next ordinal according to the settled entries.
         expected: u64,
-        /// The ordinal after the applied ones.
+        /// The next ordinal according to the state machine.
         applied: u64,
     },
-    /// Entries are still on their way.
+    /// The sequencer is not in [`State::Drained`], for example because entries are still in flight.
     NotDrained,
 }
 

@@ -1,21 +1,23 @@
-//! Which leader epoch each offset belongs to (KIP-101, KIP-320).
+//! The leader epoch cache, which maps offsets to leader epochs (KIP-101, KIP-320).
 
 use tidelog_types::{Offset, Term};
 
-/// The most epochs remembered; older ones are forgotten first. A consumer whose epoch is forgotten
-/// learns no end offset for it, as after retention.
+/// The maximum number of epochs to remember. The oldest are dropped first, and their end offsets
+/// can then no longer be looked up, just as after retention.
 pub(super) const EPOCHS_MAX: usize = 1_000;
 
 /// The first offset of each leader epoch that has, or may still get, records.
 ///
-/// Invariants: terms and offsets both ascend strictly; at most [`EPOCHS_MAX`] epochs.
+/// Invariants: terms and offsets are both strictly ascending, and there are at most [`EPOCHS_MAX`]
+/// epochs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Epochs {
     starts: Vec<(Term, Offset)>,
 }
 
 impl Epochs {
-    /// A leader begins `term` at `first`. Epochs that stayed without records vanish.
+    /// Starts epoch `term` at offset `first`. It replaces the previous epoch if that has no
+    /// records.
     pub(super) fn begin(&mut self, term: Term, first: Offset) {
         match self.starts.last_mut() {
             Some((last, _)) if *last >= term => return,
@@ -27,7 +29,7 @@ impl Epochs {
         }
     }
 
-    /// Forgets the epochs whose records all lie below `log_start`.
+    /// Drops the epochs whose records are all below `log_start`.
     pub(super) fn trim(&mut self, log_start: Offset) {
         let first_kept = self.starts.partition_point(|(_, first)| *first <= log_start);
         if first_kept > 0 {
@@ -42,7 +44,7 @@ impl Epochs {
         Some(self.starts[after.checked_sub(1)?].0)
     }
 
-    /// The newest epoch not above `term`, and the offset where it ends.
+    /// The latest epoch up to `term`, and its end offset.
     pub(super) fn end_of(&self, term: Term, high_watermark: Offset) -> Option<(Term, Offset)> {
         let after = self.starts.partition_point(|(epoch, _)| *epoch <= term);
         let found = self.starts[after.checked_sub(1)?].0;
@@ -55,7 +57,7 @@ impl Epochs {
         &self.starts
     }
 
-    /// The inverse of [`Epochs::starts`]; `None` when the order is broken.
+    /// The inverse of [`Epochs::starts`]. Returns `None` if `starts` violates the invariants.
     pub(super) fn from_starts(starts: Vec<(Term, Offset)>) -> Option<Self> {
         let ascends = starts.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1);
         (ascends && starts.len() <= EPOCHS_MAX).then_some(Self { starts })

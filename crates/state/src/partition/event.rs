@@ -1,56 +1,59 @@
-//! What a log entry means to a partition, and what comes of it.
+//! The inputs and outputs of a partition's state machine.
 
 use smallvec::SmallVec;
 use tidelog_types::{Offset, Timestamp, batch};
 
 use super::Command;
 
-/// One committed entry, as the machine sees it.
+/// A committed entry, reduced to what the state machine needs.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
-    /// The entry with which a leader begins its term.
+    /// The no-op entry that a leader appends at the start of its term (section 8 of the Raft
+    /// paper).
     Blank,
-    /// A change of the group's own membership; Raft keeps it, the machine does not.
+    /// A Raft membership change. The state machine only advances past it.
     Membership,
     /// One or more record batches, stamped with their offsets.
     Records {
-        /// Which sealed entry of its term this is, from zero; void entries are not counted.
+        /// The entry's sequence number within its term, from 0. Void entries don't advance the
+        /// sequence.
         ordinal: u64,
         /// The offset of the entry's first record: the high watermark before it.
         base_offset: Offset,
-        /// The ordinal was out of turn at append, so the entry takes no offset and has no effect.
+        /// Whether the entry had an unexpected ordinal when it was appended. A void entry takes no
+        /// offsets and has no effect.
         void: bool,
         /// The entry's effective append time.
         append_time: Timestamp,
-        /// The headers of its batches, in order.
+        /// The headers of the entry's batches, in order.
         batches: &'a [batch::Info],
     },
-    /// A command of ours.
+    /// A retention or compaction command.
     Command {
         /// The entry's effective append time.
         append_time: Timestamp,
-        /// What to do.
+        /// The decoded command.
         command: Command,
     },
 }
 
-/// What an entry came to.
+/// The result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing that a proposer waits for.
+    /// There is no result to return to the proposer.
     None,
-    /// The batches are in the log for good.
+    /// The batches are committed.
     Appended {
         /// The offset of each batch's first record.
         base_offsets: SmallVec<[Offset; 1]>,
         /// The effective append time.
         append_time: Timestamp,
     },
-    /// The entry was out of turn: nothing happened, send its batches again.
+    /// The entry had an unexpected ordinal and no effect. Its batches must be offered again.
     Void,
-    /// The log now starts here.
+    /// A trim command was applied.
     Trimmed {
-        /// The new log start.
+        /// The new log start offset.
         log_start: Offset,
     },
 }

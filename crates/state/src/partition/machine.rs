@@ -1,4 +1,4 @@
-//! The state that all replicas of a partition share.
+//! The replicated state of one partition.
 
 use smallvec::SmallVec;
 use tidelog_types::{LogPosition, Offset, Term, Timestamp, batch};
@@ -8,13 +8,13 @@ use super::producers::{Claim, Limits, ProducerTable};
 use super::{Command, Compaction, Event, Outcome};
 use crate::DecodeError;
 
-/// A partition as its log describes it.
+/// The state of a partition, built by applying its log.
 ///
 /// Invariants:
-/// - `log_start <= high_watermark`; neither moves back.
+/// - `log_start <= high_watermark`, and neither decreases.
 /// - `high_watermark` is the number of offsets taken by the applied entries.
-/// - Entries are applied once each, by ascending index, and terms never go down.
-/// - The ordinals of the entries that took effect in a term are 0, 1, 2, …
+/// - Entries are applied exactly once, in index order, and terms never decrease.
+/// - Within a term, the record entries that are not void have the ordinals 0, 1, 2, …
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Machine {
     pub(super) applied: Option<LogPosition>,
@@ -56,8 +56,9 @@ impl Machine {
     /// Applies the committed entry at `position`.
     ///
     /// # Panics
-    /// When the entry does not follow the last one, or its offsets or ordinal are not the ones that
-    /// follow from the log: the log and the machine then disagree, and going on would corrupt.
+    /// If the entry doesn't directly follow the last applied entry, or its base offset or ordinal
+    /// is not the expected one. The log and the state machine then disagree, and continuing would
+    /// corrupt the partition.
     pub fn apply(&mut self, position: LogPosition, event: Event<'_>) -> Outcome {
         self.advance(position);
         let outcome = match event {
@@ -97,13 +98,13 @@ impl Machine {
         self.applied
     }
 
-    /// The offset of the first record that may be read.
+    /// The log start offset: the first record that can be read.
     #[must_use]
     pub const fn log_start(&self) -> Offset {
         self.log_start
     }
 
-    /// The end of the last applied record.
+    /// The high watermark: the offset after the last applied record.
     #[must_use]
     pub const fn high_watermark(&self) -> Offset {
         self.high_watermark
@@ -115,46 +116,46 @@ impl Machine {
         self.append_time
     }
 
-    /// The ordinal of the next record entry of the last applied entry's term.
+    /// The ordinal expected of the next record entry in the current term.
     #[must_use]
     pub const fn ordinal_next(&self) -> u64 {
         self.ordinal_next
     }
 
-    /// The leader epoch of the record at `offset`; `None` when it lies outside the log or its epoch
-    /// is forgotten.
+    /// The leader epoch of the record at `offset`. `None` if the offset is outside the log or its
+    /// epoch is no longer cached.
     #[must_use]
     pub fn epoch_of(&self, offset: Offset) -> Option<Term> {
         let inside = self.log_start <= offset && offset < self.high_watermark;
         if inside { self.epochs.of(offset) } else { None }
     }
 
-    /// The newest leader epoch not above `term` and the offset where it ends, as in Kafka's
-    /// `OffsetForLeaderEpoch`; `None` when all known epochs are newer.
+    /// The latest leader epoch up to `term` and its end offset, as in Kafka's
+    /// `OffsetForLeaderEpoch`. `None` if all known epochs are later.
     #[must_use]
     pub fn epoch_end(&self, term: Term) -> Option<(Term, Offset)> {
         self.epochs.end_of(term, self.high_watermark)
     }
 
-    /// Where the oldest known leader epoch begins: every older one has ended there or before.
+    /// The start offset of the oldest known leader epoch. All older epochs ended at or before it.
     #[must_use]
     pub fn first_epoch_start(&self) -> Option<Offset> {
         self.epochs.starts().first().map(|(_, first)| *first)
     }
 
-    /// How far the log is to be compacted.
+    /// The compaction goal.
     #[must_use]
     pub const fn compaction(&self) -> Compaction {
         self.compaction
     }
 
-    /// How many producers are remembered.
+    /// The number of idempotent producers that the partition tracks.
     #[must_use]
     pub fn producers(&self) -> usize {
         self.producers.len()
     }
 
-    /// The machine's bytes: equal for equal machines.
+    /// Encodes a snapshot. Equal state machines produce identical bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         super::snapshot::encode(self)
@@ -163,7 +164,7 @@ impl Machine {
     /// The inverse of [`Machine::encode`].
     ///
     /// # Errors
-    /// When a newer version wrote the bytes, or they do not describe a machine.
+    /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         super::snapshot::decode(bytes)
     }

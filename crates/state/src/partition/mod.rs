@@ -1,8 +1,53 @@
-//! One partition: what its replicas agree on, and how its leader puts batches in order.
+//! The replicated state of one partition, and the leader's ordering of producer batches.
 //!
-//! [`Machine`] runs on every replica and follows the log. [`Sequencer`] runs on the leader only and
-//! decides which batches may enter the log. Both use the same table of producers, so that what the
-//! leader lets in is what every replica remembers.
+//! Each partition is a Raft group, and its Raft log is also its record log. [`Machine`] runs on
+//! every replica and applies the committed entries. It doesn't store records. It tracks what
+//! follows from them: the log start offset, the high watermark, the leader epochs, the idempotent
+//! producers and the compaction goal. [`Sequencer`] runs only on the leader, and decides which
+//! batches enter the log.
+//!
+//! # Offsets and leader epochs
+//!
+//! Offsets are not Raft indexes. One entry can hold many batches, while no-op, membership and
+//! command entries take no offsets. The high watermark is the number of offsets taken by applied
+//! entries, so it covers exactly the committed records. Raft's quorum replaces Kafka's in-sync
+//! replica set, and the Raft term is the leader epoch. Followers don't need KIP-101 to truncate
+//! their logs, because Raft does that. Consumers still use the epochs to detect truncation
+//! (KIP-320).
+//!
+//! # The write path
+//!
+//! 1. The leader passes each batch to [`Sequencer::offer`], which accepts it, rejects it or
+//!    recognizes it as a duplicate.
+//! 2. [`Sequencer::seal`] groups the accepted batches into one entry, and the leader proposes that
+//!    to Raft. Many entries can be in flight.
+//! 3. Once the entry is committed, every replica passes it to [`Machine::apply`].
+//! 4. The leader passes the result to [`Sequencer::settled`], which returns the responses for the
+//!    producers.
+//!
+//! # Idempotent producers
+//!
+//! Deduplication follows KIP-98, without transactions. A batch carries a producer id, an epoch and
+//! a sequence number, and the partition remembers the last five batches of each producer. That
+//! table is replicated state, so it survives restarts and leader changes. The sequencer checks a
+//! batch against the table plus the batches in flight. Unlike in Kafka, the table is bounded
+//! ([`PRODUCERS_MAX`]). If it is full of producers that could still retry, a new producer is
+//! rejected, because evicting one could duplicate records.
+//!
+//! # Ordinals
+//!
+//! The Raft layer can reject one proposal and accept the next, for example when the leader's lease
+//! briefly expires. That would leave a gap in a producer's sequence. To prevent it, the sequencer
+//! numbers the entries of each term 0, 1, 2 and so on. An entry with an unexpected *ordinal* is
+//! *void*: it stays in the Raft log, but takes no offsets and has no effect. The sequencer then
+//! restarts from the applied state, and the batches are offered again in order.
+//!
+//! # Retention and compaction
+//!
+//! The leader decides both and proposes them as [`Command`]s, so that all replicas agree on which
+//! records exist, whatever their own clocks say.
+//!
+//! The invariants are listed on [`Machine`], [`Sequencer`] and [`Compaction`].
 
 mod command;
 mod compaction;

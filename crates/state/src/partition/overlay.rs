@@ -1,4 +1,4 @@
-//! What the sequencer let in and has not yet seen applied.
+//! The idempotent batches that the sequencer has accepted but not yet seen applied.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,23 +7,24 @@ use tidelog_types::{ProducerEpoch, ProducerId};
 use super::Ticket;
 use super::producers::{Claim, sequence_after};
 
-/// One producer's batches on their way, oldest first; never empty.
+/// One producer's batches in flight, oldest first. Never empty.
 type Waiting = VecDeque<(Ticket, Claim)>;
 
-/// The producers with batches on their way.
+/// The batches in flight for each producer. They take precedence over the applied producer table.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Overlay {
     producers: BTreeMap<ProducerId, Waiting>,
 }
 
 impl Overlay {
-    /// The newest epoch of the producer and the sequence number that follows.
+    /// The epoch of the producer's latest batch in flight, and the sequence number after that
+    /// batch.
     pub(super) fn newest(&self, id: ProducerId) -> Option<(ProducerEpoch, i32)> {
         let (_, last) = self.producers.get(&id)?.back()?;
         Some((last.epoch, sequence_after(last.base_sequence, last.count)))
     }
 
-    /// The first send of the same batch.
+    /// If the batch is a retry of one in flight, the ticket of the original.
     pub(super) fn find(&self, claim: &Claim) -> Option<Ticket> {
         let waiting = self.producers.get(&claim.producer)?;
         waiting.iter().find(|(_, known)| known == claim).map(|(ticket, _)| *ticket)

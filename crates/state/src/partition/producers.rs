@@ -1,25 +1,28 @@
-//! What a partition remembers of its idempotent producers (KIP-98).
+//! The state that a partition keeps to deduplicate the batches of idempotent producers (KIP-98).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tidelog_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Timestamp, batch};
 
-/// Batches remembered per producer, as in Kafka: what a producer may have in flight.
+/// The number of batches remembered per producer, as in Kafka. A producer must not have more in
+/// flight.
 pub const BATCHES_REMEMBERED: usize = 5;
 
-/// Producers remembered per partition: 10,000 take about 3 MB. Smaller: more producers at once are
-/// answered `RESOURCE_EXHAUSTED`. Larger: memory, and snapshots of that size.
+/// The maximum number of producers tracked per partition. 10,000 take about 3 MB. A lower limit
+/// rejects new producers with `RESOURCE_EXHAUSTED` sooner, and a higher one costs memory and
+/// snapshot size.
 pub const PRODUCERS_MAX: u32 = 10_000;
 
-/// A producer that was silent for so long is forgotten: 24 h, in append time.
+/// A producer expires after 24 hours without a write, measured in append time.
 pub const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1_000;
 
-/// Within this time after its last append no producer is pushed out by others: 10 min, well above
-/// the 2 min for which clients retry, since a retry by a forgotten producer could append twice.
+/// A producer is never evicted from a full table within 10 minutes of its last write. That is well
+/// above the 2 minutes for which clients retry, because a retry by an evicted producer could be
+/// written twice.
 pub const PRODUCER_KEPT_MS_MIN: i64 = 10 * 60 * 1_000;
 
-/// Bounds of a table. They are part of the replicated state: a build with other constants must not
-/// evict differently from the replicas beside it.
+/// The limits of a producer table. They are stored in snapshots, so that a build with different
+/// constants still evicts the same producers as the other replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) producers_max: u32,
@@ -32,12 +35,12 @@ impl Default for Limits {
     }
 }
 
-/// The next sequence number after `count` records from `base`; wraps after `i32::MAX` to zero.
+/// The sequence number after `count` records starting at `base`. Wraps from `i32::MAX` to 0.
 pub(super) const fn sequence_after(base: i32, count: u32) -> i32 {
     ((base as u32).wrapping_add(count) & i32::MAX as u32) as i32
 }
 
-/// How a batch names itself among its producer's batches.
+/// The header fields that identify an idempotent batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) producer: ProducerId,
@@ -47,7 +50,7 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// The claim in a batch's header; `None` when the batch is not to be deduplicated.
+    /// Reads the fields from a batch header. `None` if the batch has no producer id.
     pub(super) fn of(batch: &batch::Info) -> Option<Self> {
         (batch.producer_id.0 >= 0).then_some(Self {
             producer: batch.producer_id,
@@ -57,15 +60,15 @@ impl Claim {
         })
     }
 
-    /// Whether both are sends of the same batch.
+    /// Whether this batch covers exactly the given sequence range, and is therefore a retry of it.
     pub(super) fn same_batch(&self, base_sequence: i32, count: u32) -> bool {
         self.base_sequence == base_sequence && self.count == count
     }
 
-    /// Whether the whole batch lies before `sequence`, in the present lap of sequence numbers.
+    /// Whether the whole batch certainly precedes `sequence`.
     ///
-    /// Numbers of an earlier lap count as not before, and so do those that are further away than half a lap, which may
-    /// be of the next one: a false "yes" would be taken for an append.
+    /// Sequence numbers wrap, so this returns false across a wrap and for distances of half the
+    /// range or more. A wrong `true` would tell the producer that an unwritten batch was written.
     pub(super) fn lies_before(&self, sequence: i32) -> bool {
         const HALF_A_LAP: i64 = 1 << 30;
         let end = i64::from(self.base_sequence) + i64::from(self.count);
@@ -73,7 +76,7 @@ impl Claim {
     }
 }
 
-/// A remembered batch.
+/// A committed batch, remembered so that a retry gets the original offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Remembered {
     pub(super) base_sequence: i32,
@@ -82,7 +85,7 @@ pub(super) struct Remembered {
     pub(super) append_time: Timestamp,
 }
 
-/// One producer's last batches, all of one epoch, oldest first; never empty.
+/// One producer's latest batches, oldest first. There is at least one, and all have the same epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Producer {
     pub(super) epoch: ProducerEpoch,
@@ -107,13 +110,13 @@ impl Producer {
     }
 }
 
-/// The producers of a partition.
+/// The idempotent producers of a partition.
 ///
-/// A function of the record entries alone: every replica holds the same table, and so does the
-/// sequencer once it has settled them.
+/// The table depends only on the record entries. Every replica therefore has the same table, and so
+/// does the sequencer once those entries are settled.
 ///
-/// Invariants: at most `producers_max` producers; `by_age` holds each producer once, under its last
-/// append time.
+/// Invariants: there are at most `producers_max` producers, and `by_age` lists each of them once,
+/// under its last append time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ProducerTable {
     limits: Limits,
@@ -138,17 +141,18 @@ impl ProducerTable {
         self.producers.get(&id)
     }
 
-    /// The producers by id.
+    /// The producers, sorted by id.
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (ProducerId, &Producer)> {
         self.producers.iter().map(|(id, producer)| (*id, producer))
     }
 
-    /// The producers by the time of their last append, the longest silent first.
+    /// The producers, sorted by last append time, oldest first.
     pub(super) fn by_age(&self) -> impl Iterator<Item = (Timestamp, ProducerId)> {
         self.by_age.iter().copied()
     }
 
-    /// Remembers an appended batch, then forgets whoever is expired or too many.
+    /// Records an appended batch. Also drops expired producers, and the oldest ones if the table is
+    /// full.
     pub(super) fn append(&mut self, claim: Claim, base_offset: Offset, append_time: Timestamp) {
         self.expire(append_time);
         let Claim { producer: id, epoch, base_sequence, count } = claim;
@@ -166,7 +170,7 @@ impl ProducerTable {
         }
     }
 
-    /// Adds a producer read from a snapshot.
+    /// Adds a producer that is not in the table.
     pub(super) fn insert(&mut self, id: ProducerId, producer: Producer) {
         self.by_age.insert((producer.append_time(), id));
         self.producers.insert(id, producer);
@@ -192,18 +196,19 @@ impl ProducerTable {
     }
 }
 
-/// What a producer's last known state says to a batch.
+/// The result of checking a batch's epoch and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It follows: it may be appended.
+    /// The batch is the next in sequence and can be appended.
     Follows,
-    /// It is not new; the batches themselves tell which one it repeats.
+    /// The epoch matches but the sequence doesn't. The batch is either a retry or out of order.
     Known,
-    /// It may not be appended.
+    /// The batch must be rejected with this error.
     Refused(ErrorCode),
 }
 
-/// Kafka's rules for a batch after a producer whose newest epoch and next sequence are `newest`.
+/// Applies Kafka's sequence rules. `newest` is the producer's latest epoch and next expected
+/// sequence number, or `None` for an unknown producer.
 pub(super) fn judge(claim: &Claim, newest: Option<(ProducerEpoch, i32)>) -> Verdict {
     let first = claim.base_sequence == 0;
     match newest {

@@ -1,4 +1,4 @@
-//! A full table of producers must not make an append happen twice.
+//! Tests that evictions from a full producer table never cause duplicate records.
 
 use tidelog_types::{
     ErrorCode, LogIndex, LogPosition, Offset, ProducerEpoch, ProducerId, Term, Timestamp,
@@ -67,11 +67,12 @@ fn producers_on_their_way_count() {
     assert!(matches!(leader.offer(2, 0), Decision::Append { .. }));
     assert_eq!(leader.offer(3, 0), FULL);
     assert!(matches!(leader.offer(3, PRODUCER_KEPT_MS_MIN), Decision::Append { .. }));
-    // 2 and 3 fill the table now, and neither has been silent.
+    // Producers 2 and 3 now fill the table, and both are too recent to evict.
     assert_eq!(leader.offer(4, PRODUCER_KEPT_MS_MIN), FULL);
 }
 
-/// Who comes back at the last moment keeps its place, and would push out somebody who has just written.
+/// Otherwise the returning producer would stay in the table, and a recent one would be evicted
+/// instead.
 #[test]
 fn a_silent_producer_that_is_about_to_be_forgotten_needs_room_again() {
     let mut leader = Leader::with_room_for(2);

@@ -1,4 +1,4 @@
-//! Decides on the leader which batches enter the log, and in which order.
+//! The leader's sequencer, which decides which batches enter the log and in what order.
 //!
 //! ```text
 //!            restart                                    settled: all
@@ -9,10 +9,10 @@
 //!    └──────────── settled: lost, or end ──────> Ended <──────────┘
 //! ```
 //!
-//! Why it stops: the consensus layer may refuse one write and take the next. The ordinals make the
-//! next one void, so nothing is out of order in the log; but the overlay believed that both would
-//! land. So the sequencer takes nothing more, lets what is on its way end, drops its overlay and
-//! starts again from what was applied.
+//! The Raft layer can reject one proposal and accept the next. The ordinals make that next entry
+//! void, so the log stays in order, but the overlay of batches in flight has assumed that both
+//! would commit. The sequencer therefore stops accepting batches, waits for its entries in flight
+//! to settle, clears the overlay, and restarts from the applied state.
 
 use std::collections::BTreeMap;
 
@@ -27,27 +27,27 @@ use super::{
     State, Ticket,
 };
 
-/// A batch that was let in.
+/// An accepted batch that has no result yet.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     ticket: Ticket,
     claim: Option<Claim>,
 }
 
-/// An entry on its way, with its settlement if an earlier entry is still without one.
+/// An entry in flight. If it settles before an earlier entry, its settlement waits here.
 #[derive(Debug)]
 struct Entry {
     batches: Vec<Pending>,
     settlement: Option<Settlement>,
 }
 
-/// The one source of record entries of a partition in a term.
+/// The only source of record entries for a partition during one term.
 ///
 /// Invariants:
-/// - Two sequencers never have entries on their way in one term; every entry is settled once.
-/// - `producers` is the machine's table after the settled entries.
-/// - An entry takes effect only if every entry sealed before it did: its ordinal says so.
-/// - Answers come out by ascending ticket.
+/// - At most one sequencer has entries in flight in a term, and each entry is settled exactly once.
+/// - `producers` equals the state machine's table after the settled entries.
+/// - An entry takes effect only if all entries sealed before it did. The ordinals ensure this.
+/// - Results are returned in ticket order.
 #[derive(Debug)]
 pub struct Sequencer {
     term: Term,
@@ -64,14 +64,14 @@ pub struct Sequencer {
 }
 
 impl Sequencer {
-    /// The sequencer of the leader of `term`, which starts when `machine` has applied the leader's
-    /// blank entry.
+    /// Starts the sequencer for the leader of `term`. `machine` must have applied the leader's
+    /// no-op entry, so that it includes every batch committed in earlier terms.
     ///
-    /// Should one end while its term goes on, the next may start once an entry has been applied
-    /// that was proposed after all of the first one's: then nothing of them is on its way.
+    /// To replace a sequencer that ended within the same term, first wait until an entry that was
+    /// proposed after all of its entries has been applied. None of them can then be in flight.
     ///
     /// # Errors
-    /// When the last applied entry is of another term.
+    /// If the last applied entry is from another term.
     pub fn start(machine: &Machine, term: Term) -> Result<Self, StartError> {
         check_term(machine, term)?;
         let producers = if canary!(ProducersReset) {
@@ -94,13 +94,13 @@ impl Sequencer {
         })
     }
 
-    /// The term whose entries it seals.
+    /// The term in which the sequencer runs.
     #[must_use]
     pub const fn term(&self) -> Term {
         self.term
     }
 
-    /// Whether it takes batches.
+    /// The sequencer's state, which determines whether it accepts batches.
     #[must_use]
     pub const fn state(&self) -> State {
         self.state
@@ -118,8 +118,10 @@ impl Sequencer {
         self.open.len()
     }
 
-    /// Decides about a valid batch that arrived at `now`: no later than it can be, if clocks have leapt. By that it is
-    /// judged which producers have been silent for long enough to be forgotten.
+    /// Decides whether to append a validated batch.
+    ///
+    /// `now` determines which producers are idle enough to evict. It must not run ahead of real
+    /// time if the clock jumps, or a producer that can still retry could be evicted.
     pub fn offer(&mut self, batch: &batch::Info, now: Timestamp) -> Decision {
         if self.state != State::Running {
             return Decision::Hold;
@@ -131,17 +133,18 @@ impl Sequencer {
         }
     }
 
-    /// The producer's newest epoch and the next sequence expected in it, counting the batches on their
-    /// way. `None` if the partition does not know the producer.
+    /// The producer's latest epoch and next expected sequence number, counting the batches in
+    /// flight. `None` if the partition does not know the producer.
     #[must_use]
     pub fn expected(&self, producer: ProducerId) -> Option<(ProducerEpoch, i32)> {
         let applied = || self.producers.find(producer).map(|it| (it.epoch, it.sequence_next()));
         self.overlay.newest(producer).or_else(applied)
     }
 
-    /// Closes the open entry; `None` when it is empty or the sequencer does not run.
+    /// Closes the open entry. Returns `None` if it is empty or the sequencer is not running.
     ///
-    /// The entry must be proposed before the next one and settled by its ordinal.
+    /// The caller must propose the entries in order, and report each result to
+    /// [`Sequencer::settled`].
     pub fn seal(&mut self, now: Timestamp) -> Option<Sealed> {
         if self.open.is_empty() || self.state != State::Running {
             return None;
@@ -154,15 +157,16 @@ impl Sequencer {
         Some(sealed)
     }
 
-    /// Takes the end of a sealed entry, in any order, and gives the answers that are now due.
+    /// Records the result of a sealed entry. Entries can settle in any order. Returns the batch
+    /// results that are now ready, in ticket order.
     ///
     /// # Panics
-    /// When the entry is not on its way, or took effect although an earlier one did not: both break
-    /// what the log promises.
+    /// If the entry is not in flight, or if it took effect although an earlier one did not. Either
+    /// would mean that the log has broken its guarantees.
     pub fn settled(&mut self, ordinal: u64, settlement: Settlement) -> Vec<BatchAnswer> {
         match self.in_flight.get_mut(&ordinal).filter(|entry| entry.settlement.is_none()) {
             Some(entry) => entry.settlement = Some(settlement.clone()),
-            // Whoever ended the sequencer has answered for all that was on its way.
+            // Ending the sequencer has already produced results for all entries in flight.
             None if self.state == State::Ended => return Vec::new(),
             None => panic!("entry {ordinal} is settled twice or was never sealed"),
         }
@@ -174,14 +178,14 @@ impl Sequencer {
         self.answer_due()
     }
 
-    /// Stops taking batches, as before a transfer of leadership. What is open is not written; what
-    /// is on its way ends as usual.
+    /// Stops accepting batches, for example before a leadership transfer. Sealed entries settle as
+    /// usual, and unsealed batches get [`Answer::Again`].
     pub fn halt(&mut self) -> Vec<BatchAnswer> {
         self.drain();
         self.answer_due()
     }
 
-    /// Ends the sequencer without waiting: what is on its way is unknown.
+    /// Ends the sequencer immediately. The batches of unsettled entries get [`Answer::Unknown`].
     pub fn end(&mut self) -> Vec<BatchAnswer> {
         self.state = State::Ended;
         for entry in self.in_flight.values_mut() {
@@ -190,11 +194,11 @@ impl Sequencer {
         self.answer_due()
     }
 
-    /// Starts again from applied state once it is drained.
+    /// Restarts a drained sequencer from the applied state.
     ///
     /// # Errors
-    /// When entries are still on their way, or `machine` says that the term or the log went on
-    /// without this sequencer; in the latter cases it has ended.
+    /// If the sequencer is not drained. Also if `machine` has moved to another term or applied
+    /// entries that the sequencer didn't expect, which ends the sequencer.
     pub fn restart(&mut self, machine: &Machine) -> Result<(), StartError> {
         if self.state != State::Drained {
             return Err(StartError::NotDrained);
@@ -208,27 +212,28 @@ impl Sequencer {
         Ok(())
     }
 
-    /// The append time for a command of the leader: `now`, but never before an earlier one.
+    /// The append time for a new entry: `now`, or the previous append time if that is later.
     pub fn stamp(&mut self, now: Timestamp) -> Timestamp {
         self.append_time = self.append_time.max(now);
         self.append_time
     }
 
-    /// Asks whether retention may trim by the clock `now`. The first look is compared with `earlier`, which has passed by
-    /// any right clock.
+    /// Checks that the clock reading `now` is plausible enough to delete records by. The first call
+    /// compares it with `earlier`, a time that is known to have passed.
     ///
     /// # Errors
-    /// When the clock is more than [`CLOCK_STEP_MS_MAX`](super::CLOCK_STEP_MS_MAX) ahead of the
-    /// last look; ask again at the next round of retention.
+    /// If the clock is more than [`CLOCK_STEP_MS_MAX`](super::CLOCK_STEP_MS_MAX) ahead of the
+    /// previous check. Try again in the next retention round.
     pub fn admit_retention(&mut self, now: Timestamp, earlier: Timestamp) -> Result<(), ClockJump> {
         self.guard.admit(now, earlier)
     }
 
-    /// Kafka's rules, against applied state and what is on its way.
+    /// Checks a batch's sequence against the applied state and the batches in flight.
     fn check(&self, claim: &Claim, now: Timestamp) -> Result<(), Decision> {
         let applied = self.producers.find(claim.producer);
         let newest = self.expected(claim.producer);
-        // Who has been silent for long may be forgotten before this batch is appended, and then comes as a new one.
+        // An idle producer may be evicted before this batch is applied, so it needs a free slot in
+        // the table just like a new producer.
         let is_kept = self.overlay.contains(claim.producer)
             || applied.is_some_and(|it| now.0 - it.append_time().0 < PRODUCER_KEPT_MS_MIN);
         match judge(claim, newest) {
@@ -252,8 +257,9 @@ impl Sequencer {
         {
             return Decision::Duplicate { base_offset, append_time };
         }
-        // Only a batch that lies wholly before what is remembered was appended for sure: a client
-        // takes this code as "written". One that overlaps was cut differently and is refused.
+        // Clients treat DUPLICATE_SEQUENCE_NUMBER as success, so return it only for a batch that
+        // entirely precedes the remembered ones. An overlapping batch was split differently, and
+        // may contain unwritten records.
         let oldest = applied.and_then(|producer| producer.batches.front());
         Decision::Reject(match oldest {
             Some(oldest) if claim.lies_before(oldest.base_sequence) => ErrorCode::DuplicateSequence,
@@ -261,7 +267,7 @@ impl Sequencer {
         })
     }
 
-    /// Whether `producer` fits without pushing out one that may still retry.
+    /// Whether `producer` fits in the table without evicting a producer that may still retry.
     fn has_room(&self, producer: ProducerId, now: Timestamp) -> bool {
         let max = self.producers.limits().producers_max as usize;
         let unknown = |id: &_| self.producers.find(*id).is_none();
@@ -269,7 +275,8 @@ impl Sequencer {
         let Some(excess) = (self.producers.len() + arriving).checked_sub(max + 1) else {
             return true;
         };
-        // Those on their way are about to be the youngest, so they are pushed out last.
+        // Producers with batches in flight are about to become the newest, so they won't be
+        // evicted.
         let arrives = |id| id == producer || self.overlay.contains(id);
         let mut silent = self.producers.by_age().filter(|(_, id)| !arrives(*id));
         silent.nth(excess).is_some_and(|(last, _)| now.0 - last.0 >= PRODUCER_KEPT_MS_MIN)
@@ -291,7 +298,8 @@ impl Sequencer {
         }
     }
 
-    /// Answers the settled entries at the front, and the open batches when nothing is left.
+    /// Returns the results of the leading settled entries. If the sequencer has stopped and nothing
+    /// is in flight, also returns the unsealed batches for a retry.
     fn answer_due(&mut self) -> Vec<BatchAnswer> {
         let mut answers = Vec::new();
         while let Some(first) = self.in_flight.first_entry() {
@@ -339,7 +347,7 @@ impl Sequencer {
         }
     }
 
-    /// Moves an applied entry from the overlay to the table.
+    /// Moves the batches of an applied entry from the overlay to the producer table.
     fn fold(
         &mut self,
         ordinal: u64,
@@ -348,7 +356,7 @@ impl Sequencer {
         append_time: Timestamp,
     ) {
         assert_eq!(batches.len(), base_offsets.len(), "entry {ordinal} has one offset per batch");
-        // After a lost entry nobody knows how many took effect; the sequencer is over anyway.
+        // After a lost entry, the number of applied entries is unknown, so skip the check.
         if self.state != State::Ended {
             assert_eq!(ordinal, self.ordinals_applied, "entry took effect out of turn");
         }

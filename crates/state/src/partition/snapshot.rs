@@ -1,7 +1,7 @@
-//! The partition machine in bytes.
+//! The snapshot format of a partition.
 //!
 //! ```text
-//! version u8 = 2, or 1 of a partition that was never to be compacted, without what 2 adds
+//! version u8 = 2, or 1 if the partition has never been compacted
 //! applied      option (term u64, index u64)
 //! log_start u64 | high_watermark u64 | append_time i64 | ordinal_next u64
 //! producers_max u32 | expiry_ms i64
@@ -12,7 +12,7 @@
 //! compact_to u64 | tombstones_to u64 | mature option (offset u64, since i64)
 //! ```
 //!
-//! A version that knows of no compaction reads all partitions that have not begun with it.
+//! Writing version 1 where possible lets builds without compaction read those snapshots.
 
 use tidelog_types::canary;
 use tidelog_types::{LogIndex, LogPosition, Offset, ProducerEpoch, ProducerId, Term, Timestamp};
@@ -23,10 +23,10 @@ use super::{Compaction, Machine, Mature};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
-/// The newest version that this build reads and writes.
+/// The newest snapshot version that this build reads and writes.
 pub const VERSION: u8 = 2;
 
-/// The version of a partition that was never to be compacted.
+/// The version written for a partition that has never had a compaction goal.
 const VERSION_WITHOUT_COMPACTION: u8 = 1;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {

@@ -2,7 +2,7 @@
 
 use tidelog_types::{Offset, ProducerEpoch, ProducerId, Timestamp, batch};
 
-/// A header with a producer's claim.
+/// The header of a batch from an idempotent producer.
 pub(super) fn batch(
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,

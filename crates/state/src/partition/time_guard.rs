@@ -1,20 +1,21 @@
-//! Keeps a leader's clock that leaps ahead from trimming what is still young.
+//! Stops retention from deleting recent records when the leader's clock jumps forward.
 
 use std::fmt;
 
 use tidelog_types::Timestamp;
 
-/// The largest step between two looks at the clock that retention believes: 1 h. Smaller: a
-/// partition that slept takes longer until it trims again. Larger: a wrong clock deletes more.
+/// The largest clock advance between two retention checks that is trusted: 1 hour. A lower limit
+/// delays retention after a long idle period, and a higher one lets a wrong clock delete more
+/// records.
 pub const CLOCK_STEP_MS_MAX: i64 = 60 * 60 * 1_000;
 
-/// The leader's clock is further ahead than retention believes at once.
+/// The leader's clock has advanced too far since the last retention check to be trusted.
 ///
-/// The reference follows by one step per look, and by a thousandth of the gap where that is more, so a true one closes by
-/// itself.
+/// Each failed check advances the reference time by [`CLOCK_STEP_MS_MAX`], or by a thousandth of
+/// the gap if that is more. If the clock is right, retention therefore resumes by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockJump {
-    /// How far the clock is ahead of the reference.
+    /// How far the clock is ahead of the reference time.
     pub ahead_ms: i64,
 }
 
@@ -27,26 +28,27 @@ impl fmt::Display for ClockJump {
 
 impl std::error::Error for ClockJump {}
 
-/// Compares each look at the clock with the one before; the first, with a time that has passed for sure.
+/// Detects forward clock jumps by comparing each reading with the previous one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TimeGuard {
-    /// Zero until something was appended or looked at.
+    /// The last trusted time. Zero until the first check of a partition that has entries.
     reference: Timestamp,
 }
 
 impl TimeGuard {
-    /// Admits `now` as the time by which retention may trim. The first look is compared with `earlier`, which has
-    /// passed by any clock that is right: the last append may have been stamped by one that had leapt already.
+    /// Checks that retention can trust `now`. The first call compares it with `earlier`, a time
+    /// that is known to have passed. The last append time would not do, because the clock may have
+    /// jumped before it was stamped.
     pub(super) fn admit(&mut self, now: Timestamp, earlier: Timestamp) -> Result<(), ClockJump> {
         const NONE: Timestamp = Timestamp(0);
         if self.reference == NONE {
             self.reference = earlier;
         }
-        // An empty partition has nothing to compare with, and nothing that could be trimmed.
+        // An empty partition has no reference time, but also no records to lose.
         let is_empty = self.reference == NONE;
         let ahead_ms = now.0.saturating_sub(self.reference.0);
         if is_empty || ahead_ms <= CLOCK_STEP_MS_MAX {
-            // Also downwards: a clock that was set right must not leave room for the next leap.
+            // Follow the clock backwards too, or a corrected clock could jump again undetected.
             self.reference = if is_empty { NONE } else { now };
             return Ok(());
         }
@@ -78,7 +80,7 @@ mod tests {
         assert_eq!(admit(leap), Ok(()));
     }
 
-    /// As after a start before the network has told the time.
+    /// This happens if a machine boots at the Unix epoch and NTP sets its clock later.
     #[test]
     fn a_gap_of_decades_closes_within_a_day() {
         let today = CLOCK_STEP_MS_MAX * 24 * 365 * 56;

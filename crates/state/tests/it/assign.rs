@@ -1,4 +1,4 @@
-//! The assignor against what it promises, with random members, topics and holdings.
+//! Checks the assignor's guarantees with random members, topics and current owners.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,7 +20,8 @@ pub(crate) fn load(assignment: &Held, member: &MemberId) -> usize {
     assignment.values().filter(|holder| *holder == member).count()
 }
 
-/// Every partition that somebody subscribes to, and nothing else, is with a subscriber.
+/// Checks that exactly the partitions with a subscriber are assigned, each to one of its
+/// subscribers.
 pub(crate) fn check_complete(
     members: &Subscribed,
     partitions: &BTreeMap<TopicId, u32>,
@@ -34,7 +35,7 @@ pub(crate) fn check_complete(
     assert!(wanted.eq(assignment.keys().copied()), "not everything is assigned once");
 }
 
-/// No partition can go to a subscriber that has two fewer.
+/// Checks that no partition could move to a subscriber with at least two fewer partitions.
 pub(crate) fn check_balanced(members: &Subscribed, assignment: &Held) {
     let loads: BTreeMap<_, _> = members.keys().map(|id| (id, load(assignment, id))).collect();
     for ((topic, partition), holder) in assignment {
@@ -45,7 +46,8 @@ pub(crate) fn check_balanced(members: &Subscribed, assignment: &Held) {
     }
 }
 
-/// With equal subscriptions: what members have to give up, where those that hold most may keep most.
+/// The minimum number of partitions that must move when all subscriptions are equal. The members
+/// that own the most keep the larger quotas.
 pub(crate) fn moves_needed(held: &[usize], partitions: usize) -> usize {
     let (quota, larger) = (partitions / held.len(), partitions % held.len());
     let mut held = held.to_vec();
@@ -54,7 +56,7 @@ pub(crate) fn moves_needed(held: &[usize], partitions: usize) -> usize {
     held.iter().zip(quotas).map(|(held, quota)| held.saturating_sub(quota)).sum()
 }
 
-/// What members give up: partitions that one of them holds and another gets.
+/// Counts the partitions that move from one member to another.
 fn moves(members: &Subscribed, held: &Held, assignment: &Held) -> usize {
     let there = held.iter().filter(|(key, holder)| {
         members.get(*holder).is_some_and(|topics| topics.contains(&key.0))
@@ -77,8 +79,8 @@ fn random_case(dice: &mut Dice, equal: bool) -> Case {
     let all: BTreeSet<_> = any(dice);
     let subscribed = |dice: &mut Dice| if equal { all.clone() } else { any(dice) };
     let members = names.iter().map(|id| (id.clone(), subscribed(dice))).collect();
-    // Some held by members that are gone or do not subscribe, some that do not exist, at times all by
-    // one.
+    // Some owners have left or don't subscribe, and some partitions don't exist. Sometimes one
+    // member owns everything.
     let (mut held, few) = (BTreeMap::new(), 1 + dice.below(names.len() + 2));
     for id in &topics {
         for partition in 0..10 {
@@ -147,8 +149,8 @@ fn topics_are_spread_one_by_one() {
     assert_eq!(per_topic(&assign(&members(2), &partitions, &alone), 2), vec![vec![2, 2, 2]; 2]);
 }
 
-/// The first and the third have no topic in common: the second passes on what it gets, as long as that
-/// is a gain for each two of them.
+/// The first and third members share no topic. The second passes partitions on, as long as each
+/// move improves the balance between the two members involved.
 #[test]
 fn loads_even_out_over_members_in_between() {
     let topics = |ids: &[u128]| ids.iter().map(|id| TopicId(*id)).collect::<BTreeSet<_>>();

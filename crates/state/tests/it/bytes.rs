@@ -1,4 +1,5 @@
-//! The bytes of commands and snapshots. Only a decision record may change these files.
+//! Pins the encodings of commands and snapshots. The `.hex` files are stored formats: changing one
+//! requires a decision record.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -61,7 +62,7 @@ fn partition_snapshot() {
     machine.apply(at(3, 3), partition::Event::Blank);
     let command = partition::Command::Trim { to: Offset(2) };
     machine.apply(at(3, 4), partition::Event::Command { append_time, command });
-    // A version that knows of no compaction reads it.
+    // Builds without compaction must be able to read this snapshot.
     let bytes = machine.encode();
     assert_eq!(partition::Machine::decode(&bytes), Ok(machine.clone()));
     check("bytes/partition_snapshot_v1.hex", &hex(&bytes));
@@ -121,7 +122,7 @@ fn metadata_snapshot() {
     refuses_other_bytes(&bytes, metadata::Machine::decode);
 }
 
-/// What is new with feature levels, and how it looks to a build from before them.
+/// The commands added with feature levels, and how an older build reads them.
 #[test]
 fn metadata_commands_of_feature_levels() {
     let mut text = String::new();
@@ -153,7 +154,7 @@ fn metadata_snapshot_above_the_first_feature_level() {
     refuses_other_bytes(&bytes, metadata::Machine::decode);
 }
 
-/// The first level has one form, that of the version before.
+/// The first feature level has only one encoding, the one that older builds use.
 #[test]
 fn the_first_feature_level_is_never_written() {
     let mut machine = metadata::Machine::new();
@@ -169,7 +170,7 @@ fn the_first_feature_level_is_never_written() {
     assert_eq!(raised.encode()[0], 3);
 }
 
-/// As a version wrote it that knew of no brokers that leave.
+/// A snapshot from a version that could not drain or remove brokers.
 #[test]
 fn metadata_snapshot_of_version_2() {
     let bytes = from_hex("bytes/metadata_snapshot_v2.hex");
@@ -181,7 +182,7 @@ fn metadata_snapshot_of_version_2() {
     assert_eq!(metadata::Machine::decode(&machine.encode()), Ok(machine));
 }
 
-/// As a version wrote it that knew of no moves.
+/// A snapshot from a version that could not move partitions.
 #[test]
 fn metadata_snapshot_of_version_1() {
     let bytes = from_hex("bytes/metadata_snapshot_v1.hex");
@@ -230,7 +231,7 @@ fn apply_all(machine: &mut metadata::Machine) -> impl Iterator<Item = metadata::
     })
 }
 
-/// One of each kind, all accepted when they are applied in turn.
+/// One command of each kind. All are accepted when applied in order.
 fn commands() -> Vec<metadata::Command> {
     let broker = |id: u32, rack: Option<&str>| BrokerSpec {
         id: BrokerId(id),
@@ -310,7 +311,7 @@ fn commands() -> Vec<metadata::Command> {
     ]
 }
 
-/// Those that came with feature levels, all accepted when they are applied in turn.
+/// The commands added with feature levels. All are accepted when applied in order.
 fn commands_of_levels() -> Vec<metadata::Command> {
     let broker = |id: u32, max: u32| BrokerSpec {
         id: BrokerId(id),
@@ -337,7 +338,7 @@ fn commands_of_levels() -> Vec<metadata::Command> {
     ]
 }
 
-/// Of each kind, all accepted and none without effect when they are applied in turn.
+/// Commands of each kind. When applied in order, each is accepted and changes the state.
 fn group_commands_in_turn() -> Vec<group::Command> {
     let group: GroupName = "billing".parse().unwrap();
     let orders = || TopicName::new("orders").unwrap();
@@ -406,7 +407,8 @@ fn group_commands_in_turn() -> Vec<group::Command> {
     ]
 }
 
-/// Cut, lengthened or flipped bytes are an error or another value, never a panic.
+/// Checks that truncated, extended or corrupted bytes decode to an error or another value, and
+/// never panic.
 fn refuses_other_bytes<T: std::fmt::Debug>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, DecodeError>,

@@ -1,4 +1,4 @@
-//! Chance for random tests, from a seed that is printed when they fail.
+//! A seeded random number generator for tests. A failing test prints its seed.
 
 use std::env;
 
@@ -23,7 +23,8 @@ impl Dice {
     }
 }
 
-/// The seeds of a random test: `count` of them, or the one in `SEED`.
+/// The seeds for a random test: `count` of them, or only the one in the `SEED` environment
+/// variable.
 pub(crate) fn seeds(count: u64) -> Vec<u64> {
     match env::var("SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],

@@ -1,7 +1,8 @@
 //! Runs golden scripts.
 //!
-//! A script is lines: a comment begins with `#`, a command stands at the line's start, and what it
-//! came to stands below it, indented by two spaces. `UPDATE=1` writes what came instead of comparing.
+//! In a script, a comment starts with `#`, a command starts in the first column, and its expected
+//! output follows, indented by two spaces. `UPDATE=1` rewrites the expected output instead of
+//! comparing it.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
 }
 
-/// Compares `actual` with the golden file, or writes it.
+/// Compares `actual` with the golden file, or overwrites the file if `UPDATE` is set.
 pub(crate) fn check(name: &str, actual: &str) {
     let path = folder().join(name);
     if env::var("UPDATE").is_ok() {
@@ -63,14 +64,14 @@ pub(crate) fn text_arg<'a>(words: &[&'a str], key: &str) -> Option<&'a str> {
     words.iter().find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
 }
 
-/// The bytes of a golden file that [`hex`] made.
+/// Reads the bytes from a golden file written by [`hex`].
 pub(crate) fn from_hex(name: &str) -> Vec<u8> {
     let text = fs::read_to_string(folder().join(name)).unwrap();
     let bytes = text.lines().flat_map(|row| row.split_whitespace().skip(1));
     bytes.map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect()
 }
 
-/// Bytes in rows of 16, with a checksum-free, reviewable look.
+/// Formats bytes as a hex dump with 16 per row.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     let mut text = String::new();
     for (n, row) in bytes.chunks(16).enumerate() {

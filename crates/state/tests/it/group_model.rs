@@ -1,8 +1,8 @@
-//! A random check of the group machine against what decision 0006 promises.
+//! A randomized test of the consumer group state machine.
 //!
-//! Members come, acknowledge what they please, change their minds, go and come back as zombies; topics
-//! come, grow and go; commands arrive twice. After every command all that was promised is checked
-//! against the state before, see `group_rules.rs`.
+//! Members join, acknowledge arbitrary partitions, change subscriptions, leave, and return as
+//! zombies. Topics are created, extended and deleted, and commands are duplicated. After every
+//! command, `group_rules.rs` checks the new state against the previous one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -27,15 +27,15 @@ const NAMES: [&str; 4] = ["t0", "t1", "t2", "u0"];
 struct World {
     dice: Dice,
     machine: Machine,
-    /// Applies the same, and goes through snapshots.
+    /// A second replica, which applies the same commands but is restored from snapshots.
     replica: Machine,
     now: i64,
     topics: BTreeMap<TopicName, (TopicId, u32)>,
     topic_next: u128,
     member_next: usize,
-    /// Everybody subscribes to the same.
+    /// Whether all members have the same subscription.
     equal: bool,
-    /// Members and the epochs that they have had.
+    /// Current and former members, with the epochs that they have had.
     identities: Vec<(MemberId, u32)>,
     commands: Vec<Command>,
     rules: Rules,
@@ -133,7 +133,7 @@ impl World {
         self.join(MemberId::new(&format!("m{}", self.member_next)).unwrap());
     }
 
-    /// A member, or one that was one.
+    /// Picks a current or former member.
     fn join_again(&mut self) {
         if !self.identities.is_empty() {
             let n = self.dice.below(self.identities.len());
@@ -206,7 +206,7 @@ impl World {
         topics
     }
 
-    /// Of somebody, who has been a member or is one, under some epoch that he had.
+    /// A commit by a current or former member, with an epoch that it once had.
     fn commit(&mut self) {
         let current = self.some_member().map(|(id, member)| (id, member.epoch));
         let zombie = (!self.identities.is_empty())
@@ -224,7 +224,7 @@ impl World {
         self.apply(Command::Seek { group: name(), token, offsets });
     }
 
-    /// Of partitions that somebody holds, and of others.
+    /// Random offsets, for partitions that the committer owns and for others.
     fn offsets(&mut self, committer: Option<&Committer>) -> Vec<OffsetChange> {
         let held = committer.and_then(|c| self.group()?.member(c.member.as_str()).cloned());
         let mut keys: BTreeSet<Partition> = BTreeSet::new();
@@ -254,7 +254,7 @@ impl World {
         self.apply(Command::DeleteOffsets { group: name(), partitions });
     }
 
-    /// A command whose answer was lost, perhaps long ago.
+    /// Retries an earlier command, as if its response had been lost.
     fn repeat(&mut self) {
         let recent = self.commands.len().min(5);
         if recent > 0 {
@@ -263,7 +263,7 @@ impl World {
         }
     }
 
-    /// Everybody gives up what he was asked for: then everything is where it should be.
+    /// Has every member release its revoked partitions, after which the group must be stable.
     fn settle(&mut self) {
         let Some(group) = self.machine.group("g").cloned() else { return };
         let target = target(&group);
@@ -328,7 +328,7 @@ fn name() -> GroupName {
     GroupName::new("g").unwrap()
 }
 
-/// Some other bytes: flipped, cut or lengthened.
+/// Corrupts the bytes by flipping bits, truncating or extending them.
 fn mangle(bytes: &[u8], dice: &mut Dice) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..1 + dice.below(3) {
@@ -376,7 +376,7 @@ fn groups_keep_their_promises() {
     }
 }
 
-/// Random bytes are no command and no snapshot, and no panic.
+/// Decoding random bytes as a command or a snapshot never panics.
 #[test]
 fn random_bytes_do_not_panic() {
     let mut dice = Dice(1);

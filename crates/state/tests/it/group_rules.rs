@@ -1,6 +1,6 @@
-//! What decision 0006 promises, as rules between the states before and after a command.
+//! The guarantees of consumer groups, as rules that relate the states before and after a command.
 //!
-//! They know nothing of how the machine does it.
+//! The rules are independent of the state machine's implementation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use tidelog_types::{ErrorCode, MemberId, Offset, Timestamp, TopicId};
 
 use crate::assign::{Held, Partition, check_balanced, check_complete, moves_needed};
 
-/// How much of what is worth a test has happened.
+/// Counts the interesting events, to show that the random test covers them.
 #[derive(Default, Debug)]
 pub(crate) struct Seen {
     pub(crate) revocations: usize,
@@ -32,12 +32,12 @@ pub(crate) struct Seen {
     pub(crate) groups_gone: usize,
 }
 
-/// What the rules remember of earlier commands.
+/// The history that the rules need from earlier commands.
 #[derive(Default)]
 pub(crate) struct Rules {
-    /// Who held a partition in an epoch, over all lives of the group.
+    /// The owner of each partition in each epoch, even across deletions of the group.
     owners: BTreeMap<(Partition, u32), MemberId>,
-    /// Partitions that were on their way when their offset was set: their holder commits them no more.
+    /// Partitions whose offset was reset during a revocation. Their owner must not commit them.
     fenced: BTreeSet<Partition>,
     pub(crate) seen: Seen,
 }
@@ -62,7 +62,8 @@ impl Rules {
         self.note_fenced(old, new, command, applied);
     }
 
-    /// A partition has one holder in an epoch, and each grant lies above all earlier holders' epochs.
+    /// A partition has one owner per epoch, and each grant epoch exceeds those of all earlier
+    /// owners.
     fn check_owners(&mut self, old: &Group, new: &Group) {
         let mut held = BTreeSet::new();
         for (id, member) in new.members() {
@@ -89,7 +90,7 @@ impl Rules {
         }
     }
 
-    /// With equal subscriptions members give up what they must and no more.
+    /// With equal subscriptions, members lose no more partitions than necessary.
     fn check_moves(&mut self, old: &Group, new: &Group, command: &Command) {
         let membership = matches!(
             command,
@@ -116,7 +117,7 @@ impl Rules {
         self.seen.moves += moved;
     }
 
-    /// Offsets against a naive reading of the rules.
+    /// Compares the committed offsets with a naive model.
     fn check_offsets(
         &mut self,
         old: &Group,
@@ -174,7 +175,7 @@ impl Rules {
         assert!(found.keys().all(|(topic, _)| new.topic_name(*topic).is_some()));
     }
 
-    /// What the rules say about a commit.
+    /// The expected result of a commit.
     fn verdict(
         &self,
         group: &Group,
@@ -204,7 +205,8 @@ impl Rules {
         }
     }
 
-    /// A seek fences what is on its way, until it has arrived or stays.
+    /// A seek fences a partition that is being revoked, until the revocation completes or is
+    /// cancelled.
     fn note_fenced(&mut self, old: &Group, new: &Group, command: &Command, applied: &Applied) {
         let (before, after) = (holders(old), holders(new));
         let revoking = |group: &Group, key: &Partition, holder: &MemberId| {
@@ -260,7 +262,7 @@ impl Rules {
     }
 }
 
-/// Whoever joins is a member and has what it said; whoever was replaced cannot come back.
+/// A member that joins gets the settings that it sent, and a replaced member cannot rejoin.
 fn check_join(old: &Group, new: &Group, command: &Command, applied: &Applied) {
     let Command::Join { join, topics, .. } = command else { return };
     let id = join.member.as_str();
@@ -273,7 +275,7 @@ fn check_join(old: &Group, new: &Group, command: &Command, applied: &Applied) {
     }
 }
 
-/// Epochs change with holdings and with nothing else, revisions with everything.
+/// Epochs change exactly when ownership changes. Revisions change whenever the member does.
 fn check_epochs(old: &Group, new: &Group) {
     let gone = new.members().len() == 0 && new.offsets().len() == 0;
     let grants = |member: &Member| {
@@ -323,7 +325,7 @@ pub(crate) fn holders(group: &Group) -> Held {
     group.members().flat_map(held).collect()
 }
 
-/// Who holds each partition once everything that was asked back is given up.
+/// The owner of each partition once all revocations have completed.
 pub(crate) fn target(group: &Group) -> Held {
     let mut target = BTreeMap::new();
     for (id, member) in group.members() {

@@ -1,9 +1,9 @@
-//! Scripts of a coordinator.
+//! Golden scripts for the consumer group coordinator.
 //!
-//! `topics orders=10:4` says that the topic `orders` has id 10 and 4 partitions; a pattern is a prefix
-//! and a star. A holding is written `orders/0@3`: granted in epoch 3; `>b` behind it: it was asked back
-//! and `b` gets it next, `>` alone: nobody does. Below a reply stand the members that have to hear of
-//! something.
+//! `topics orders=10:4` declares the topic `orders` with id 10 and 4 partitions. A pattern is a
+//! prefix followed by `*`. An owned partition is written `orders/0@3`, meaning granted in epoch 3.
+//! The suffix `>b` means that it is being revoked and goes to `b` next, and `>` alone that it has
+//! no next owner. Each reply is followed by the members whose revision changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -98,7 +98,7 @@ impl World {
                 let topics = self.resolve(&BTreeSet::from([&join.subscription]));
                 Command::Join { group, join, topics }
             }
-            // Everything that was asked back is given up, but for what the line names.
+            // Release all revoked partitions, except those that the line names.
             "ack" => {
                 let known = self.machine.group(words[1]);
                 let known = known.and_then(|group| group.member(words[2]));
@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    /// What the proposer finds in the metadata.
+    /// Resolves subscriptions against the declared topics, as the proposer would.
     fn resolve(&self, subscriptions: &BTreeSet<&Subscription>) -> Topics {
         let mut topics = Topics::default();
         for subscription in subscriptions {
@@ -165,7 +165,7 @@ impl World {
         topics
     }
 
-    /// `orders/0`, or `10/0` when the topic has no name any more.
+    /// Parses `orders/0`, or `10/0` to name a topic by id.
     fn partition(&self, word: &str) -> (TopicId, PartitionId) {
         let (topic, partition) = word.split_once('/').unwrap();
         let id = match self.topics.get(topic) {

@@ -1,4 +1,4 @@
-//! Scripts of the metadata group.
+//! Golden scripts for the metadata state machine.
 //!
 //! A broker is written `1` or `1@rack`, a node `1.2` (broker 1, incarnation 2), an id as a number.
 
@@ -173,7 +173,7 @@ fn broker(text: &str) -> BrokerSpec {
     }
 }
 
-/// `1-2`: a build that supports these feature levels.
+/// Parses `1-2`: a build that supports feature levels 1 to 2.
 fn software(text: &str) -> Software {
     let (min, max) = text.split_once('-').unwrap();
     let level = |text: &str| FeatureLevel(text.parse().unwrap());
@@ -199,7 +199,8 @@ fn a_move(text: &str) -> PartitionMove {
     PartitionMove { group: group(of), replicas }
 }
 
-/// `300/2:t5:i9:r1:1.1,4.1`: by entry 9 of term 5, nodes 1.1 and 4.1 vote; it is about revision 1.
+/// Parses `300/2:t5:i9:r1:1.1,4.1`: as of entry 9 in term 5, the voters are nodes 1.1 and 4.1, and
+/// the leader knew revision 1.
 fn members(text: &str) -> MembersReport {
     let parts: Vec<_> = text.split(':').collect();
     MembersReport {
@@ -230,7 +231,7 @@ fn config(word: &str) -> Option<(String, String)> {
     key.contains('.').then(|| (key.into(), value.into()))
 }
 
-/// `key=value`, or `key` alone to take it away.
+/// Parses `key=value`, or `key` alone to remove the override.
 fn change(word: &str) -> ConfigChange {
     let (key, value) = word.split_once('=').map_or((word, None), |(key, v)| (key, Some(v)));
     ConfigChange { key: key.into(), value: value.map(str::to_owned) }

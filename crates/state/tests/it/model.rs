@@ -1,9 +1,9 @@
-//! A random check of sequencer and machine against a log that refuses, loses and forgets.
+//! A randomized test of the sequencer and the partition state machine against an unreliable log.
 //!
-//! Producers send numbered batches, resend them when an answer is lost, and give up never. The log
-//! refuses single writes, elects new leaders that keep any prefix of what was not committed, and
-//! answers late and out of order. In the end each batch must stand in the log once, in the order in
-//! which its producer sent it, where the answers said.
+//! Producers send numbered batches and retry until they are acknowledged. The log rejects
+//! individual proposals, elects new leaders that keep an arbitrary prefix of the uncommitted
+//! entries, and responds late and out of order. In the end, each batch must be in the log exactly
+//! once, in its producer's order, at the acknowledged offset.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::env;
@@ -18,7 +18,7 @@ use tidelog_types::{
 
 use crate::dice::{Dice, seeds};
 
-/// A batch header with a producer's claim.
+/// The header of a batch from an idempotent producer.
 pub(crate) fn batch_info(
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,
@@ -45,7 +45,7 @@ const BATCHES: usize = 25;
 const WINDOW: usize = 5;
 const STEPS_MAX: usize = 200_000;
 
-/// A batch: producer and number.
+/// Identifies a batch by its producer and its number.
 type Name = (usize, usize);
 
 #[derive(Clone)]
@@ -63,7 +63,7 @@ struct Producer {
 }
 
 impl Producer {
-    /// The batches that it may send now.
+    /// The batches that the producer may send now.
     fn window(&self) -> impl Iterator<Item = usize> {
         let first = (0..BATCHES).find(|n| !self.answered.contains_key(n)).unwrap_or(BATCHES);
         let answered: BTreeSet<_> = self.answered.keys().copied().collect();
@@ -76,17 +76,18 @@ struct World {
     ordinals_checked: bool,
     now: Timestamp,
     producers: Vec<Producer>,
-    /// Sends on their way, from one producer in any order.
+    /// Produce requests in flight. Even those of one producer can arrive in any order.
     sends: Vec<Name>,
     log: Vec<Entry>,
     committed: usize,
-    /// One applies at once, the other lags and goes through snapshots.
+    /// Two replicas. One applies entries immediately, and the other lags and is restored from
+    /// snapshots.
     machines: [Machine; 2],
     term: Term,
     sequencer: Option<Sequencer>,
     open: Vec<Name>,
     tickets: BTreeMap<Ticket, BTreeSet<Name>>,
-    /// Answers of the log on their way to the present sequencer.
+    /// Proposal results that have not reached the current sequencer yet.
     settlements: Vec<(u64, Settlement)>,
     /// Batches to offer again after the restart.
     again: VecDeque<Name>,
@@ -162,7 +163,7 @@ impl World {
         }
     }
 
-    /// A producer sends, or sends again, something out of its window.
+    /// A producer sends or retries a batch from its window.
     fn send(&mut self) {
         let producer = self.dice.below(PRODUCERS);
         let window: Vec<_> = self.producers[producer].window().collect();
@@ -171,7 +172,7 @@ impl World {
         }
     }
 
-    /// Some send arrives, perhaps twice, perhaps never.
+    /// Delivers, duplicates or drops a request in flight.
     fn deliver(&mut self) {
         if self.sends.is_empty() {
             return;
@@ -200,10 +201,11 @@ impl World {
                 self.duplicates += 1;
                 self.answer(name, base_offset);
             }
-            // The producer sends it again in its time.
+            // The producer will retry the batch later.
             Decision::Hold => {}
             Decision::Reject(ErrorCode::OutOfOrderSequence | ErrorCode::UnknownProducerId) => {}
-            // Only a send that the network held back so long that all later ones were answered.
+            // This happens only to a request that was delayed until later batches were
+            // acknowledged.
             Decision::Reject(ErrorCode::DuplicateSequence) => {
                 assert!(self.written(name), "{name:?} is taken for written");
             }
@@ -273,7 +275,7 @@ impl World {
         }
     }
 
-    /// One of the log's answers arrives, in any order.
+    /// Delivers one proposal result, chosen at random.
     fn settle(&mut self) {
         let Some(sequencer) = &mut self.sequencer else { return };
         if self.settlements.is_empty() {
@@ -290,7 +292,7 @@ impl World {
             let names = self.tickets.remove(ticket).expect("a ticket is answered once");
             for name in names {
                 match answer {
-                    // The reply gets lost at times.
+                    // Sometimes the response to the producer is lost.
                     Answer::Appended { base_offset, .. } if !self.dice.one_in(4) => {
                         self.answer(name, *base_offset);
                     }
@@ -317,7 +319,7 @@ impl World {
         }
     }
 
-    /// A leader that has any prefix of what is not committed.
+    /// Elects a leader that has a random prefix of the uncommitted entries.
     fn elect(&mut self) {
         let kept = self.dice.below(self.log.len() - self.committed + 1);
         self.log.truncate(self.committed + kept);
@@ -350,7 +352,7 @@ impl World {
         batch_info(ProducerId(producer as i64), ProducerEpoch(0), base_sequence, count)
     }
 
-    /// Where the committed log holds each batch, by a naive reading of it.
+    /// Finds each batch's position by scanning the committed log.
     fn places(&self) -> Vec<(Name, Offset)> {
         let mut places = Vec::new();
         let (mut term, mut ordinal_next, mut offset) = (Term(0), 0, Offset::ZERO);
@@ -407,7 +409,7 @@ fn every_batch_is_appended_once_and_in_order() {
     }
 }
 
-/// Hazard H13: were the ordinals not checked, this test would show it.
+/// Shows that the model would detect a gap in a producer's sequence if ordinals were not checked.
 #[test]
 fn without_ordinals_the_check_fails() {
     let fails = |seed| catch_unwind(AssertUnwindSafe(|| World::new(seed, false).run())).is_err();

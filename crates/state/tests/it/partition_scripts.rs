@@ -1,8 +1,8 @@
-//! Scripts of a partition: a log, the machine that follows it, and the leader's sequencer.
+//! Golden scripts for a partition: its log, its state machine and the leader's sequencer.
 //!
-//! A batch is written `p7/e0/s3x2`: producer 7, epoch 0, sequences from 3, 2 records; `x2` has no
-//! producer. `apply` commits a sealed entry and applies it, by the rule of ordinals; `settle` tells
-//! the sequencer, as do `refuse` and `lose`.
+//! A batch is written `p7/e0/s3x2`: producer 7, epoch 0, base sequence 3, 2 records. `x2` is a
+//! batch without a producer id. `apply` commits a sealed entry and applies it, as void if its
+//! ordinal is unexpected. `settle`, `refuse` and `lose` report an entry's result to the sequencer.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Plans of where replicas should rather be.
+//! Tests of the planner for partition moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use tidelog_types::{
 
 use crate::dice::{Dice, seeds};
 
-/// A cluster with topics of three replicas, all of which have had a leader.
+/// A cluster whose partitions each have three replicas and have had a leader.
 fn cluster(racks: &[Option<&str>], topics: &[u32], more: &[Option<&str>]) -> Machine {
     let spec = |(n, rack): (usize, &Option<&str>)| BrokerSpec {
         id: BrokerId(n as u32 + 1),
@@ -82,7 +82,7 @@ fn plan(
     after
 }
 
-/// How many partitions another plan would move.
+/// The number of partitions that a further rebalance would move.
 fn next_moves(machine: &Machine, bytes: &BTreeMap<GroupId, u64>) -> usize {
     let takers = all(machine);
     rebalance(machine, Grounds { takers: &takers, bytes, moves_max: 1_000 }).moves.len()
@@ -110,7 +110,7 @@ fn new_brokers_get_their_share_and_little_moves() {
     assert!(spread(&held) <= 1, "{held:?}");
     let led = counts(&after, |replicas| vec![replicas[0]]);
     assert!(spread(&led) <= 1, "{led:?}");
-    // Only what the new ones get has moved.
+    // The only moves are those to the new brokers.
     let moved = after.live_partitions().zip(before.live_partitions()).map(|(new, old)| {
         new.1.replicas.iter().filter(|id| !old.1.replicas.contains(id)).count() as u64
     });
@@ -190,10 +190,10 @@ fn emptied_brokers_keep_nothing_and_the_others_share_it() {
     let after = plan(&machine, &bytes, |machine, _| evacuate(machine, &from, grounds));
     let held = counts(&after, <[_]>::to_vec);
     assert_eq!(held, [0, 0, 21, 21, 21]);
-    // A few at a time.
+    // `moves_max` limits the size of the plan.
     let few = evacuate(&machine, &from, Grounds { moves_max: 4, ..grounds });
     assert_eq!(few.moves.len(), 4);
-    // Nobody is there to take them.
+    // No broker can take the replicas.
     let takers = BTreeSet::from([BrokerId(3)]);
     assert_eq!(evacuate(&machine, &from, Grounds { takers: &takers, ..grounds }).moves, []);
 }
@@ -212,7 +212,7 @@ fn a_topic_gets_more_replicas_where_there_are_brokers_for_them() {
         assert!(one.replicas[3].0 > 3, "those that hold nothing: {one:?}");
     }
     assert_eq!(widen(&machine, topic, 3, grounds).moves, []);
-    // Not some of them, and none beside one that is to go.
+    // A partition is skipped if it cannot reach the full count, or has a replica that must move.
     assert_eq!(widen(&machine, topic, 6, grounds).moves, []);
     let takers = ids(&[2, 3, 4, 5]);
     let moves = widen(&machine, topic, 4, Grounds { takers: &takers, ..grounds }).moves;
@@ -233,13 +233,13 @@ fn it_is_foretold_where_replicas_of_a_dead_broker_go_and_why_they_cannot() {
     assert_eq!(told.onto.values().sum::<u32>(), 6, "{told:?}");
     assert!(told.onto.keys().all(|id| live.contains(id)), "{told:?}");
 
-    // Every other broker has one already.
+    // Every other broker already has a replica of each partition.
     let three = cluster(&[None; 3], &[5], &[]);
     let told = outlook(&three, &ids(&[3]), &ids(&[1, 2]), &ids(&[1, 2]));
     let expected = Outlook { replicas: 5, without_place: 5, ..Outlook::default() };
     assert_eq!(told[&BrokerId(3)], expected);
 
-    // There would be a place, but nobody who decides on the move.
+    // A broker could take the replicas, but the partitions have no quorum to move them.
     let five = cluster(&[None; 3], &[5], &[None, None]);
     let told = outlook(&five, &ids(&[2, 3]), &ids(&[1, 4, 5]), &ids(&[1, 4, 5]));
     let expected = Outlook { replicas: 5, without_quorum: 5, ..Outlook::default() };
@@ -261,7 +261,7 @@ fn what_is_foretold_is_what_is_done() {
     let expected: BTreeMap<_, _> = live.iter().map(|id| (*id, grown(id))).collect();
     let expected = expected.into_iter().filter(|(_, more)| *more > 0).collect();
     assert_eq!(told[&BrokerId(2)].onto, expected);
-    // Its replicas are to go, and have not gone.
+    // The broker's replicas have a new target but have not moved yet.
     let told = &outlook(&after, &from, &live, &live)[&BrokerId(2)];
     assert_eq!(told.moving, counts(&before, <[_]>::to_vec)[1] as u32);
     assert_eq!(told.replicas, 0);
