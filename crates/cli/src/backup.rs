@@ -1,13 +1,13 @@
-//! `tidelog topic export` and `tidelog topic import`: a topic as a file, and back.
+//! `tidelog topic export` and `tidelog topic import`: back up a topic to a file and restore it.
 //!
-//! ```text
-//! format  the lines        writer, reader  of a file, with their checksums
-//! contents        a whole file, checked     stored  the records of a topic in a cluster
-//! sums    what a partition comes to, in either
-//! export  a topic into a file (target)      import  a file into a new topic (source, place, filling, groups)
-//! ```
-//! A file counts only whole: it gets its name when it is complete, synced and read back once, and is
-//! read to its end before an import writes anything.
+//! - `format` defines the file, and `writer` and `reader` produce and verify it.
+//! - `export` copies a topic into a file, which `target` creates.
+//! - `import` verifies the file (`source`, `contents`), creates the topic (`destination`), produces
+//!   the records (`restore`) and commits the consumer groups' offsets (`groups`).
+//! - `sums` computes per-partition checksums, both for a file and for a topic (`stored`).
+//!
+//! A partial backup is never used. An export gives the file its final name only after syncing it
+//! and reading it back, and an import verifies the whole file before it writes anything.
 
 mod args;
 mod contents;
@@ -37,11 +37,11 @@ use reader::{Item, Reader};
 use tidelog_types::Offset;
 use writer::Writer;
 
-/// Reads a backup from memory and writes it again: the same records, groups and facts, with blocks where
-/// the writer has them. To see that nothing gets lost between the two.
+/// Parses a backup and serializes it again. Tests use this to check that a round trip loses no
+/// records, offsets or metadata. Block boundaries may differ from the input.
 ///
 /// # Errors
-/// When it is damaged.
+/// Fails if the backup is corrupt.
 pub fn rewritten(input: &[u8]) -> Result<Vec<u8>, Damage> {
     let mut reader = Reader::open(input)?;
     let mut writer = Writer::begin(Vec::new(), reader.head())?;

@@ -1,11 +1,11 @@
-//! `tidelog bench`: how fast a cluster is, through the client that everybody uses.
+//! `tidelog bench`: benchmarks that use the standard client.
 //!
-//! `produce`, `consume` and `e2e` load the cluster that the command line names; `failover`,
-//! `partitions` and `pressure` start one of their own, and `disk` needs none. What they share stands in rooms of its
-//! own: `options`, `topic`, `payload`, `source`, `latency`, `measured`, `watched`.
+//! `produce`, `consume` and `e2e` run against the cluster given on the command line. `failover`,
+//! `partitions` and `pressure` start their own local cluster, and `disk` needs none. The other
+//! modules hold shared code.
 //!
-//! Names in JSON mean the same everywhere: `records_per_s`, `mb_per_s` (values alone, 10^6 bytes),
-//! `p50_ms`, `p99_ms`, `p999_ms`, `max_ms`.
+//! All benchmarks use the same JSON keys: `records_per_s`, `mb_per_s` (record values only, in 10^6
+//! bytes), `p50_ms`, `p99_ms`, `p999_ms` and `max_ms`.
 
 mod consume;
 mod disk;
@@ -39,26 +39,27 @@ use crate::runtime::block_on;
 /// Commands of `tidelog bench`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
-    /// Measure acked records per second, and how long acks take
+    /// Measure produce throughput and ack latency
     Produce(produce::ProduceArgs),
-    /// Measure records read per second, and how long each wait for the next batch takes
+    /// Measure consume throughput and the wait for each batch
     Consume(consume::ConsumeArgs),
-    /// Measure how long records take from when they are due until a reader has them
+    /// Measure end-to-end latency from producer to consumer
     E2e(e2e::EndToEndArgs),
-    /// Measure how long a partition pauses when its leader is lost, with a cluster of its own
+    /// Measure how long a partition is unavailable after its leader fails (starts a local cluster)
     Failover(failover::FailoverArgs),
-    /// Measure what many idle partitions cost, with a cluster of its own
+    /// Measure the resource usage of many idle partitions (starts a local cluster)
     Partitions(partitions::PartitionsArgs),
-    /// Measure what slow readers, cold reads and a hot partition do to a quiet load, with a cluster of its own
+    /// Measure how slow consumers, cold reads and a hot partition affect produce latency (starts a
+    /// local cluster)
     Pressure(pressure::PressureArgs),
-    /// Measure how fast the disk takes bytes that are to be safe, without a broker
+    /// Measure the disk's write throughput with fdatasync, without a broker
     Disk(disk::DiskArgs),
-    /// Write for `bench disk`
+    /// Run a writer process for `bench disk`
     #[command(hide = true)]
     DiskWriter(disk::WriterArgs),
 }
 
-/// Runs a measurement.
+/// Runs a benchmark.
 pub(crate) fn run(globals: &Globals, command: BenchCommand) -> Result<ExitCode, Failure> {
     match command {
         BenchCommand::Produce(args) => block_on(produce::run(globals, args)),

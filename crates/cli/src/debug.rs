@@ -1,4 +1,4 @@
-//! `tidelog debug`: what somebody needs who looks for a fault.
+//! `tidelog debug`: collects diagnostics for a bug report.
 
 mod archive;
 mod bundle;
@@ -13,10 +13,10 @@ use crate::Failure;
 use crate::args::Globals;
 use crate::runtime::block_on;
 
-/// Gather what somebody needs who looks for a fault.
+/// Collect diagnostics for a bug report.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DebugCommand {
-    /// Write everything about the cluster but its records into one .tar.gz, to send to who helps
+    /// Write cluster state, configuration and metrics to a .tar.gz file. No record data is included
     Bundle(bundle::BundleArgs),
 }
 

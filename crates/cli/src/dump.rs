@@ -14,14 +14,14 @@ pub(crate) use votes::views as votes;
 use crate::args::Globals;
 use crate::{Exit, Failure};
 
-/// Read files of a data directory, without a broker.
+/// Inspect the files in a data directory without a running broker.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DumpCommand {
-    /// Print the entries of a segment file (….log) and check every byte
+    /// Print the entries of a segment file (*.log) and verify their checksums
     Segment(SegmentArgs),
-    /// Print the votes and marks of a node (votes.log)
+    /// Print a broker's stored Raft votes and commit indexes (votes.log)
     Votes {
-        /// The file
+        /// Path of the votes.log file
         file: PathBuf,
     },
 }
@@ -29,9 +29,9 @@ pub(crate) enum DumpCommand {
 /// Arguments of `dump segment`.
 #[derive(Args, Debug)]
 pub(crate) struct SegmentArgs {
-    /// The file
+    /// Path of the segment file
     file: PathBuf,
-    /// Print only whether the file is whole
+    /// Only verify the file, without printing its entries
     #[arg(long)]
     verify: bool,
 }
@@ -45,7 +45,7 @@ pub(crate) fn run(globals: &Globals, command: DumpCommand) -> Result<ExitCode, F
 }
 
 fn not_opened(error: &OpenError) -> Failure {
-    let failure = Failure::because("the file cannot be dumped", error);
+    let failure = Failure::because("cannot dump the file", error);
     match error {
         OpenError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound => {
             failure.exit(Exit::Usage)

@@ -1,4 +1,4 @@
-//! The file in which a producer writes its acks down, one line each, as they arrive.
+//! The ack file, in which a producer records each ack on one line as it arrives.
 //!
 //! ```text
 //! tidelog-acks 1 producer 2 seed 77
@@ -7,7 +7,7 @@
 //! sent <records>
 //! ```
 //!
-//! Text, because an audit is believed more readily when its input can be read with `less`.
+//! The format is text so that a user can inspect the input of an audit with ordinary tools.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
@@ -24,7 +24,7 @@ pub struct AckWriter {
 }
 
 impl AckWriter {
-    /// Creates `<dir>/acks-<producer>.txt`. `seed` is what the run's records were made from.
+    /// Creates `<dir>/acks-<producer>.txt`. `seed` is the seed used to generate the run's records.
     pub fn create(dir: &Path, producer: u32, seed: u64) -> io::Result<Self> {
         let file = File::create_new(path(dir, producer))?;
         let mut file = BufWriter::with_capacity(64 * 1024, file);
@@ -32,7 +32,7 @@ impl AckWriter {
         Ok(Self { file })
     }
 
-    /// Appends one ack. The producer in its id is the one the file was created for.
+    /// Appends one ack. The ack must belong to the producer that this file was created for.
     pub fn append(&mut self, ack: &Ack) -> io::Result<()> {
         writeln!(
             self.file,
@@ -48,21 +48,21 @@ impl AckWriter {
     }
 }
 
-/// What one ack file says.
+/// The parsed contents of an ack file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AckFile {
-    /// What the run's records were made from.
+    /// The seed used to generate the run's records.
     pub seed: u64,
     /// How many records the producer sent.
     pub sent: u64,
-    /// The acks it got.
+    /// The acks that the producer received.
     pub acks: Vec<Ack>,
 }
 
 /// Reads `<dir>/acks-<producer>.txt`.
 ///
-/// Fails with [`io::ErrorKind::InvalidData`] naming the line when one is malformed, and when the
-/// closing line is missing: an unfinished file would hide losses.
+/// Fails with [`io::ErrorKind::InvalidData`] if a line is malformed or the final `sent` line is
+/// missing. Accepting a truncated file could hide lost records.
 pub fn read(dir: &Path, producer: u32) -> io::Result<AckFile> {
     let path = path(dir, producer);
     let mut lines = BufReader::new(File::open(&path)?).lines();
@@ -77,7 +77,7 @@ pub fn read(dir: &Path, producer: u32) -> io::Result<AckFile> {
         }
         acks.push(parse_ack(&line, producer).ok_or_else(|| malformed(&path, number))?);
     }
-    let message = format!("{} has no closing line", path.display());
+    let message = format!("{} is incomplete: the final `sent` line is missing", path.display());
     Err(io::Error::new(io::ErrorKind::InvalidData, message))
 }
 
@@ -137,7 +137,7 @@ mod tests {
         let mut writer = AckWriter::create(dir.path(), 0, 1).unwrap();
         writer.append(&ack(1)).unwrap();
         drop(writer);
-        assert!(read(dir.path(), 0).unwrap_err().to_string().contains("no closing line"));
+        assert!(read(dir.path(), 0).unwrap_err().to_string().contains("is incomplete"));
 
         let header = "tidelog-acks 1 producer 1 seed 9\n";
         for bad in ["1 2 3 ff 4", "1 2 3 ff 4 5 6", "x 2 3 ff 4 5", "", "sent many"] {

@@ -1,33 +1,34 @@
-//! Everything one run wrote down about itself.
+//! The history of one run, which is the input to an audit.
 
 use super::{Ack, Read, Verdict, rules};
 
-/// What was sent, acked and read in one run.
+/// The records that were sent, acked and read in one run.
 ///
 /// Invariants:
-/// - producers are numbered from zero and so are their sequences, without a hole;
-/// - `reads` is one complete read of every partition from its first offset, made after the last ack,
-///   each partition's records in the order in which they were read;
-/// - each list in `sightings` is what one reader of one partition saw during the run, in its order.
+/// - producer ids and sequence numbers start at zero and have no gaps;
+/// - `reads` is one complete read of every partition from its first offset, made after the last
+///   ack, with each partition's records in the order they were read;
+/// - each list in `sightings` holds the records that one reader saw in one partition during the
+///   run, in the order it saw them.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     /// How many records each producer sent: producer `p` sent the sequences `0..sent[p]`.
     pub sent: Vec<u64>,
-    /// Every ack.
+    /// The acks of all producers.
     pub acks: Vec<Ack>,
-    /// The complete read.
+    /// The records returned by the final, complete read.
     pub reads: Vec<Read>,
-    /// What other readers saw before.
+    /// The records that other readers saw during the run, one list per reader and partition.
     pub sightings: Vec<Vec<Read>>,
 }
 
 impl Ledger {
-    /// Compares what was promised with what is there.
+    /// Checks the acks and the earlier reads against the final read.
     ///
-    /// `expected` gives the fingerprint that a record of the run has, for records that were stored
-    /// without an ack to compare with.
+    /// `expected` returns the fingerprint that a record should have. It is used for records that
+    /// were stored but never acked.
     ///
-    /// Sorts the lists in place and needs about 24 bytes a record beside them.
+    /// Sorts the lists in place and allocates about 24 more bytes per record.
     pub fn check(&mut self, expected: impl Fn(super::RecordId) -> u64) -> Verdict {
         let mut verdict = Verdict {
             sent: self.sent.iter().sum(),
@@ -35,7 +36,7 @@ impl Ledger {
             read: self.reads.len() as u64,
             ..Verdict::default()
         };
-        // Density is about the order of reading, so it comes before anything is sorted.
+        // The gap check depends on the order of reading, so it must run before sorting.
         rules::density(&self.reads, &mut verdict);
         for seen in &self.sightings {
             rules::continuity(seen, &mut verdict);

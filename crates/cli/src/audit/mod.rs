@@ -1,19 +1,19 @@
-//! Checks, from the client's side, that a cluster kept its promises to one run of producers.
+//! A client-side checker for the cluster's durability and ordering guarantees.
 //!
-//! A run writes a [`Ledger`]: how many records each producer sent, every ack it got, what a complete
-//! read found afterwards, and what other readers saw on the way. [`Ledger::check`] compares them and
-//! gives a [`Verdict`]. Everything here is pure but [`file`], and knows records only by
-//! [`RecordId`] and fingerprint: that is why it stays small enough to be trusted, and testable by
-//! planting one fault at a time.
+//! A run fills a [`Ledger`] with the number of records each producer sent, the acks it received,
+//! the result of a final complete read, and the records that other readers saw during the run.
+//! [`Ledger::check`] compares them and returns a [`Verdict`]. Only [`file`] does I/O, and records
+//! are reduced to a [`RecordId`] and a fingerprint. This keeps the checker small enough to review,
+//! and lets its tests inject one fault at a time.
 //!
-//! What is checked (numbers as in the promises table of the README):
+//! The checks, numbered like the documented guarantees:
 //! - P1: every acked record is read back;
-//! - P2: at the acked offset, with the acked content, for every reader;
-//! - P3: offsets are dense, and a send completed before another began has the smaller offset;
-//! - P4: a producer's records in one partition, hence of one key, keep their order, and a key keeps
-//!   its partition;
-//! - P5, P6: whatever a reader saw on the way is still there, and it saw no hole and no repeat;
-//! - P7: nothing is read twice. A record sent but not acked may be there once or not at all.
+//! - P2: every reader sees it at the acked offset, with the acked content;
+//! - P3: offsets have no gaps, and a send that completed before another began has the lower offset;
+//! - P4: a producer's records stay in order within a partition, and a key stays in one partition;
+//! - P5, P6: records that a reader saw during the run are still there, and the reader saw no gaps
+//!   or repeats;
+//! - P7: no record is stored twice. A record that was sent but not acked appears at most once.
 
 pub mod file;
 mod ledger;

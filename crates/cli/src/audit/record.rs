@@ -1,13 +1,13 @@
-//! The facts an audit compares: acks and read records, reduced to numbers.
+//! Acks and read records, reduced to the ids and hashes that an audit compares.
 
 use tidelog_types::{Offset, PartitionId};
 
-/// Which record of a run this is. The payload carries it, so that a reader can tell.
+/// Identifies a record within a run. It is stored in the payload so that readers can recover it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordId {
-    /// The producer, from zero.
+    /// The producer's number, starting at zero.
     pub producer: u32,
-    /// The place in that producer's order of sending, from zero and dense.
+    /// The record's position in the producer's send order, starting at zero without gaps.
     pub sequence: u64,
 }
 
@@ -16,37 +16,38 @@ pub struct RecordId {
 /// Times are microseconds on one monotonic clock that all producers of a run share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
-    /// The record.
+    /// The id of the acked record.
     pub id: RecordId,
-    /// The partition that took it.
+    /// The partition that the record was written to.
     pub partition: PartitionId,
-    /// Its offset there, as acknowledged.
+    /// The offset in the ack.
     pub offset: Offset,
-    /// The [`fingerprint`] of what was sent.
+    /// The [`fingerprint`] of the record as sent.
     pub hash: u64,
-    /// Taken before the record was given to the producer.
+    /// The time just before the record was passed to the producer.
     pub invoked_us: u64,
-    /// Taken after the ack arrived.
+    /// The time just after the ack arrived.
     pub completed_us: u64,
 }
 
-/// One record as a reader got it.
+/// A record as a reader received it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Read {
-    /// The partition read.
+    /// The partition that the record was read from.
     pub partition: PartitionId,
-    /// The offset it was read at.
+    /// The record's offset.
     pub offset: Offset,
-    /// The record it says it is; `None` when the payload is not one of the run.
+    /// The id in the payload, or `None` if the record does not belong to this run.
     pub id: Option<RecordId>,
-    /// The [`fingerprint`] of its key alone.
+    /// The [`fingerprint`] of the key.
     pub key: u64,
-    /// The [`fingerprint`] of what was read.
+    /// The [`fingerprint`] of the record as read.
     pub hash: u64,
 }
 
-/// A 64-bit FNV-1a hash over `parts`, each closed by its length so that bytes cannot move between
-/// parts unseen. Equal in every process and build, for acks are compared across processes.
+/// Computes a 64-bit FNV-1a hash over `parts`. Each part is followed by its length, so moving bytes
+/// between parts changes the hash. The result is the same in every process and build, because acks
+/// are compared across processes.
 #[must_use]
 pub fn fingerprint(parts: &[&[u8]]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
@@ -58,7 +59,7 @@ pub fn fingerprint(parts: &[&[u8]]) -> u64 {
     hash
 }
 
-/// The finalizer of splitmix64 (Steele, Lea, Flood 2014): every bit of `x` moves every bit.
+/// The splitmix64 finalizer (Steele, Lea, Flood 2014). Every input bit affects every output bit.
 #[must_use]
 pub const fn mix(x: u64) -> u64 {
     let x = x.wrapping_add(0x9e37_79b9_7f4a_7c15);

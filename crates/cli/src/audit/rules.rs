@@ -1,4 +1,4 @@
-//! The rules of an audit, one function each, all linear or sort-and-scan.
+//! The audit's checks, one function each. Each is a linear scan or a sort followed by a scan.
 
 use std::collections::HashMap;
 
@@ -6,10 +6,10 @@ use tidelog_types::{Offset, PartitionId};
 
 use super::{Ack, Fault, Read, RecordId, Verdict};
 
-/// Where a record of the run was read.
+/// The partition and offset at which a record was read.
 pub(super) type Place = (RecordId, PartitionId, Offset);
 
-/// Every recognised record's place, sorted by record.
+/// Returns the location of every record that belongs to the run, sorted by record id.
 pub(super) fn places(reads: &[Read]) -> Vec<Place> {
     let mut places: Vec<Place> =
         reads.iter().filter_map(|r| r.id.map(|id| (id, r.partition, r.offset))).collect();
@@ -17,7 +17,7 @@ pub(super) fn places(reads: &[Read]) -> Vec<Place> {
     places
 }
 
-/// P3, P6: the complete read of each partition starts at 0 and meets every offset once, in order.
+/// P3, P6: the final read of each partition starts at 0 and returns every offset once, in order.
 pub(super) fn density(reads: &[Read], verdict: &mut Verdict) {
     let mut next: HashMap<PartitionId, Offset> = HashMap::new();
     for read in reads {
@@ -26,7 +26,7 @@ pub(super) fn density(reads: &[Read], verdict: &mut Verdict) {
     }
 }
 
-/// P6: one reader of one partition may start anywhere, and from there meets every offset once.
+/// P6: a reader may start at any offset, but must then see every later offset once, in order.
 pub(super) fn continuity(seen: &[Read], verdict: &mut Verdict) {
     let Some(first) = seen.first() else { return };
     let mut next = first.offset;
@@ -38,7 +38,7 @@ pub(super) fn continuity(seen: &[Read], verdict: &mut Verdict) {
 fn follow(next: &mut Offset, read: &Read, verdict: &mut Verdict) {
     let (expected, found) = (*next, read.offset);
     if found != expected {
-        // A hole counts each missing offset, a step back counts once.
+        // A gap counts as one fault per missing offset. Moving backwards counts as one fault.
         let missing = found.0.saturating_sub(expected.0).max(1);
         verdict.blame(Fault::Gap, missing, || {
             format!("partition {}: read offset {found}, expected {expected}", read.partition)
@@ -59,26 +59,26 @@ pub(super) fn uniqueness(places: &[Place], verdict: &mut Verdict) {
     }
 }
 
-/// P1, P2: every acked record is where its ack says, as it was sent.
+/// P1, P2: every acked record is stored unchanged at the acked partition and offset.
 pub(super) fn durability(acks: &[Ack], reads: &[Read], places: &[Place], verdict: &mut Verdict) {
     for ack in acks {
         let at = || format!("{} acked at {}@{}", name(ack.id), ack.partition, ack.offset);
         match at_offset(reads, ack.partition, ack.offset) {
             Some(read) if read.id == Some(ack.id) && read.hash == ack.hash => {}
             Some(read) if read.id == Some(ack.id) => {
-                verdict.blame(Fault::Changed, 1, || format!("{} has other bytes now", at()));
+                verdict.blame(Fault::Changed, 1, || format!("{} now has different content", at()));
             }
             _ => match place_of(places, ack.id) {
                 Some((partition, offset)) => verdict.blame(Fault::Changed, 1, || {
-                    format!("{} is at {partition}@{offset} now", at())
+                    format!("{} is now at {partition}@{offset}", at())
                 }),
-                None => verdict.blame(Fault::Lost, 1, || format!("{} is gone", at())),
+                None => verdict.blame(Fault::Lost, 1, || format!("{} is missing", at())),
             },
         }
     }
 }
 
-/// Nothing is read or acked that nobody sent, and what nobody acked is still as it was sent.
+/// Every record that was read or acked was also sent, and unacked records are stored unchanged.
 pub(super) fn origin(
     sent: &[u64],
     acks: &[Ack],
@@ -89,31 +89,33 @@ pub(super) fn origin(
     let was_sent =
         |id: RecordId| sent.get(id.producer as usize).is_some_and(|count| id.sequence < *count);
     for ack in acks.iter().filter(|ack| !was_sent(ack.id)) {
-        verdict.blame(Fault::Invented, 1, || format!("{} was acked, never sent", name(ack.id)));
+        verdict.blame(Fault::Invented, 1, || format!("{} was acked but never sent", name(ack.id)));
     }
     for read in reads {
         let (partition, offset) = (read.partition, read.offset);
         let Some(id) = read.id.filter(|id| was_sent(*id)) else {
             verdict.blame(Fault::Invented, 1, || {
-                format!("{partition}@{offset} holds a record that nobody sent")
+                format!("{partition}@{offset} holds a record that was never sent")
             });
             continue;
         };
-        // An acked record was compared with its ack already.
+        // `durability` has already compared acked records with their acks.
         if ack_at(acks, partition, offset).is_some() {
             continue;
         }
         verdict.unacked_stored += 1;
         if read.hash != expected(id) {
             verdict.blame(Fault::Changed, 1, || {
-                format!("{} at {partition}@{offset} has other bytes than were sent", name(id))
+                format!(
+                    "{} at {partition}@{offset} differs from the record that was sent",
+                    name(id)
+                )
             });
         }
     }
 }
 
-/// P4: the records of one producer stand in each partition in the order of sending, and a key stays
-/// in its partition.
+/// P4: each partition holds a producer's records in send order, and a key stays in one partition.
 pub(super) fn producer_order(reads: &[Read], verdict: &mut Verdict) {
     let mut newest: HashMap<(u32, PartitionId), u64> = HashMap::new();
     let mut homes: HashMap<u64, PartitionId> = HashMap::new();
@@ -123,23 +125,27 @@ pub(super) fn producer_order(reads: &[Read], verdict: &mut Verdict) {
         if id.sequence < *newest {
             let (newest, partition, offset) = (*newest, read.partition, read.offset);
             verdict.blame(Fault::OutOfOrder, 1, || {
-                format!("{} at {partition}@{offset} stands behind sequence {newest}", name(id))
+                format!("{} at {partition}@{offset} is stored after sequence {newest}", name(id))
             });
         }
         *newest = id.sequence.max(*newest);
         let home = *homes.entry(read.key).or_insert(read.partition);
         if home != read.partition {
             verdict.blame(Fault::OutOfOrder, 1, || {
-                format!("{} is in partition {}, its key in {home}", name(id), read.partition)
+                format!(
+                    "{} is in partition {}, but its key was first seen in partition {home}",
+                    name(id),
+                    read.partition
+                )
             });
         }
     }
 }
 
-/// P3: of two sends to a partition, the one completed before the other was invoked comes first.
+/// P3: if one send to a partition completed before another began, it has the lower offset.
 ///
-/// `acks` is sorted by partition and offset. A later offset must not have completed before the
-/// latest invocation among the earlier ones, so one maximum per partition is enough.
+/// `acks` is sorted by partition and offset. No send may have completed before a send with a lower
+/// offset began, so it is enough to track the latest start time in each partition.
 pub(super) fn time_order(acks: &[Ack], verdict: &mut Verdict) {
     let mut latest: Option<Ack> = None;
     for ack in acks {
@@ -149,7 +155,8 @@ pub(super) fn time_order(acks: &[Ack], verdict: &mut Verdict) {
         {
             verdict.blame(Fault::OutOfOrder, 1, || {
                 format!(
-                    "{} was acked before {} was sent, and has offset {} behind {} in partition {}",
+                    "{} was acked before {} was sent, but its offset {} is after {} in partition \
+                     {}",
                     name(ack.id),
                     name(before.id),
                     ack.offset,
@@ -164,20 +171,20 @@ pub(super) fn time_order(acks: &[Ack], verdict: &mut Verdict) {
     }
 }
 
-/// P2, P5: what a reader saw during the run is what the complete read found.
+/// P2, P5: the records that a reader saw during the run match the final read.
 pub(super) fn permanence(seen: &[Read], reads: &[Read], verdict: &mut Verdict) {
     for sighting in seen {
         let (partition, offset) = (sighting.partition, sighting.offset);
         let now = at_offset(reads, partition, offset);
         if now.is_none_or(|now| (now.id, now.hash) != (sighting.id, sighting.hash)) {
             verdict.blame(Fault::Retracted, 1, || {
-                let was = sighting.id.map_or_else(|| "a foreign record".to_owned(), name);
+                let was = sighting.id.map_or_else(|| "an unknown record".to_owned(), name);
                 let is = match now.map(|now| now.id) {
                     None => "nothing".to_owned(),
-                    Some(None) => "a foreign record".to_owned(),
+                    Some(None) => "an unknown record".to_owned(),
                     Some(Some(id)) => name(id),
                 };
-                format!("a reader saw {was} at {partition}@{offset}, where now is {is}")
+                format!("a reader saw {was} at {partition}@{offset}, but the final read found {is}")
             });
         }
     }

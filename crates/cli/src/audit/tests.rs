@@ -1,4 +1,4 @@
-//! The checker can fail: each fault, planted alone in a good run, is found and counted.
+//! Injects one fault at a time into a correct run, and checks that the audit counts it.
 
 use tidelog_types::{Offset, PartitionId};
 
@@ -11,13 +11,13 @@ fn id(producer: u32, sequence: u64) -> RecordId {
     RecordId { producer, sequence }
 }
 
-/// What a record of these runs hashes to.
+/// The fingerprint of a test record.
 fn content(id: RecordId) -> u64 {
     fingerprint(&[&id.producer.to_le_bytes(), &id.sequence.to_le_bytes()])
 }
 
-/// A run without a fault: `records` sends of each producer, interleaved over the partitions, the
-/// last send of each producer stored but not acked.
+/// Builds a correct run in which each producer sends `records` records across the partitions. Each
+/// producer's last record is stored but not acked.
 fn good_run(records: u64) -> Ledger {
     let mut ledger = Ledger { sent: vec![records; PRODUCERS as usize], ..Ledger::default() };
     let mut ends = [0; PARTITIONS as usize];
@@ -50,7 +50,7 @@ fn check(plant: impl FnOnce(&mut Ledger)) -> Verdict {
     ledger.check(content)
 }
 
-/// A verdict with the counts of `found`, for comparing one count at a time.
+/// The verdict of a correct run, used as the baseline for comparisons.
 fn clean() -> Verdict {
     check(|_| {})
 }
@@ -109,7 +109,7 @@ fn one_duplicate_is_found() {
         again.offset = Offset(ledger.reads.iter().filter(|r| r.partition.0 == 2).count() as u64);
         ledger.reads.push(again);
     });
-    // A copy appended later also stands behind records that were sent after it, and no ack names it.
+    // The appended copy is also out of order, and has no ack.
     let expected = Verdict { read: 401, duplicated: 1, out_of_order: 1, ..clean() };
     only(&found, Verdict { unacked_stored: 5, ..expected });
 }
@@ -142,7 +142,7 @@ fn one_swap_is_found() {
         }
         ledger.reads.swap(first, second);
         ledger.sightings.clear();
-        // The acks agree with the swapped log, so that only the order can give it away.
+        // Make the acks match the swapped log, so that only the ordering check can detect the swap.
         for ack in &mut ledger.acks {
             match (ack.partition.0, ack.offset.0) {
                 (0, 60) => ack.offset = Offset(64),

@@ -1,62 +1,62 @@
-//! What an audit found.
+//! The result of an audit.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// How many faults a verdict describes in words; the rest is only counted.
+/// The maximum number of faults that a verdict describes. Further faults are only counted.
 pub const EXAMPLES_MAX: usize = 20;
 
-/// The kinds of broken promise.
+/// The ways in which a guarantee can be violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
-    /// Acked, and not in the log any more.
+    /// An acked record is missing from the log.
     Lost,
-    /// In the log more than once.
+    /// A record is in the log more than once.
     Duplicated,
-    /// Behind a record that was sent after it.
+    /// A record is stored after one that was sent later.
     OutOfOrder,
-    /// Not what was sent, or not at the offset that was acked.
+    /// A record's content differs from what was sent, or its offset differs from the ack.
     Changed,
-    /// An offset that no record has, or that a reader met twice.
+    /// A reader skipped an offset or saw it twice.
     Gap,
-    /// In the log, and never sent.
+    /// The log holds a record that was never sent.
     Invented,
-    /// Shown to a reader, and not there later.
+    /// A reader saw a record that later disappeared or changed.
     Retracted,
 }
 
-/// The outcome of an audit: counts of records, counts of faults, and the first faults in words.
+/// The result of an audit: record counts, fault counts, and descriptions of the first faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// Records given to producers.
+    /// Records passed to the producers.
     pub sent: u64,
     /// Records acknowledged.
     pub acked: u64,
     /// Records read back.
     pub read: u64,
-    /// Records read back that no ack names: allowed, each at most once.
+    /// Records that were read back but never acked. This is allowed if each appears only once.
     pub unacked_stored: u64,
     /// Acked records that were not read back.
     pub lost: u64,
-    /// Records beyond the first of each id.
+    /// Extra copies of records.
     pub duplicated: u64,
-    /// Records behind one that was sent after them.
+    /// Records stored after a record that was sent later.
     pub out_of_order: u64,
-    /// Records whose content or offset is not the acked one.
+    /// Records whose content or offset differs from the ack.
     pub changed: u64,
-    /// Offsets skipped or met twice in one read.
+    /// Offsets that a reader skipped or saw twice.
     pub gaps: u64,
-    /// Records that nobody sent.
+    /// Records that were read or acked but never sent.
     pub invented: u64,
-    /// Records that a reader saw and that are gone or different.
+    /// Records that a reader saw and that later disappeared or changed.
     pub retracted: u64,
-    /// The first faults, one sentence each, at most [`EXAMPLES_MAX`].
+    /// Descriptions of the first [`EXAMPLES_MAX`] faults.
     pub examples: Vec<String>,
 }
 
 impl Verdict {
-    /// Whether every promise was kept.
+    /// Whether the audit passed, with no faults.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.faults() == 0

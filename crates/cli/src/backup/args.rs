@@ -1,4 +1,4 @@
-//! The words of `tidelog topic export` and `tidelog topic import`.
+//! The arguments of `tidelog topic export` and `tidelog topic import`.
 
 use std::path::PathBuf;
 
@@ -9,49 +9,52 @@ use crate::produce::Codec;
 
 /// Arguments of `topic export`.
 #[derive(Args, Debug)]
-#[command(after_help = "\
-Reads each partition up to where it ended when the export began. The file holds the records with their \
-offsets and times, the topic's configs and number of partitions, and checksums over all of it; it gets \
-its name only when it is whole. Import it with `tidelog topic import`.")]
+#[command(
+    after_help = "Exports each partition up to the end offset it had when the export began. The file holds \
+     the records with their offsets and timestamps, the topic's configs and partition count, and \
+     checksums. It appears under its final name only when complete. Restore it with `tidelog \
+     topic import`."
+)]
 pub(crate) struct ExportArgs {
-    /// Names of topics
+    /// Topics to export
     #[arg(required = true, value_name = "TOPIC")]
     pub(super) topics: Vec<TopicName>,
-    /// File to write; a directory, which gets TOPIC.backup.jsonl, if there is one of that name, if it
-    /// ends with a slash, or for several topics; - for stdout
+    /// File to write, or - for stdout. If the path is a directory, ends with a slash, or several
+    /// topics are given, each topic is written to TOPIC.backup.jsonl in that directory
     #[arg(long, value_name = "DIR|FILE")]
     pub(super) to: PathBuf,
-    /// Also how far groups are in the topics
+    /// Include the committed offsets of consumer groups
     #[arg(long)]
     pub(super) groups: bool,
 }
 
 /// Arguments of `topic import`.
 #[derive(Args, Debug)]
-#[command(after_help = "\
-The whole file is checked before anything is written, and everything is read back and compared at the \
-end. Offsets begin at 0 in the new topic; what groups have committed is moved along. Until the end \
-nothing is deleted by retention or compaction; then the topic gets its own configs.")]
+#[command(
+    after_help = "The whole file is verified before anything is written, and the topic is read back and \
+     compared with it at the end. Offsets in the new topic start at 0, and committed offsets are \
+     translated to match. Retention and compaction are disabled until the import completes."
+)]
 pub(crate) struct ImportArgs {
-    /// File that `topic export` wrote; - for stdin
+    /// File written by `topic export`, or - for stdin
     #[arg(value_name = "FILE")]
     pub(super) file: PathBuf,
-    /// Name of the topic to make, instead of that in the file
+    /// Name of the topic to create [default: the name in the file]
     #[arg(long, value_name = "NAME")]
     pub(super) into: Option<TopicName>,
-    /// Replicas of each partition, instead of as many as in the file
+    /// Replication factor [default: the value in the file]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) replication_factor: Option<u32>,
-    /// Codec of batches
+    /// Compression codec for the imported batches
     #[arg(short = 'z', long, value_name = "CODEC", default_value = "none")]
     pub(super) compression: Codec,
-    /// Go on with an import of this file that was interrupted
+    /// Resume an interrupted import of this file
     #[arg(long)]
     pub(super) resume: bool,
-    /// Leave groups as they are
+    /// Do not import the committed offsets of consumer groups
     #[arg(long)]
     pub(super) no_groups: bool,
-    /// Replace what groups have committed for the topic already
+    /// Overwrite offsets that groups have already committed for the topic
     #[arg(long, conflicts_with = "no_groups")]
     pub(super) overwrite_groups: bool,
 }

@@ -1,4 +1,4 @@
-//! What a backup holds besides its records, once all of it was checked.
+//! The metadata of a backup, collected while verifying the whole file.
 
 use std::io::BufRead;
 
@@ -9,32 +9,32 @@ use super::positions::Positions;
 use super::reader::{Damage, Item, Reader};
 use crate::record::Consumed;
 
-/// What a record takes of a producer's buffer besides its bytes, and each of its headers.
+/// The producer buffer space that each record and each header needs in addition to its bytes.
 const RECORD_OVERHEAD: usize = 64;
 const HEADER_OVERHEAD: usize = 16;
 
-/// A whole backup, without its records.
+/// Everything in a verified backup except its records.
 #[derive(Debug)]
 pub(super) struct Contents {
-    /// The topic as it was.
+    /// The topic's settings at the time of the export.
     pub(super) head: Head,
-    /// Its name.
+    /// The name of the exported topic.
     pub(super) topic: TopicName,
-    /// What groups have committed.
+    /// The committed offsets of consumer groups.
     pub(super) commits: Vec<Commit>,
-    /// Where those commits point in the imported topic.
+    /// Translates the committed offsets into offsets of the imported topic.
     pub(super) positions: Positions,
-    /// What the file holds of each partition.
+    /// The offset range and checksum of each partition.
     pub(super) end: End,
     /// The size of the largest record.
     pub(super) record_bytes_max: usize,
 }
 
 impl Contents {
-    /// Reads a backup to its end.
+    /// Reads and verifies a whole backup.
     ///
     /// # Errors
-    /// When a byte of it is not what was written.
+    /// Fails if the file is corrupt or truncated.
     pub(super) fn check(input: impl BufRead) -> Result<Self, Damage> {
         let mut reader = Reader::open(input)?;
         let (mut commits, mut record_bytes_max) = (Vec::new(), 0);
@@ -51,7 +51,7 @@ impl Contents {
                 }
             }
         }
-        let end = reader.end().cloned().expect("it is there behind the last item");
+        let end = reader.end().cloned().expect("the reader has reached the end marker");
         let (head, topic) = (reader.head().clone(), reader.topic().clone());
         Ok(Self { head, topic, commits, positions, end, record_bytes_max })
     }

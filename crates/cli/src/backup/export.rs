@@ -25,14 +25,14 @@ use crate::{Column, Failure, Page, offsets};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// A file that holds a topic.
+/// The result of exporting one topic.
 #[derive(Debug, Serialize)]
 struct Exported {
     topic: String,
     file: PathBuf,
     bytes: u64,
     records: u64,
-    /// How many offsets of groups.
+    /// The number of committed offsets in the file.
     groups: u64,
     partitions: Vec<PartitionEnd>,
 }
@@ -96,7 +96,7 @@ impl Export<'_> {
             None => Box::new(io::stdout()),
         };
         let interrupted = match draft {
-            Some(_) => "interrupted, no file was made",
+            Some(_) => "interrupted, no file was created",
             None => "interrupted, the output is incomplete",
         };
         let (end, bytes) = tokio::select! {
@@ -110,7 +110,7 @@ impl Export<'_> {
         Ok(Exported::new(self, end, bytes))
     }
 
-    /// Writes the whole backup, and returns its end mark and its size in bytes.
+    /// Writes the whole backup, and returns its end marker and its size in bytes.
     async fn write(&self, out: impl Write) -> Result<(End, u64), Failure> {
         let facts = self.client.admin().describe_topic(self.topic).await?;
         let name = |at: &tidelog_client::admin::PartitionFacts| TopicPartition {
@@ -118,7 +118,7 @@ impl Export<'_> {
             partition: at.partition,
         };
         let partitions: Vec<_> = facts.partitions.iter().map(name).collect();
-        // Before the ends: what a group has done must be in the file.
+        // Fetch committed offsets before end offsets, so that no commit points past the backup.
         let commits = match self.groups {
             true => groups::committed(self.client, self.topic).await?,
             false => Vec::new(),
@@ -157,7 +157,7 @@ impl Export<'_> {
         Ok((end, bytes))
     }
 
-    /// Returns passes over the records that were produced since `sparse`, whose passes had gaps.
+    /// Returns extra passes over the records produced since the `sparse` passes, which had gaps.
     ///
     /// Compaction may have removed a record during the export because a newer one, beyond the end of
     /// the pass, has the same key. Without the newer record, the backup would lose the key.
@@ -183,18 +183,18 @@ impl Export<'_> {
 struct Pass {
     /// The number of the partition.
     index: usize,
-    /// Where the reader begins. The first pass tolerates a log start that has just moved.
+    /// Where the reader starts. The first pass uses `Earliest`, in case the log start has just
+    /// moved.
     from: Position,
     start: Offset,
     end: Offset,
 }
 
-/// What to do when records were deleted before they were read.
+/// Adds advice to the error if records were deleted before the export could read them.
 fn unread(failure: Failure) -> Failure {
     match failure.is(ErrorCode::OffsetOutOfRange) {
         true => failure.next_step(
-            "records were deleted while they were read: export again, or raise retention.ms \
-             meanwhile",
+            "records were deleted during the export: try again, or raise retention.ms temporarily",
         ),
         false => failure,
     }
@@ -207,7 +207,7 @@ fn head(facts: &TopicFacts, cluster: &str) -> Head {
         topic: facts.name.to_string(),
         cluster: cluster.to_owned(),
         exported: Zone::Utc.show(now()),
-        // Fits: a broker counts them in 32 bits.
+        // The cast is safe because partition counts are 32-bit.
         partitions: facts.partitions.len() as u32,
         replication_factor: facts.replication_factor(),
         configs: own.map(|config| (config.name.clone(), config.value.clone())).collect(),

@@ -1,4 +1,4 @@
-//! From a backup into a topic.
+//! Produces the records of a backup to a topic.
 
 use std::collections::VecDeque;
 use std::io::BufRead;
@@ -14,21 +14,21 @@ use crate::produce::{failure, to_record};
 use crate::record::{Consumed, Input};
 use crate::{Failure, chain};
 
-/// Records on their way at the same time. Their bytes are bounded by the producer's buffer; this
-/// bounds what is remembered of each.
+/// The maximum number of records in flight. The producer's buffer limits their bytes, and this
+/// limits the memory used to track them.
 const DUE_MAX: usize = 64 * 1024;
 
-/// Writes the records of a file to a topic, those of a partition in their order.
+/// Writes the records of a backup to a topic, preserving the order within each partition.
 #[derive(Debug)]
 pub(super) struct Filling<'a> {
     producer: Producer,
     topic: &'a TopicName,
     contents: &'a Contents,
-    /// So many records of each partition are there already.
+    /// The number of records in each partition that an earlier import already wrote.
     held: &'a [u64],
     /// The offset that the next record of each partition gets.
     next: Vec<u64>,
-    /// In the order of the file, each with its line and the offset that it should get.
+    /// The records in flight, in file order, each with its line number and expected offset.
     due: VecDeque<(u64, Offset, Delivery)>,
 }
 
@@ -42,11 +42,11 @@ impl<'a> Filling<'a> {
         Self { producer, topic, contents, held, next: vec![0; held.len()], due: VecDeque::new() }
     }
 
-    /// Writes everything that is not there yet, and waits until it is durable.
+    /// Writes the records that the topic does not have yet, and waits for their acks.
     ///
     /// # Errors
-    /// With the first record that is not written, or not where it should be, and when the file is not what
-    /// it was.
+    /// Fails if a record is rejected or gets an unexpected offset, or if the file has changed since
+    /// it was verified.
     pub(super) async fn run(mut self, file: impl BufRead) -> Result<(), Failure> {
         let damaged = |damage: super::Damage| Failure::new(format!("the file {}", chain(&damage)));
         let mut reader = Reader::open(file).map_err(damaged)?;
@@ -55,7 +55,8 @@ impl<'a> Filling<'a> {
             let Item::Record(record) = item else { continue };
             self.write(reader.line(), record).await?;
             if progress.step() {
-                // Nothing of the above has to wait when it only passes over what is there.
+                // Skipping records that are already imported never blocks, so yield to notice
+                // Ctrl-C.
                 yield_now().await;
             }
         }
@@ -67,7 +68,7 @@ impl<'a> Filling<'a> {
 
     async fn write(&mut self, line: u64, record: Consumed) -> Result<(), Failure> {
         let partition = record.partition.0 as usize;
-        // In bounds: the reader checked the number against the head, the head stands for all lists.
+        // The reader checked the partition against the header, which also sized these vectors.
         let offset = self.next[partition];
         self.next[partition] += 1;
         if offset < self.held[partition] {
@@ -106,7 +107,8 @@ fn check(
     }
     let (topic, partition) = (written.topic, written.partition);
     Err(Failure::new(format!(
-        "line {line}: got offset {} of {topic}/{partition}, not {offset}: somebody else writes there",
+        "line {line}: the record got offset {} in {topic}/{partition} instead of {offset}; \
+         another producer is writing to the topic",
         written.offset
     )))
 }

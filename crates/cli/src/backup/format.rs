@@ -1,4 +1,4 @@
-//! The lines of a backup: one topic in one file.
+//! The backup file format: one topic per file, as JSON lines.
 //!
 //! ```json
 //! {"tidelog_backup":1,"topic":"orders","cluster":"6f1c…","exported":"2026-11-02T10:00:00.000Z",
@@ -9,19 +9,21 @@
 //! {"end":{"records":1,"groups":1,"partitions":[{"partition":0,"start":37,"end":38,"crc32c":"…"},
 //!  {"partition":1,"start":5,"end":5,"crc32c":"00000000"}]},"crc32c":"03d1c5aa"}
 //! ```
-//! (lines are broken here, not in the file)
+//! (Long lines are wrapped in this example only.)
 //!
-//! - The head, then what groups have committed, then the records, then the end; a line feed behind each.
-//! - Records are lines of `consume --json`, in the order of their offsets within a partition.
-//!   Compaction leaves gaps between offsets; a partition with gaps has a count of `records` in `end`.
-//! - `block` stands behind so many records at most 1,000 lines or 1 MiB after the last: a place where
-//!   damage is found before the end is reached.
-//! - The last `crc32c` of `block` and `end` is CRC-32C over every byte of the file before its 8 digits,
-//!   in lower case; only `"}` and a line feed follow them. So it covers all lines and their order.
-//! - `end` counts what the file holds; the `crc32c` of a partition is that of [`Sums`], 0 without
-//!   records. A file without it, or with anything behind it, is none.
-//! - Checksums ignore what editors and git change: a BOM, UTF-16, CRLF, blank lines, and a missing
-//!   final line feed.
+//! - The file holds a header, the committed offsets, the records and an end marker, in that order.
+//!   Every line ends with a line feed.
+//! - Records use the format of `consume --json` and are in offset order within each partition.
+//!   Compaction leaves gaps between offsets; a partition with gaps has a `records` count in `end`.
+//! - A `block` line follows at most 1,000 lines or 1 MiB after the previous one, and holds the
+//!   number of records so far. Its checksum lets a reader detect corruption early.
+//! - The last `crc32c` of a `block` or `end` line is the CRC-32C of all preceding bytes of the
+//!   file, as 8 lowercase hex digits. Only `"}` and a line feed follow it, so it covers every line
+//!   and their order.
+//! - `end` holds the totals. A partition's `crc32c` is computed by [`Sums`], and is 0 if it has no
+//!   records. A file is invalid if the end marker is missing or is followed by more data.
+//! - Checksums ignore changes that editors and git make: a BOM, UTF-16, CRLF, blank lines, and a
+//!   missing final line feed.
 //!
 //! [`Sums`]: super::sums::Sums
 
@@ -31,27 +33,27 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::sums::Sum;
 
-/// The version of the format, raised when an old reader would misread it.
+/// The format version. Increase it for any change that an older reader would misinterpret.
 pub(crate) const VERSION: u32 = 1;
-/// A block ends at the first of the two.
+/// A block ends when it reaches either of these limits.
 pub(super) const BLOCK_LINES_MAX: u64 = 1_000;
 pub(super) const BLOCK_BYTES_MAX: u64 = 1 << 20;
-/// The longest line: a record that fills 64 MiB with bytes that JSON escapes. It bounds the memory that a
-/// file without line ends takes.
+/// The maximum line length, which fits a 64 MiB record in which JSON escapes every byte. It limits
+/// memory use when a file has no line breaks.
 pub(super) const LINE_BYTES_MAX: u64 = 512 << 20;
 
-/// What stands before the checksum on a line that has one, and behind it.
+/// The text before and after the checksum on a `block` or `end` line.
 pub(super) const BEFORE_CHECKSUM: &str = ",\"crc32c\":\"";
 pub(super) const BEHIND_CHECKSUM: &str = "\"}\n";
-/// Digits of a checksum.
+/// The number of hex digits in a checksum.
 pub(super) const CHECKSUM_DIGITS: usize = 8;
 
-/// What the lines begin with.
+/// The prefixes that identify each kind of line.
 pub(super) const GROUP: &[u8] = b"{\"group\":";
 pub(super) const BLOCK: &[u8] = b"{\"block\":";
 pub(super) const END: &[u8] = b"{\"end\":";
 
-/// The first line: the topic as it was.
+/// The header line, which describes the topic at the time of the export.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Head {
@@ -63,17 +65,17 @@ pub(crate) struct Head {
     pub(super) cluster: String,
     /// When the export began, as RFC 3339.
     pub(super) exported: String,
-    /// How many partitions.
+    /// The number of partitions.
     pub(super) partitions: u32,
-    /// How many replicas of each.
+    /// The replication factor.
     pub(super) replication_factor: u32,
-    /// The configs of the topic's own.
+    /// The configs that differ from the defaults because they were set explicitly.
     pub(super) configs: BTreeMap<String, String>,
 }
 
-/// What a group has committed for a partition, at an offset of the topic that was exported.
+/// A group's committed offset for one partition of the exported topic.
 ///
-/// Without the leader epoch: that of another topic means nothing.
+/// The leader epoch is omitted because it would be meaningless in the imported topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Commit {
@@ -81,44 +83,45 @@ pub(crate) struct Commit {
     pub(super) group: String,
     /// The partition.
     pub(super) partition: u32,
-    /// The first offset that is not done.
+    /// The next offset to consume.
     pub(super) offset: u64,
-    /// What the group kept beside it.
+    /// The metadata that was committed with the offset.
     pub(super) metadata: String,
 }
 
-/// What the file holds.
+/// The end marker, which summarizes the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct End {
-    /// How many records.
+    /// The total number of records.
     pub(super) records: u64,
-    /// How many lines about groups.
+    /// The number of committed offsets.
     pub(super) groups: u64,
-    /// Every partition, by number.
+    /// All partitions, in order.
     pub(super) partitions: Vec<PartitionEnd>,
 }
 
-/// What the file holds of a partition.
+/// The end marker's summary of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PartitionEnd {
-    /// Its number.
+    /// The partition number.
     pub(super) partition: u32,
-    /// The offset of its first record; `end` when there is none.
+    /// The offset of the first record, or `end` if the partition is empty.
     pub(super) start: u64,
     /// The offset up to which it was exported.
     pub(super) end: u64,
     /// The number of records, if gaps make it less than `end - start`.
     #[serde(rename = "records", default, skip_serializing_if = "Option::is_none")]
     pub(super) sparse_records: Option<u64>,
-    /// Over its records.
+    /// The checksum of the partition's records.
     #[serde(rename = "crc32c")]
     pub(super) crc: Crc,
 }
 
 impl PartitionEnd {
-    /// Describes a partition that was exported up to `end`. `None` if `sum` reaches beyond that.
+    /// Summarizes a partition that was exported up to `end`. Returns `None` if `sum` includes
+    /// records beyond `end`.
     pub(super) fn new(partition: u32, sum: Option<&Sum>, end: u64) -> Option<Self> {
         let Some(sum) = sum else {
             return Some(Self { partition, start: end, end, sparse_records: None, crc: Crc(0) });
@@ -139,7 +142,7 @@ impl PartitionEnd {
     }
 }
 
-/// A checksum, as 8 digits.
+/// A checksum, formatted as 8 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Crc(pub(super) u32);
 
@@ -160,11 +163,11 @@ impl<'de> Deserialize<'de> for Crc {
         let text = String::deserialize(deserializer)?;
         let crc = u32::from_str_radix(&text, 16).ok().map(Self);
         let written = crc.filter(|crc| crc.to_string() == text);
-        written.ok_or_else(|| serde::de::Error::custom("a checksum has 8 digits in lower case"))
+        written.ok_or_else(|| serde::de::Error::custom("a checksum must be 8 lowercase hex digits"))
     }
 }
 
-/// A line with a checksum, before it: `{"block":…` or `{"end":…`, without the brace that closes it.
+/// Serializes a `block` or `end` line up to the point where the checksum's digits begin.
 pub(super) fn open(name: &str, value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     let mut line = serde_json::to_vec(&BTreeMap::from([(name, value)]))?;
     line.pop();

@@ -1,4 +1,4 @@
-//! How far groups are: read at an export, moved to the new offsets at an import.
+//! Exports committed offsets, and translates and restores them on import.
 
 use std::collections::BTreeMap;
 
@@ -11,27 +11,27 @@ use super::format::Commit;
 use super::positions::Positions;
 use crate::Failure;
 
-/// What a group is to have committed in the new topic.
+/// A committed offset, translated for the imported topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Moved {
     group: String,
     partition: u32,
     /// The offset in the topic that was exported.
     from: u64,
-    /// The offset of the same record in the new one.
+    /// The offset of the same record in the imported topic.
     to: u64,
     #[serde(skip)]
     metadata: String,
 }
 
-/// What all groups have committed for `topic`, by group and partition.
+/// Fetches every group's committed offsets for `topic`, ordered by group and partition.
 pub(super) async fn committed(client: &Client, topic: &TopicName) -> Result<Vec<Commit>, Failure> {
     let admin = client.admin();
     let mut commits = Vec::new();
     for group in admin.list_groups().await? {
         let facts = match admin.describe_group(group.group.as_str()).await {
             Ok(facts) => facts,
-            // Deleted meanwhile.
+            // The group was deleted after it was listed.
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => continue,
             Err(error) => return Err(error.into()),
         };
@@ -49,10 +49,10 @@ pub(super) async fn committed(client: &Client, topic: &TopicName) -> Result<Vec<
     Ok(commits)
 }
 
-/// The commits at the offsets of the new topic, where each partition begins at 0.
+/// Translates committed offsets for the imported topic, whose partitions start at offset 0.
 ///
-/// Who was before the first record that was exported goes on with it, and who was behind the last one
-/// goes on behind it.
+/// An offset before the first exported record becomes 0, and an offset after the last one becomes
+/// the end offset.
 pub(super) fn moved(commits: &[Commit], positions: &Positions) -> BTreeMap<String, Vec<Moved>> {
     let mut by_group = BTreeMap::<String, Vec<Moved>>::new();
     for commit in commits {
@@ -68,10 +68,11 @@ pub(super) fn moved(commits: &[Commit], positions: &Positions) -> BTreeMap<Strin
     by_group
 }
 
-/// Refuses groups that could not be moved, before anything is written.
+/// Checks that the groups' offsets can be committed, before the import writes anything.
 ///
 /// # Errors
-/// When a group has members, or, unless they may be replaced, has other offsets of `topic`.
+/// Fails if a group has active members, or already has different offsets for `topic` and
+/// `overwrite` is false.
 pub(super) async fn check(
     client: &Client,
     topic: &TopicName,
@@ -85,23 +86,26 @@ pub(super) async fn check(
             Err(error) => return Err(error.into()),
         };
         if !facts.members.is_empty() {
-            return Err(Failure::new(format!("group {group} has members, so only they commit"))
+            return Err(Failure::new(format!("cannot import offsets: group {group} has members"))
                 .next_step(
-                    "nothing was written: stop them, or leave groups out with --no-groups",
+                    "nothing was written: stop the group's consumers, or skip offsets with \
+                     --no-groups",
                 ));
         }
         if !overwrite && has_others(&facts, topic, moved) {
-            return Err(Failure::new(format!("group {group} has offsets of {topic} already"))
-                .next_step(
-                    "nothing was written: pass --overwrite-groups to replace them, or --no-groups \
+            return Err(Failure::new(format!(
+                "group {group} already has committed offsets for {topic}"
+            ))
+            .next_step(
+                "nothing was written: pass --overwrite-groups to replace them, or --no-groups \
                      to keep them",
-                ));
+            ));
         }
     }
     Ok(())
 }
 
-/// Whether the group has committed anything for the topic that this import did not.
+/// Whether the group has committed offsets for the topic that differ from the imported ones.
 fn has_others(facts: &GroupFacts, topic: &TopicName, moved: &[Moved]) -> bool {
     let of_topic = facts.partitions.iter().filter(|at| at.partition.topic == *topic);
     let mut committed =
@@ -111,10 +115,10 @@ fn has_others(facts: &GroupFacts, topic: &TopicName, moved: &[Moved]) -> bool {
     })
 }
 
-/// Commits.
+/// Commits the translated offsets.
 ///
 /// # Errors
-/// When a group cannot be reached, or something else holds than was to be committed.
+/// Fails if a commit fails or the group ends up with a different offset.
 pub(super) async fn commit(
     client: &Client,
     topic: &TopicName,
@@ -128,7 +132,7 @@ pub(super) async fn commit(
             partition: PartitionId(moved.partition),
         };
         if overwrite {
-            // A commit never goes back, so what is there must be gone first.
+            // A commit cannot move an offset backwards, so delete the existing offsets first.
             match admin.delete_group_offsets(group, moved.iter().map(at)).await {
                 Ok(results) => results.into_iter().try_for_each(|(_, result)| result)?,
                 Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
@@ -144,7 +148,8 @@ pub(super) async fn commit(
             let holds = result?.offset.0;
             if holds != moved.to {
                 return Err(Failure::new(format!(
-                    "group {group} is at {holds} of {partition}, not at {}: somebody else committed",
+                    "group {group} has offset {holds} for {partition} instead of {}; another \
+                     client committed during the import",
                     moved.to
                 )));
             }

@@ -24,17 +24,17 @@ use crate::connect::connect;
 use crate::interrupt::Interrupt;
 use crate::{Failure, chain};
 
-/// How long a new topic may take to get its leaders.
+/// How long to wait for a new topic to elect its leaders.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
-/// What a producer may hold of records that are not acked, at least.
+/// The minimum size of the producer's buffer for unacked records.
 const PRODUCER_BYTES: usize = 32 << 20;
 /// The largest batch that a topic can accept. A larger record was stored compressed.
 const BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// Makes a topic of a file, and compares the two.
+/// Creates a topic from a backup file, then verifies the topic against the file.
 ///
-/// Everything that can be wrong with file, topic and groups is found before the topic is made. Groups
-/// come last: none goes on with a topic that is not whole.
+/// The file, the topic and the groups are all validated before the topic is created. Offsets are
+/// committed after the records, so that no group resumes on an incomplete topic.
 pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode, Failure> {
     let file = Source::open(&args.file)?;
     let contents = file.lines().map_err(Damage::from).and_then(Contents::check);
@@ -51,7 +51,7 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
     let mut interrupt = Interrupt::listen()?;
     let held = match place {
         Place::Free => {
-            // Before anything is called half-made: somebody else may have made it meanwhile.
+            // A failure here is not a partial import: another client may have created the topic.
             place::create(&client, args, &contents, &topic).await?;
             None
         }
@@ -78,10 +78,10 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
 fn damaged(args: &ImportArgs, damage: &Damage) -> Failure {
     let name = if is_stdio(&args.file) { Path::new("stdin") } else { &args.file };
     Failure::new(format!("{} {}", name.display(), chain(damage)))
-        .next_step("nothing was written: use another copy of it")
+        .next_step("nothing was written: use another copy of the backup")
 }
 
-/// A failure that leaves the topic as it may be now.
+/// Wraps an error that left the topic partially imported, and says how to resume.
 fn half_made(
     globals: &Globals,
     args: &ImportArgs,
@@ -96,11 +96,11 @@ fn half_made(
         (_, true) => " --overwrite-groups",
         _ => "",
     };
-    // Whoever copies a command must not meet another cluster.
+    // Include the cluster flags, so that a copied command runs against the same cluster.
     let at = globals.place();
-    Failure::new(format!("topic {topic} is half-made: {lines}")).next_step(format!(
-        "go on with `tidelog topic import {file}{into}{groups} --resume{at}`, or delete it: tidelog \
-         topic delete {topic}{at}"
+    Failure::new(format!("topic {topic} is only partially imported: {lines}")).next_step(format!(
+        "resume with `tidelog topic import {file}{into}{groups} --resume{at}`, or delete the \
+         topic: tidelog topic delete {topic}{at}"
     ))
 }
 
@@ -112,7 +112,7 @@ fn shell_word(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// One import, after all was checked.
+/// An import that has passed validation.
 struct Import<'a> {
     client: &'a Client,
     args: &'a ImportArgs,
@@ -149,7 +149,7 @@ impl Import<'_> {
         place::complete(client, contents, topic).await
     }
 
-    /// Reads the topic back: it must come to what the file holds.
+    /// Reads the topic back and compares its record counts and checksums with the file.
     async fn compare(&self) -> Result<(), Failure> {
         let partitions = &self.contents.end.partitions;
         let counts: Vec<u64> = partitions.iter().map(|at| at.records()).collect();
@@ -161,29 +161,29 @@ impl Import<'_> {
                 let number = wanted.partition;
                 let (_, count, _) = found;
                 return Err(Failure::new(format!(
-                    "partition {number} read back is not what the file holds ({count} records, the \
-                     file {records})"
+                    "partition {number} does not match the file after the import (read {count} \
+                     records, the file has {records})"
                 )));
             }
         }
         Ok(())
     }
 
-    /// Compares what an interrupted import left with the beginning of the file.
+    /// Checks that the records left by an interrupted import match the start of the file.
     async fn compare_beginning(&self, held: &[u64]) -> Result<(), Failure> {
         let wanted = self.beginning(held).map_err(|damage| damaged(self.args, &damage))?;
         let stored = stored::sums(self.client, self.topic, held, "comparing").await?;
         let same = |sums: &Sums, partition| sums.of(partition).map(|sum| (sum.records, sum.crc));
         for partition in (0..held.len() as u32).map(PartitionId) {
             if same(&wanted, partition) != same(&stored, partition) {
-                let differ = format!("the records of partition {partition} are others");
+                let differ = format!("partition {partition} holds different records");
                 return Err(place::other(self.topic, &differ));
             }
         }
         Ok(())
     }
 
-    /// The sums of the first `held` records of each partition of the file.
+    /// Computes the checksums of the first `held` records of each partition in the file.
     fn beginning(&self, held: &[u64]) -> Result<Sums, Damage> {
         let mut reader = Reader::open(self.file.lines()?)?;
         let mut sums = Sums::default();
@@ -191,7 +191,7 @@ impl Import<'_> {
             let Item::Record(record) = item else { continue };
             let taken = sums.of(record.partition).map_or(0, |sum| sum.records);
             if taken < held[record.partition.0 as usize] {
-                // Follows: the reader checked it.
+                // This cannot fail: the reader has already checked that offsets increase.
                 let _ = sums.add(&record);
             }
         }

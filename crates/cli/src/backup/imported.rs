@@ -1,4 +1,4 @@
-//! What an import made, as it is shown.
+//! The report of a completed import.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,15 +13,15 @@ use super::groups::Moved;
 use crate::output::plural;
 use crate::{Column, Page};
 
-/// A topic that holds what a file holds: it was read back and compared.
+/// A topic that was imported and verified against its file.
 #[derive(Debug, Serialize)]
 pub(super) struct Imported {
     topic: String,
     file: PathBuf,
     records: u64,
-    /// How many of them an earlier import had written.
+    /// The number of records that an earlier, interrupted import had already written.
     resumed: u64,
-    /// As in the file: the records of each are at 0 and up in the new topic.
+    /// The partitions' offset ranges in the file. In the new topic, each starts at 0.
     partitions: Vec<PartitionEnd>,
     groups: Vec<Moved>,
 }
@@ -58,7 +58,7 @@ impl Imported {
         }
     }
 
-    /// Partitions with the offset of their first record in the file and in the topic, then groups.
+    /// Lists each partition's first offset in the file and in the topic, then the group offsets.
     pub(super) fn page(&self) -> Page {
         let row = |at: &PartitionEnd| {
             let records = at.records().to_string();
@@ -78,6 +78,6 @@ impl Imported {
             }
         };
         let records = plural(self.records, "record");
-        page.verdict(true, format!("{} holds {records}, read back and compared", self.topic))
+        page.verdict(true, format!("{} holds {records}, verified against the backup", self.topic))
     }
 }

@@ -1,4 +1,4 @@
-//! The topic that an import fills: made for it, or left half-made by one that was interrupted.
+//! The destination topic of an import: either new, or left by an interrupted import.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,10 @@ use super::contents::Contents;
 use super::stored;
 use crate::{Failure, offsets};
 
-/// What lets a topic be filled: no record may go before it was compared with the file, nor be refused because the limit
-/// was another one when it was written, or it was compressed. The topic's own values are set at the end.
-/// A compacted topic would also refuse records without a key, which it may hold from before it was compacted.
+/// Config overrides for the duration of an import. They keep retention and compaction from deleting
+/// records before verification. They also admit records that were compressed or written under a
+/// higher size limit, and keyless records from before the topic was compacted. The topic's real
+/// configs are applied at the end.
 const FILLING: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
@@ -21,19 +22,19 @@ const FILLING: [(&str, &str); 4] = [
     ("max.message.bytes", "16777216"),
 ];
 
-/// What is there before the import.
+/// The state of the destination topic before the import.
 #[derive(Debug)]
 pub(super) enum Place {
-    /// Nothing.
+    /// The topic does not exist.
     Free,
-    /// So many records in each partition, from offset 0 on.
+    /// The topic exists, with this many records in each partition, starting at offset 0.
     Begun(Vec<u64>),
 }
 
-/// Looks at what is there, and whether it can be filled.
+/// Inspects the destination topic and checks that the import can proceed.
 ///
 /// # Errors
-/// When the topic is there and is not to be gone on with, or cannot be.
+/// Fails if the topic exists and `--resume` was not given or the topic does not match the file.
 pub(super) async fn find(
     client: &Client,
     args: &ImportArgs,
@@ -49,15 +50,15 @@ pub(super) async fn find(
         Some((_, facts)) => facts?,
     };
     if !args.resume {
-        return Err(Failure::new(format!("topic {name} exists already")).next_step(
-            "nothing was written: choose another name with --into, or, if an import of this file \
-             into it was interrupted, pass --resume",
+        return Err(Failure::new(format!("topic {name} already exists")).next_step(
+            "nothing was written: choose another name with --into, or pass --resume to continue \
+             an interrupted import of this file",
         ));
     }
     begun(client, contents, name, facts.partitions.len()).await.map(Place::Begun)
 }
 
-/// Has the cluster check the topic as it will be in the end.
+/// Asks the cluster to validate the topic with its final configs, without creating it.
 async fn check(
     client: &Client,
     args: &ImportArgs,
@@ -70,7 +71,7 @@ async fn check(
             let failure = Failure::from(error).at(|why| format!("topic {name}: {why}"));
             let replicas = failure.is(ErrorCode::InvalidReplicationFactor);
             failure.next_step(match replicas {
-                true => "nothing was written: say how many replicas with -r",
+                true => "nothing was written: set the replication factor with -r",
                 false => "nothing was written",
             })
         };
@@ -79,7 +80,7 @@ async fn check(
     Ok(())
 }
 
-/// How many records there are of each partition, if they can be the beginning of what the file holds.
+/// Returns each partition's record count, if the topic could be a partial import of the file.
 async fn begun(
     client: &Client,
     contents: &Contents,
@@ -88,7 +89,7 @@ async fn begun(
 ) -> Result<Vec<u64>, Failure> {
     let wanted = contents.end.partitions.len();
     if count != wanted {
-        return Err(other(name, &format!("it has {count} partitions, the file {wanted}")));
+        return Err(other(name, &format!("it has {count} partitions, but the file has {wanted}")));
     }
     let partitions = stored::partitions(name, count);
     let starts = offsets::list(client, &partitions, OffsetAt::Earliest).await?;
@@ -100,20 +101,21 @@ async fn begun(
             return Err(other(name, &format!("partition {number} begins at offset {start}")));
         }
         if end.0 > records {
-            let holds = format!("partition {number} holds {end} records, the file {records}");
+            let holds =
+                format!("partition {number} holds {end} records, but the file has {records}");
             return Err(other(name, &holds));
         }
     }
     Ok(ends.into_iter().map(|end| end.0).collect())
 }
 
-/// The topic is there, and no import of this file has made it.
+/// The error for an existing topic that is not a partial import of this file.
 pub(super) fn other(name: &TopicName, why: &str) -> Failure {
-    Failure::new(format!("topic {name} is not what an import of this file left: {why}"))
+    Failure::new(format!("topic {name} is not a partial import of this file: {why}"))
         .next_step("nothing was written: choose another name with --into")
 }
 
-/// Makes the topic.
+/// Creates the topic with the temporary config overrides.
 pub(super) async fn create(
     client: &Client,
     args: &ImportArgs,
@@ -123,13 +125,15 @@ pub(super) async fn create(
     let new = new_topic(args, contents, name);
     let new = FILLING.iter().fold(new, |new, (key, value)| new.config(*key, *value));
     for (_, created) in client.admin().create_topics([new]).await? {
-        let look = format!("look at it before you try again: tidelog topic describe {name}");
+        let look = format!(
+            "check whether the topic exists before retrying: tidelog topic describe {name}"
+        );
         created.map_err(|error| Failure::from(error).next_step(look))?;
     }
     Ok(())
 }
 
-/// Gives the topic the configs of the file that were held back.
+/// Replaces the temporary overrides with the configs from the file.
 pub(super) async fn complete(
     client: &Client,
     contents: &Contents,

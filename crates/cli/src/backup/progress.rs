@@ -1,13 +1,13 @@
-//! How far an export or an import is: a bar on stderr, when that is a terminal.
+//! The progress bar of an export or import, shown if stderr is a terminal.
 
 use indicatif::ProgressBar;
 
 use crate::progress::bar;
 
-/// Records between two looks at the clock.
+/// The number of records between updates of the bar.
 const STEP: u64 = 256;
 
-/// A bar that counts records; it goes when it is dropped.
+/// A progress bar that counts records. It is cleared on drop.
 #[derive(Debug)]
 pub(super) struct Progress {
     bar: ProgressBar,
@@ -20,7 +20,7 @@ impl Progress {
         Self { bar: bar(what, total), done: 0 }
     }
 
-    /// One more is done; whether that moved the bar.
+    /// Counts one record, and returns whether the bar was updated.
     pub(super) fn step(&mut self) -> bool {
         self.done += 1;
         let moves = self.done.is_multiple_of(STEP);

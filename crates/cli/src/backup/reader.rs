@@ -1,4 +1,4 @@
-//! Reads a backup, and believes nothing of it before its checksums say so.
+//! Reads a backup and verifies its checksums.
 
 use std::io::{self, BufRead, Read};
 
@@ -14,51 +14,51 @@ use super::format::{
 use super::sums::Sums;
 use crate::record::{Consumed, parse_consumed};
 
-/// Why a file is no backup, or one no more. Lines count from 1.
+/// Why a file is not a valid backup. Line numbers start at 1.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Damage {
     /// The file cannot be read.
     #[error("cannot be read")]
     Unreadable(#[from] io::Error),
-    /// It does not begin as a backup does.
-    #[error("is no backup of a topic: {reason}")]
+    /// The file does not start with a backup header.
+    #[error("is not a topic backup: {reason}")]
     Foreign {
-        /// What is wrong with its first line.
+        /// Why the first line is invalid.
         reason: String,
     },
-    /// Another version of the format.
-    #[error("has format {found}, this version reads {VERSION}")]
+    /// The file uses an unsupported format version.
+    #[error("has format version {found}, but this release only reads version {VERSION}")]
     Version {
-        /// Which one.
+        /// The version in the file.
         found: u32,
     },
-    /// The end is missing.
-    #[error("is cut off at line {line}: the end mark is missing")]
+    /// The file is truncated.
+    #[error("is truncated at line {line}: the end marker is missing")]
     Cut {
-        /// The line that should have come.
+        /// The first missing or incomplete line.
         line: u64,
     },
-    /// Bytes changed.
-    #[error("is damaged at line {line} or before: the checksum does not match")]
+    /// A checksum does not match.
+    #[error("is corrupt at or before line {line}: checksum mismatch")]
     Checksum {
         /// The line with the checksum.
         line: u64,
     },
-    /// A line is not what should stand there.
-    #[error("is damaged at line {line}: {reason}")]
+    /// A line is invalid or out of place.
+    #[error("is corrupt at line {line}: {reason}")]
     Malformed {
-        /// Which one.
+        /// The line number.
         line: u64,
-        /// Why.
+        /// Why the line is invalid.
         reason: String,
     },
 }
 
-/// A line that is neither head nor checksum.
+/// A data line of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Item {
-    /// What a group has committed.
+    /// A group's committed offset.
     Commit(Commit),
     /// The next record of its partition.
     Record(Consumed),
@@ -66,8 +66,8 @@ pub(crate) enum Item {
 
 /// Reads the lines of a backup.
 ///
-/// What it hands out may be damaged until it has come to the end: only `None` says that the whole file
-/// is what was written.
+/// Items are returned before their checksum is verified. The file is known to be intact only once
+/// [`Reader::next`] returns `None`.
 #[derive(Debug)]
 pub(crate) struct Reader<R> {
     input: R,
@@ -76,7 +76,7 @@ pub(crate) struct Reader<R> {
     /// The last line that was read, ending in a plain line feed.
     buffer: Vec<u8>,
     line: u64,
-    /// Of all bytes before the buffer.
+    /// The checksum of all bytes before `buffer`.
     crc: u32,
     sums: Sums,
     commits: u64,
@@ -84,10 +84,10 @@ pub(crate) struct Reader<R> {
 }
 
 impl<R: BufRead> Reader<R> {
-    /// Reads the head.
+    /// Reads the header.
     ///
     /// # Errors
-    /// When the file does not begin as a backup of this version does.
+    /// Fails if the header is invalid or has an unsupported version.
     pub(crate) fn open(mut input: R) -> Result<Self, Damage> {
         #[derive(Deserialize)]
         #[serde(expecting = "an object with tidelog_backup")]
@@ -110,36 +110,37 @@ impl<R: BufRead> Reader<R> {
         Ok(Self { input, head, topic, buffer, line: 1, crc: 0, sums, commits: 0, end: None })
     }
 
-    /// The head.
+    /// The file's header.
     pub(crate) fn head(&self) -> &Head {
         &self.head
     }
 
-    /// The topic that it names.
+    /// The topic named in the header.
     pub(crate) fn topic(&self) -> &TopicName {
         &self.topic
     }
 
-    /// The line of the last item, from 1.
+    /// The line number of the last item, starting at 1.
     pub(crate) fn line(&self) -> u64 {
         self.line
     }
 
-    /// What the file holds, once [`Reader::next`] gave `None`.
+    /// The end marker, available once [`Reader::next`] has returned `None`.
     pub(crate) fn end(&self) -> Option<&End> {
         self.end.as_ref()
     }
 
-    /// The next item; `None` behind the end, when the whole file is what was written.
+    /// Returns the next item, or `None` once the whole file has been verified.
     ///
     /// # Errors
-    /// When it is not. Nothing can be read behind that.
+    /// Fails if the file is corrupt. The reader must not be used after an error.
     pub(crate) fn next(&mut self) -> Result<Option<Item>, Damage> {
         while self.end.is_none() {
             self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
             self.line += 1;
             if !read_line(&mut self.input, &mut self.buffer)? {
-                // Editors may drop the final line feed. The checksum tells that from a cut.
+                // Editors may drop the final line feed. The checksum distinguishes that from
+                // truncation.
                 self.buffer.push(b'\n');
                 if !self.buffer.starts_with(END) || self.check_crc().is_err() {
                     return Err(Damage::Cut { line: self.line });
@@ -164,7 +165,7 @@ impl<R: BufRead> Reader<R> {
         let commit: Commit = self.parse()?;
         GroupName::new(&commit.group).map_err(|error| self.malformed(error.to_string()))?;
         if self.sums.records() > 0 {
-            return Err(self.malformed("groups stand before records"));
+            return Err(self.malformed("committed offsets must come before records"));
         }
         self.check_place(commit.partition, commit.offset)?;
         self.commits += 1;
@@ -175,7 +176,8 @@ impl<R: BufRead> Reader<R> {
         let record = parse_consumed(&self.buffer);
         let record = record.map_err(|error| self.malformed(error.to_string()))?;
         if record.topic != self.topic {
-            return Err(self.malformed(format!("a record of topic {}", record.topic)));
+            return Err(self
+                .malformed(format!("the record belongs to a different topic, {}", record.topic)));
         }
         self.check_place(record.partition.0, record.offset.0)?;
         self.sums.add(&record).map_err(|expected| {
@@ -190,11 +192,13 @@ impl<R: BufRead> Reader<R> {
     fn check_place(&self, partition: u32, offset: u64) -> Result<(), Damage> {
         let partitions = self.head.partitions;
         if partition >= partitions {
-            return Err(self.malformed(format!("partition {partition} of {partitions}")));
+            return Err(self.malformed(format!(
+                "partition {partition} is out of range: the topic has {partitions} partitions"
+            )));
         }
         match i64::try_from(offset) {
             Ok(_) => Ok(()),
-            Err(_) => Err(self.malformed(format!("offset {offset} is above all that there are"))),
+            Err(_) => Err(self.malformed(format!("offset {offset} is out of range"))),
         }
     }
 
@@ -210,11 +214,13 @@ impl<R: BufRead> Reader<R> {
         let Block { block, .. } = self.parse()?;
         match self.sums.records() {
             records if records == block => Ok(()),
-            records => Err(self.malformed(format!("{block} records are counted, not {records}"))),
+            records => Err(self.malformed(format!(
+                "the block marker expects {block} records, but {records} were read"
+            ))),
         }
     }
 
-    /// The end, which must agree with everything before it, and stand last.
+    /// Parses the end marker, and checks that it matches the preceding lines and ends the file.
     fn last(&mut self) -> Result<End, Damage> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -231,13 +237,13 @@ impl<R: BufRead> Reader<R> {
             && numbers.eq(0..self.head.partitions)
             && end.partitions.iter().all(|partition| self.agrees(partition));
         if !agrees {
-            return Err(self.malformed("its counts are not those of the lines before"));
+            return Err(self.malformed("the end marker's totals do not match the file's contents"));
         }
         for byte in self.input.by_ref().bytes() {
             if !byte?.is_ascii_whitespace() {
                 return Err(Damage::Malformed {
                     line: self.line,
-                    reason: "something stands behind the end mark".to_owned(),
+                    reason: "unexpected data after the end marker".to_owned(),
                 });
             }
         }
@@ -249,7 +255,7 @@ impl<R: BufRead> Reader<R> {
         PartitionEnd::new(given.partition, sum, given.end).as_ref() == Some(given)
     }
 
-    /// Whether the line ends with the checksum of all bytes before it.
+    /// Checks that the line ends with the checksum of all preceding bytes.
     fn check_crc(&self) -> Result<(), Damage> {
         let digits = CHECKSUM_DIGITS + BEHIND_CHECKSUM.len();
         let (before, given) = self.buffer.split_at(self.buffer.len().saturating_sub(digits));
@@ -268,7 +274,8 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
-/// Reads a line with its line feed, turning CRLF into LF; `false` when there is none, or none that is whole.
+/// Reads a line including its line feed, converting CRLF to LF. Returns `false` if the input ends
+/// before a line feed.
 fn read_line(input: &mut impl BufRead, buffer: &mut Vec<u8>) -> io::Result<bool> {
     buffer.clear();
     input.take(LINE_BYTES_MAX).read_until(b'\n', buffer)?;
@@ -281,7 +288,7 @@ fn read_line(input: &mut impl BufRead, buffer: &mut Vec<u8>) -> io::Result<bool>
     Ok(buffer.last() == Some(&b'\n'))
 }
 
-/// What the parser says, without its line number: it sees only one.
+/// Strips the line number from a JSON error. The parser sees one line at a time, so it is wrong.
 fn reason(error: &serde_json::Error) -> String {
     let message = error.to_string();
     message.split(" at line ").next().unwrap_or_default().to_owned()

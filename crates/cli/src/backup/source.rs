@@ -1,4 +1,4 @@
-//! The file that an import reads, several times over.
+//! The input file of an import, which is read several times.
 
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal, Read, Seek};
@@ -31,7 +31,7 @@ impl Source {
         match file.metadata().map_err(cannot_open)?.file_type() {
             kind if kind.is_file() => Ok(Self(file)),
             kind if kind.is_fifo() => Self::spool(file),
-            _ => Err(Failure::usage(format!("{} is no regular file", path.display()))
+            _ => Err(Failure::usage(format!("{} is not a regular file", path.display()))
                 .next_step("name a backup file, or - for stdin")),
         }
     }

@@ -1,4 +1,4 @@
-//! The records of a topic in a cluster, and what they come to.
+//! Reads and checksums the records of a topic in the cluster.
 
 use tidelog_client::{Client, Position, Until};
 use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
@@ -13,7 +13,7 @@ pub(super) async fn reader(
     client: &Client,
     ranges: impl IntoIterator<Item = (TopicPartition, Position, Offset)>,
 ) -> Result<Bounded, Failure> {
-    // A partition whose end lies at its start still has to end, hence both.
+    // Set both `Until::End` and explicit ends, so that reading an empty range also terminates.
     let mut reader = client.reader().until(Until::End);
     let mut ends = Vec::new();
     for (partition, start, end) in ranges {
@@ -23,7 +23,7 @@ pub(super) async fn reader(
     Ok(Bounded::new(reader.build().await?, Some(ends)))
 }
 
-/// The sums of the first `counts` records of each partition, which begin at offset 0.
+/// Computes the checksums of the first `counts` records of each partition, starting at offset 0.
 pub(super) async fn sums(
     client: &Client,
     topic: &TopicName,
@@ -37,7 +37,9 @@ pub(super) async fn sums(
     let mut sums = Sums::default();
     while let Some(record) = reader.recv().await? {
         let added = sums.add(&consumed(record));
-        added.map_err(|offset| Failure::new(format!("{topic} went back below offset {offset}")))?;
+        added.map_err(|offset| {
+            Failure::new(format!("offsets of {topic} went backwards: expected at least {offset}"))
+        })?;
         progress.step();
     }
     Ok(sums)
@@ -46,6 +48,6 @@ pub(super) async fn sums(
 /// The names of all partitions of a topic.
 pub(super) fn partitions(topic: &TopicName, count: usize) -> Vec<TopicPartition> {
     let named = |partition| TopicPartition { topic: topic.clone(), partition };
-    // Fits: a broker counts them in 32 bits.
+    // The cast is safe because partition counts are 32-bit.
     (0..count as u32).map(PartitionId).map(named).collect()
 }

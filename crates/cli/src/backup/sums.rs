@@ -1,4 +1,4 @@
-//! What a partition comes to: where it begins, how many records, and a checksum over them.
+//! Per-partition summaries: the offset range, record count and checksum.
 
 use std::collections::BTreeMap;
 
@@ -6,30 +6,30 @@ use tidelog_types::{Offset, PartitionId};
 
 use crate::record::{Consumed, Content};
 
-/// The sums of the records of each partition that has any.
+/// The summaries of all non-empty partitions.
 ///
-/// Invariant: the records of a partition were taken with rising offsets.
+/// Invariant: each partition's records were added in increasing offset order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sums {
     partitions: BTreeMap<PartitionId, Sum>,
     records: u64,
 }
 
-/// The sum of the records of one partition.
+/// The summary of one partition's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sum {
-    /// The offset of the first.
+    /// The offset of the first record.
     pub(crate) first: Offset,
-    /// The offset of the last.
+    /// The offset of the last record.
     last: Offset,
-    /// How many.
+    /// The number of records.
     pub(crate) records: u64,
-    /// CRC-32C over all of them, without their offsets: a copy at other offsets has the same.
+    /// The CRC-32C of the records. It excludes offsets, so an imported copy has the same checksum.
     pub(crate) crc: u32,
 }
 
 impl Sum {
-    /// The offset behind the last.
+    /// The offset after the last record.
     pub(crate) fn end(&self) -> Offset {
         self.last.next()
     }
@@ -39,7 +39,7 @@ impl Sums {
     /// Adds a record.
     ///
     /// # Errors
-    /// With the lowest offset that is allowed, when the offset does not rise.
+    /// Returns the lowest allowed offset if the record's offset does not increase.
     pub(crate) fn add(&mut self, record: &Consumed) -> Result<(), Offset> {
         let new = Sum { first: record.offset, last: record.offset, records: 0, crc: 0 };
         let sum = self.partitions.entry(record.partition).or_insert(new);
@@ -53,19 +53,19 @@ impl Sums {
         Ok(())
     }
 
-    /// The sum of a partition; `None` when it has no record.
+    /// The summary of a partition, or `None` if it has no records.
     pub(crate) fn of(&self, partition: PartitionId) -> Option<&Sum> {
         self.partitions.get(&partition)
     }
 
-    /// How many records there are of all partitions.
+    /// The total number of records in all partitions.
     pub(crate) const fn records(&self) -> u64 {
         self.records
     }
 }
 
-/// The checksum with one more record: its time, key, value, number of headers, and name and value of
-/// each. Lengths stand before bytes, so that no byte can move from one field into the next unseen.
+/// Extends the checksum with a record's timestamp, key, value and headers. Fields are prefixed with
+/// their length, so moving bytes between fields changes the checksum.
 fn add(crc: u32, record: &Consumed) -> u32 {
     let Content { key, value, headers } = &record.content;
     let crc = crc32c::crc32c_append(crc, &record.timestamp.0.to_be_bytes());
@@ -76,7 +76,7 @@ fn add(crc: u32, record: &Consumed) -> u32 {
         .fold(crc, |crc, (name, value)| field(field(crc, Some(name.as_bytes())), value.as_deref()))
 }
 
-/// -1 for null, which is not the empty field.
+/// Adds one field. Null has length -1, to distinguish it from an empty field.
 fn field(crc: u32, bytes: Option<&[u8]>) -> u32 {
     let length = bytes.map_or(-1, |bytes| bytes.len() as i64);
     let crc = crc32c::crc32c_append(crc, &length.to_be_bytes());

@@ -1,4 +1,4 @@
-//! Where exports go: a file that has its name only when it is whole.
+//! The output file of an export, which gets its final name only when complete.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -12,7 +12,7 @@ use super::contents::Contents;
 use super::format::End;
 use crate::{Failure, chain};
 
-/// What follows the topic in the name of a file.
+/// The file name suffix after the topic name.
 const SUFFIX: &str = ".backup.jsonl";
 /// The longest file name that common file systems allow.
 const NAME_BYTES_MAX: usize = 255;
@@ -22,10 +22,10 @@ pub(super) fn is_stdio(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
-/// The file of each topic. None of them is there yet.
+/// Returns the output path for each topic.
 ///
 /// # Errors
-/// When one is, or the directory cannot be made.
+/// Fails if one of the files already exists, or the directory cannot be created.
 pub(super) fn files(to: &Path, topics: &[TopicName]) -> Result<Vec<PathBuf>, Failure> {
     if is_stdio(to) {
         return match topics {
@@ -46,13 +46,14 @@ pub(super) fn files(to: &Path, topics: &[TopicName]) -> Result<Vec<PathBuf>, Fai
     };
     let files: Vec<PathBuf> = topics.iter().map(file).collect();
     match files.iter().find(|file| file.symlink_metadata().is_ok()) {
-        Some(file) => Err(Failure::usage(format!("{} is there already", file.display()))
-            .next_step("nothing was exported: delete it, or name another with --to")),
+        Some(file) => Err(Failure::usage(format!("{} already exists", file.display()))
+            .next_step("nothing was exported: delete the file, or choose another path with --to")),
         None => Ok(files),
     }
 }
 
-/// `TOPIC.backup.jsonl`. A name that is too long for that is cut, and made unique by its checksum.
+/// Returns `TOPIC.backup.jsonl`. A name that is too long is truncated, and a checksum of the full
+/// name keeps it unique.
 fn file_name(topic: &TopicName) -> String {
     let name = topic.as_str();
     if name.len() + SUFFIX.len() <= NAME_BYTES_MAX {
@@ -62,7 +63,7 @@ fn file_name(topic: &TopicName) -> String {
     format!("{}{tail}", &name[..NAME_BYTES_MAX - tail.len()])
 }
 
-/// A file that is written beside its place, and goes when it is dropped.
+/// A temporary file in the same directory as the final file. It is deleted on drop.
 #[derive(Debug)]
 pub(super) struct Draft {
     file: NamedTempFile,
@@ -70,19 +71,19 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Begins a file for `place`.
+    /// Creates a temporary file that [`Draft::publish`] will rename to `path`.
     pub(super) fn create(place: &Path) -> Result<Self, Failure> {
         let draft = Builder::new().prefix(".tidelog-export-").tempfile_in(directory(place));
         let file = draft.map_err(|error| failed("write", place, &error))?;
         Ok(Self { file, place: place.to_owned() })
     }
 
-    /// What is written to.
+    /// The open temporary file.
     pub(super) fn file(&self) -> &File {
         self.file.as_file()
     }
 
-    /// Reads everything back, which must come to `end`, and gives the file its name, durably.
+    /// Syncs the file, verifies it against `end`, and durably renames it to its final path.
     pub(super) fn publish(self, end: &End) -> Result<(), Failure> {
         let Self { file, place } = self;
         let sync = file.as_file().sync_all();
@@ -90,9 +91,9 @@ impl Draft {
         let again = File::open(file.path()).map_err(|error| failed("read", &place, &error))?;
         let contents = Contents::check(BufReader::new(again));
         let contents = contents.map_err(|damage| failed("read", &place, &damage))?;
-        assert!(contents.end == *end, "what was written reads back");
+        assert!(contents.end == *end, "the end marker read back differs from the one written");
         let persisted = file.persist_noclobber(&place);
-        persisted.map_err(|error| failed("name", &place, &error.error))?;
+        persisted.map_err(|error| failed("rename the temporary file to", &place, &error.error))?;
         let synced = File::open(directory(&place)).and_then(|directory| directory.sync_all());
         synced.map_err(|error| failed("sync the directory of", &place, &error))
     }
@@ -103,16 +104,16 @@ fn directory(place: &Path) -> &Path {
     directory.unwrap_or(Path::new("."))
 }
 
-/// `doing` something to `path` failed.
+/// The error for a failed operation on `path`.
 pub(super) fn failed(
     doing: &str,
     path: &Path,
     error: &(dyn std::error::Error + 'static),
 ) -> Failure {
-    Failure::new(format!("{doing} {}: {}", path.display(), chain(error)))
+    Failure::new(format!("cannot {doing} {}: {}", path.display(), chain(error)))
 }
 
-/// The same for an error while a draft is written.
+/// Returns a function that converts write errors for `path`.
 pub(super) fn unwritten(place: &Path) -> impl Fn(io::Error) -> Failure {
     let place = if is_stdio(place) { Path::new("stdout") } else { place };
     move |error| failed("write", place, &error)
@@ -133,12 +134,12 @@ mod tests {
             |name: &str, names: &[&str]| files(&dir.path().join(name), &topics(names)).unwrap();
         assert_eq!(to("x", &["a"]), [dir.path().join("x")]);
         assert_eq!(to("y/", &["a"]), [dir.path().join("y/a.backup.jsonl")]);
-        assert_eq!(to("y", &["a"]), [dir.path().join("y/a.backup.jsonl")], "it is there now");
+        assert_eq!(to("y", &["a"]), [dir.path().join("y/a.backup.jsonl")], "the directory exists");
         let both = ["z/a.backup.jsonl", "z/b.backup.jsonl"].map(|name| dir.path().join(name));
         assert_eq!(to("z", &["a", "b"]), both);
         fs::write(&both[1], "").unwrap();
         let refused = files(&dir.path().join("z"), &topics(&["a", "b"])).unwrap_err().to_string();
-        assert!(refused.contains("z/b.backup.jsonl is there already"), "{refused}");
+        assert!(refused.contains("z/b.backup.jsonl already exists"), "{refused}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The format: what is written comes back, and what was changed is found.
+//! Tests that backups round-trip and that corruption is detected.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use super::source::Source;
 use super::writer::Writer;
 use crate::record::{Consumed, Content};
 
-/// A file of this version, byte for byte. Only a decision record may change it.
+/// A reference file in the current format. Changing it breaks compatibility with existing backups.
 const GOLDEN: &[u8] = include_bytes!("golden.backup");
 
 fn head(partitions: u32) -> Head {
@@ -45,7 +45,7 @@ fn record(partition: u32, offset: u64, content: Content) -> Consumed {
     }
 }
 
-/// Records of every awkward shape, in three partitions: one begins at 37, one is empty at 5.
+/// Edge-case records for three partitions. One partition starts at 37, and one is empty at 5.
 fn records() -> Vec<Consumed> {
     let bytes = |bytes: &'static [u8]| Some(Bytes::from_static(bytes));
     let header = |name: &str, value| (name.to_owned(), value);
@@ -122,7 +122,7 @@ fn every_flipped_bit_is_found() {
 #[test]
 fn every_cut_is_found() {
     let file = small();
-    // Without only its final line feed, the file is still whole.
+    // A file that lacks only its final line feed is still valid.
     for length in 0..file.len() - 1 {
         let damage = read(&file[..length]).unwrap_err();
         assert!(matches!(damage, Damage::Cut { .. }), "{length} bytes: {damage}");
@@ -146,7 +146,7 @@ fn lines_that_are_missing_repeated_or_moved_are_found() {
     }
     for more in [&b"\nx"[..], b"x", &file] {
         let damage = read(&[&file[..], more].concat()).unwrap_err().to_string();
-        assert!(damage.contains("behind the end mark"), "{damage}");
+        assert!(damage.contains("after the end marker"), "{damage}");
     }
 }
 
@@ -166,10 +166,10 @@ fn damage_of_a_long_file_is_found_at_the_next_block() {
 #[test]
 fn what_is_no_backup_is_told_so() {
     for (file, words) in [
-        ("", "is cut off at line 1"),
-        ("hello\n", "is no backup of a topic: expected value"),
+        ("", "is truncated at line 1"),
+        ("hello\n", "is not a topic backup: expected value"),
         ("{\"value\":\"x\"}\n", "missing field `tidelog_backup`"),
-        ("{\"tidelog_backup\":2,\"more\":1}\n", "has format 2, this version reads 1"),
+        ("{\"tidelog_backup\":2,\"more\":1}\n", "has format version 2, but this release"),
     ] {
         let damage = read(file.as_bytes()).unwrap_err().to_string();
         assert!(damage.contains(words), "{file:?}: {damage}");
@@ -224,7 +224,7 @@ prop_compose! {
 
 #[test]
 fn records_of_any_time_come_back() {
-    // The years 0 and 9999 begin and end with these; what lies beyond is a number in the file.
+    // Timestamps outside the years 0 to 9999 are written as numbers, so test those boundaries.
     for time in [-62_167_219_200_000, 253_402_207_200_999, i64::MIN, i64::MAX, 0] {
         for timestamp in [time.saturating_sub(1), time, time.saturating_add(1)].map(Timestamp) {
             let records = vec![Consumed { timestamp, ..record(0, 0, Content::default()) }];

@@ -1,4 +1,4 @@
-//! Writes a backup, line after line.
+//! Writes a backup file.
 
 use std::io::{self, Write};
 
@@ -12,27 +12,27 @@ use super::sums::Sums;
 use crate::moment::Zone;
 use crate::record::{self, Consumed};
 
-/// Writes the lines of a backup. What was written is a backup only after [`Writer::finish`].
+/// Writes the lines of a backup. The output is valid only after [`Writer::finish`].
 #[derive(Debug)]
 pub(crate) struct Writer<W> {
     out: W,
     partitions: u32,
     line: Vec<u8>,
-    /// Of all bytes so far.
+    /// The checksum of all bytes written so far.
     crc: u32,
     bytes: u64,
     sums: Sums,
     commits: u64,
-    /// Since the last block.
+    /// The lines and bytes written since the last block marker.
     block_lines: u64,
     block_bytes: u64,
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins with the head.
+    /// Writes the header.
     ///
     /// # Errors
-    /// When `out` takes no more; the same holds for what follows.
+    /// Like the other methods, this fails if writing to `out` fails.
     pub(crate) fn begin(out: W, head: &Head) -> io::Result<Self> {
         let mut writer = Self {
             out,
@@ -49,9 +49,9 @@ impl<W: Write> Writer<W> {
         Ok(writer)
     }
 
-    /// Writes what a group has committed. Stands before all records.
+    /// Writes a committed offset. Must be called before the first record is written.
     pub(crate) fn commit(&mut self, commit: &Commit) -> io::Result<()> {
-        assert!(self.sums.records() == 0, "groups stand before records");
+        assert!(self.sums.records() == 0, "committed offsets must come before records");
         self.commits += 1;
         self.json(commit)
     }
@@ -66,7 +66,7 @@ impl<W: Write> Writer<W> {
         };
         self.sums.add(record).map_err(due)?;
         self.line.clear();
-        // Always UTC: the file must not depend on who writes it.
+        // Always use UTC, so that the file does not depend on the local time zone.
         record::write(&mut self.line, record, Zone::Utc)?;
         self.put()?;
         if self.block_lines >= BLOCK_LINES_MAX || self.block_bytes >= BLOCK_BYTES_MAX {
@@ -76,10 +76,10 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Writes the end; `ends` are the offsets behind the last record of each partition, by number.
+    /// Writes the end marker. `ends` holds the end offset of each partition, in partition order.
     ///
     /// # Errors
-    /// When `out` takes no more, or the records of a partition reach beyond its end.
+    /// Fails if writing fails, or if a partition has records beyond its end offset.
     pub(crate) fn finish(mut self, ends: &[Offset]) -> io::Result<(W, End, u64)> {
         assert!(ends.len() == self.partitions as usize, "every partition has an end");
         let partitions = (0..).map(PartitionId).zip(ends);

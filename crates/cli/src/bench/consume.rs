@@ -1,7 +1,7 @@
 //! `tidelog bench consume`: records read per second, from the start of a topic to its end.
 //!
-//! Each client reads its share of the partitions, a batch of the broker's at a time. The latencies are
-//! how long each wait for the next batch took: near nothing while batches are ahead of the reader.
+//! Each client reads its share of the partitions, one batch at a time. The reported latency is the
+//! wait for the next batch, which is near zero while prefetching keeps ahead of the reader.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::Failure;
 use crate::args::Globals;
 use crate::connect::connect;
 
-/// Records of a topic that is created.
+/// The default number of records to write to a temporary topic.
 const RECORDS: u64 = 1_000_000;
 
 /// Arguments of `tidelog bench consume`.
@@ -33,13 +33,13 @@ const RECORDS: u64 = 1_000_000;
 pub(crate) struct ConsumeArgs {
     #[command(flatten)]
     load: LoadArgs,
-    /// Records to fill the new topic with, not measured (1000000); with --topic, how many to read at
-    /// least, instead of all
+    /// Number of records to write to the temporary topic before measuring [default: 1000000]. With
+    /// --topic, the minimum number to read [default: all]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     records: Option<u64>,
 }
 
-/// Measures, and takes away what it created.
+/// Runs the benchmark, and deletes the topic if it created one.
 pub(crate) async fn run(globals: &Globals, args: ConsumeArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let measured = with_topic(&client, &args.load, async |topic| {
@@ -90,7 +90,7 @@ async fn read_what_is_new(
     let measured = measure(globals, topic, args, records, u64::MAX).await?;
     if measured.rate.records != records {
         let read = measured.rate.records;
-        return Err(Failure::new(format!("{read} records were read, {records} were written")));
+        return Err(Failure::new(format!("read {read} records, but {records} were written")));
     }
     Ok(Measured { value_bytes: Some(args.load.size), ..measured })
 }
@@ -109,7 +109,7 @@ async fn fill(
     Ok(())
 }
 
-/// Records that are only there to be read.
+/// The workload that fills the topic before the measurement.
 struct Filling(Payloads);
 
 impl Cargo for Filling {
@@ -156,7 +156,7 @@ async fn measure(
     })
 }
 
-/// A reader of every partition whose number leaves `number` when divided by `of`.
+/// Creates a reader for the partitions `p` with `p % of == number`.
 async fn reader(client: &Client, topic: &Topic, number: u32, of: u32) -> Result<Reader, Failure> {
     let own = (number..topic.partitions).step_by(of as usize).map(PartitionId);
     let reader = own.fold(client.reader().until(Until::End), |reader, partition| {

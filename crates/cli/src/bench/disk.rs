@@ -1,10 +1,10 @@
-//! `tidelog bench disk`: how fast the disk takes bytes that are to be safe, without a broker.
+//! `tidelog bench disk`: measures durable write throughput without a broker.
 //!
-//! Three processes write the same random bytes at the same time, as three replicas on one disk would,
-//! and call `fdatasync` after every write. A broker cannot be faster than that, so the speed is that of
-//! one process: what users of such a cluster could write. Each row first appends to new files and then
-//! overwrites them, as a log that recycles its segments would: that needs no new blocks and no new size.
-//! With eight files a thread writes each.
+//! Three processes write the same random data concurrently, like three replicas sharing a disk, and
+//! call `fdatasync` after every write. The reported throughput is per process, which is an upper
+//! bound on the produce throughput of such a cluster. Each configuration first appends to new files
+//! and then overwrites them. Overwriting models recycled segments, which need no block allocation
+//! or size update. Each file is written by its own thread.
 
 mod writer;
 mod writers;
@@ -25,7 +25,7 @@ use crate::interrupt::Interrupt;
 use crate::output::{Column, Page};
 use crate::progress::Teller;
 
-/// Processes that write at the same time: one for each replica.
+/// The number of concurrent writer processes, one per simulated replica.
 const WRITERS: u32 = 3;
 const KIB: u32 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -35,40 +35,40 @@ const FILES: [u32; 2] = [1, 8];
 /// Arguments of `tidelog bench disk`.
 #[derive(Args, Debug)]
 pub(crate) struct DiskArgs {
-    /// Directory on the disk to measure; else where temporary files go
+    /// Directory on the disk to measure [default: the system's temporary directory]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// 2^20 bytes that each process writes for each row
+    /// MiB that each process writes in each test
     #[arg(long, default_value_t = 512, value_parser = quantity::parser(Unit::Mebibytes, 1..=1_000_000_u32))]
     mib: u32,
 }
 
-/// One way to write.
+/// The result for one combination of write size and file count.
 #[derive(Clone, Debug, Serialize)]
 struct Row {
     write_bytes: u32,
     files: u32,
-    /// Whether the files were there already.
+    /// Whether existing files were overwritten.
     recycled: bool,
-    /// Of one process.
+    /// Bytes written per process.
     bytes: u64,
     seconds: f64,
-    /// 10^6 bytes per second of one process.
+    /// Throughput per process, in 10^6 bytes per second.
     mb_per_s: f64,
 }
 
-/// What was measured.
+/// The benchmark's results.
 #[derive(Debug, Serialize)]
 struct Report {
     dir: PathBuf,
     processes: u32,
-    /// Of the best row.
+    /// The highest throughput of any row.
     mb_per_s: f64,
     best: Row,
     rows: Vec<Row>,
 }
 
-/// Measures, and takes away what it wrote, also after an error and on Ctrl-C.
+/// Runs the benchmark. Its files are removed afterwards, even after an error or Ctrl-C.
 pub(crate) async fn run(globals: &Globals, args: DiskArgs) -> Result<ExitCode, Failure> {
     let dir = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let failed = |err: &std::io::Error| {
@@ -80,7 +80,7 @@ pub(crate) async fn run(globals: &Globals, args: DiskArgs) -> Result<ExitCode, F
     let mut interrupt = Interrupt::listen()?;
     let rows = tokio::select! {
         biased;
-        // The processes are killed before their files go.
+        // Dropping the future kills the writers before their directory is removed.
         () = interrupt.asked() => return Err(Failure::new("interrupted, nothing was measured")),
         rows = measure(place.path(), args.mib) => rows?,
     };
@@ -92,7 +92,8 @@ pub(crate) async fn run(globals: &Globals, args: DiskArgs) -> Result<ExitCode, F
     Ok(ExitCode::SUCCESS)
 }
 
-/// A disk that fills up would measure something else, and trouble others.
+/// Fails if there is too little free space. Filling the disk would skew the results and affect
+/// other programs.
 fn refuse_full_disk(dir: &Path, mib: u32) -> std::io::Result<Result<(), Failure>> {
     let stat = rustix::fs::statvfs(dir)?;
     let (needed, free) = (u64::from(mib) * u64::from(WRITERS), stat.f_bavail * stat.f_frsize / MIB);
@@ -100,7 +101,9 @@ fn refuse_full_disk(dir: &Path, mib: u32) -> std::io::Result<Result<(), Failure>
         return Ok(Ok(()));
     }
     let dir = dir.display();
-    Ok(Err(Failure::new(format!("{dir} has {free} MiB free, {needed} are needed; use less --mib"))))
+    Ok(Err(Failure::new(format!(
+        "{dir} has {free} MiB free, but the benchmark needs {needed} MiB; lower --mib"
+    ))))
 }
 
 async fn measure(dir: &Path, mib: u32) -> Result<Vec<Row>, Failure> {
@@ -127,7 +130,7 @@ async fn measure(dir: &Path, mib: u32) -> Result<Vec<Row>, Failure> {
 const COLUMNS: &[Column] = &[
     Column::number("WRITE KIB"),
     Column::number("FILES"),
-    Column::text("FILES ARE"),
+    Column::text("FILE STATE"),
     Column::number("MB/S"),
 ];
 
@@ -135,7 +138,7 @@ impl Report {
     fn page(&self) -> Page {
         let Row { write_bytes, files, mb_per_s, .. } = &self.best;
         let best = format!(
-            "best: {mb_per_s:.1} MB/s with writes of {} KiB to {files} {} each",
+            "best: {mb_per_s:.1} MB/s with {} KiB writes to {files} {} per process",
             write_bytes / KIB,
             match (files, self.best.recycled) {
                 (1, false) => "new file",

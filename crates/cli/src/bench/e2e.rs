@@ -1,8 +1,8 @@
-//! `tidelog bench e2e`: how long records take from when they are due until a reader has them.
+//! `tidelog bench e2e`: measures end-to-end latency from producer to reader.
 //!
-//! The reader follows the whole topic with connections of its own. Latencies count from the moment at
-//! which a record was due, whenever it was sent (no coordinated omission). Every record must come
-//! exactly once.
+//! The reader tails the whole topic over separate connections. Latency is measured from each
+//! record's scheduled send time, to avoid coordinated omission. Every record must arrive exactly
+//! once.
 
 use std::pin::pin;
 use std::process::ExitCode;
@@ -32,23 +32,23 @@ use crate::{Failure, parse_duration};
 pub(crate) struct EndToEndArgs {
     #[command(flatten)]
     load: LoadArgs,
-    /// Records to write, of all clients together
+    /// Total number of records to produce
     #[arg(long, default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     records: u64,
-    /// Records per second of all clients together
+    /// Target rate in records per second, across all clients
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
-    /// How long a producer waits for more records before it sends a batch; else 5ms
+    /// How long a producer waits for more records before sending a batch [default: 5ms]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     linger: Option<Duration>,
 }
 
-/// Measures, and takes away what it created.
+/// Runs the benchmark, and deletes the topic if it created one.
 pub(crate) async fn run(globals: &Globals, args: EndToEndArgs) -> Result<ExitCode, Failure> {
     if args.load.size < Stamp::BYTES {
         let least = Stamp::BYTES;
         return Err(Failure::usage(format!(
-            "--size {} has no room for what tells records apart, at least {least} bytes are needed",
+            "--size {} is too small: each value needs at least {least} bytes for its record id",
             args.load.size
         )));
     }
@@ -93,7 +93,7 @@ async fn measure(
             sent = &mut sent => break sent?,
         }
     };
-    // On to the end, for what came twice would stand there.
+    // Read to the end of the log even if all records have arrived, to detect duplicates.
     while !has_reached(&reader, &starts, &ends) {
         received.note(next_batch(&mut reader).await?.as_deref())?;
     }
@@ -109,7 +109,7 @@ async fn measure(
     })
 }
 
-/// A reader that follows all partitions from these offsets on.
+/// Creates a reader that tails all partitions from the given offsets.
 async fn follow(client: &Client, topic: &Topic, starts: &[Offset]) -> Result<Reader, Failure> {
     let starts = (0..).map(PartitionId).zip(starts);
     let reader = starts.fold(client.reader(), |reader, (partition, start)| {
@@ -118,14 +118,14 @@ async fn follow(client: &Client, topic: &Topic, starts: &[Offset]) -> Result<Rea
     Ok(reader.build().await?)
 }
 
-/// Whether everything below `ends` was handed out. Both are sorted by partition.
+/// Whether the reader has returned every record below `ends`. The slices are in partition order.
 fn has_reached(reader: &Reader, starts: &[Offset], ends: &[Offset]) -> bool {
     let next = reader.positions().into_iter().map(|position| position.next);
     let next = next.zip(starts).map(|(next, start)| next.unwrap_or(*start));
     next.zip(ends).all(|(next, end)| next >= *end)
 }
 
-/// What one client sends.
+/// The workload of one client, whose values carry a record id.
 struct Stamped {
     run: u64,
     client: u32,
@@ -141,7 +141,7 @@ impl Cargo for Stamped {
     fn acked(&mut self, _: u64, _: Instant, _: &RecordMetadata) {}
 }
 
-/// What has come, of each client.
+/// Tracks which records of each client have been received.
 struct Received {
     run: u64,
     schedule: Schedule,
@@ -174,7 +174,7 @@ impl Received {
         match seen {
             None => Err(Failure::new(format!("record {number} of client {client} was never sent"))),
             Some(true) => {
-                Err(Failure::new(format!("record {number} of client {client} came twice")))
+                Err(Failure::new(format!("record {number} of client {client} was received twice")))
             }
             Some(seen) => {
                 *seen = true;
@@ -185,12 +185,12 @@ impl Received {
         }
     }
 
-    /// Whether every record has come.
+    /// Fails if any record has not been received.
     fn all(&self) -> Result<(), Failure> {
         let missing = self.seen.iter().flatten().filter(|seen| !**seen).count();
         match missing {
             0 => Ok(()),
-            missing => Err(Failure::new(format!("{missing} acked records did not come"))),
+            missing => Err(Failure::new(format!("{missing} acked records were not received"))),
         }
     }
 }
@@ -219,9 +219,12 @@ mod tests {
             |client, number| received.receive(Stamp { run: 7, client, number }, Instant::now());
         receive(0, 0).unwrap();
         receive(1, 0).unwrap();
-        assert_eq!(receive(1, 0).unwrap_err().to_string(), "record 0 of client 1 came twice");
+        assert_eq!(
+            receive(1, 0).unwrap_err().to_string(),
+            "record 0 of client 1 was received twice"
+        );
         assert!(receive(1, 1).is_err() && receive(2, 0).is_err());
-        assert_eq!(received.all().unwrap_err().to_string(), "1 acked records did not come");
+        assert_eq!(received.all().unwrap_err().to_string(), "1 acked records were not received");
         received.receive(Stamp { run: 7, client: 0, number: 1 }, Instant::now()).unwrap();
         received.all().unwrap();
     }

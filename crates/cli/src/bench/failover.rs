@@ -1,10 +1,10 @@
-//! `tidelog bench failover`: how long a partition takes no records when its leader is lost.
+//! `tidelog bench failover`: measures how long a partition is unavailable when its leader fails.
 //!
-//! A cluster of its own, loaded at a rate. In each round the broker that leads partition 0 is killed or
-//! frozen. Its pause is the longest time without an ack in that partition around that moment, so it can
-//! be no finer than the partition's records are apart: 8 ms at 1000 records/s and 8 partitions. Then
-//! the broker comes back, and the next round begins once all replicas are in sync. At the end all that
-//! was acked must be there, once.
+//! The benchmark starts a local cluster and produces at a fixed rate. Each round kills or freezes
+//! the leader of partition 0 and measures the longest gap between that partition's acks. The
+//! resolution is the interval between its records: 8 ms at 1000 records/s and 8 partitions. The
+//! broker is then brought back, and the next round starts once all replicas are in sync. A final
+//! audit checks that every acked record is stored exactly once.
 
 mod audited;
 mod pulse;
@@ -39,58 +39,58 @@ use crate::local::LocalCluster;
 use crate::output::{Column, Page};
 use crate::progress::Teller;
 
-/// Producers, each with connections of its own.
+/// The number of producers, each with its own connections.
 const CLIENTS: u32 = 2;
-/// How long another broker may take to lead, and acks to go on.
+/// How long to wait for a new leader, and for acks to resume.
 const LEADER_WITHIN: Duration = Duration::from_secs(120);
-/// How long a broker may take to come back.
+/// How long to wait for a restarted broker to catch up.
 const BACK_WITHIN: Duration = Duration::from_secs(300);
-/// Acks of the partition that show that it takes records again.
+/// The number of new acks that show that the partition is available again.
 const ACKS: usize = 3;
-/// Entries that a follower may lack under load and be called in sync.
+/// The maximum lag, in log entries, at which a follower under load counts as in sync.
 const LAG_ENTRIES_MAX: u64 = 64;
 
 /// Arguments of `tidelog bench failover`.
 #[derive(Args, Debug)]
 pub(crate) struct FailoverArgs {
-    /// How often a leader is lost
+    /// Number of leader failures to measure
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rounds: u32,
     /// Freeze the leader with SIGSTOP instead of killing it with SIGKILL
     #[arg(long)]
     freeze: bool,
-    /// Partitions of the topic
+    /// Number of partitions in the topic
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     partitions: u32,
-    /// Bytes of each value, random
+    /// Size of each random value in bytes
     #[arg(long, default_value_t = 1024, value_parser = quantity::parser(Unit::Bytes, 20..=1_000_000_u32))]
     size: u32,
-    /// Records per second, over all partitions
+    /// Target rate in records per second, across all partitions
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
-    /// Brokers of the cluster that is started for it
+    /// Number of brokers to start
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]
     nodes: u32,
-    /// Directory for data and logs, kept at the end; without it a temporary one, which is kept only when
-    /// something fails
+    /// Directory for data and logs, kept afterwards [default: a temporary directory, kept only on
+    /// failure]
     #[arg(long)]
     dir: Option<PathBuf>,
 }
 
-/// One leader that was lost.
+/// The measurements for one leader failure.
 #[derive(Debug, Serialize)]
 struct Round {
     broker: u32,
     new_leader: u32,
-    /// The longest time without an ack around the loss, until the broker was started or went on.
+    /// The longest gap between acks from the failure until the broker was restarted or resumed.
     pause_ms: f64,
-    /// The same from then until all replicas were in sync.
+    /// The longest gap between acks from the restart until all replicas were in sync.
     return_pause_ms: f64,
-    /// From the start until all replicas were in sync.
+    /// The time from the restart until all replicas were in sync.
     in_sync_ms: f64,
 }
 
-/// What was measured.
+/// The benchmark's results.
 #[derive(Debug, Serialize)]
 struct Report {
     nodes: u32,
@@ -99,27 +99,27 @@ struct Report {
     value_bytes: u32,
     freeze: bool,
     rounds: Vec<Round>,
-    /// Of `pause_ms`.
+    /// Percentiles of `pause_ms` across the rounds.
     #[serde(flatten)]
     pauses: Percentiles,
     #[serde(flatten)]
     rate: Rate,
-    /// Whether all that was acked was read back once.
+    /// Whether every acked record was read back exactly once.
     holds: bool,
     #[serde(flatten)]
     verdict: Verdict,
 }
 
-/// Measures with a cluster of its own.
+/// Runs the benchmark on a new local cluster.
 pub(crate) async fn run(globals: &Globals, args: FailoverArgs) -> Result<ExitCode, Failure> {
     nodes::in_place(args.dir.as_deref(), "tidelog-failover-", async |dir| {
         let report = measure(globals, &args, dir).await?;
         globals.output().item("bench", &report, |_| report.page())?;
         match report.holds {
             true => Ok(ExitCode::SUCCESS),
-            false => {
-                Err(Failure::new("the cluster broke a promise: what was acked is not there once"))
-            }
+            false => Err(Failure::new(
+                "audit failed: the acked records were not all read back exactly once",
+            )),
         }
     })
     .await
@@ -142,8 +142,8 @@ async fn measure(globals: &Globals, args: &FailoverArgs, dir: &Path) -> Result<R
     let mut sources = pin!(sources.join());
     let rounds = tokio::select! {
         biased;
-        // They go on until they are told to stop: this is an error.
-        ended = &mut sources => return Err(ended.err().unwrap_or_else(|| Failure::new("it ended"))),
+        // The producers run until they are stopped, so finishing early is an error.
+        ended = &mut sources => return Err(ended.err().unwrap_or_else(|| Failure::new("the producers stopped unexpectedly"))),
         rounds = lose_leaders(&mut cluster, &client, &topic, &pulse, args) => rounds?,
     };
     plan.stop.store(true, Ordering::Relaxed);
@@ -171,7 +171,7 @@ async fn create(client: &Client, partitions: u32) -> Result<Topic, Failure> {
     Ok(Topic { name, partitions })
 }
 
-/// All rounds.
+/// Runs all rounds.
 async fn lose_leaders(
     cluster: &mut LocalCluster,
     client: &Client,
@@ -188,7 +188,7 @@ async fn lose_leaders(
     Ok(rounds)
 }
 
-/// One round: the cluster is in sync when it begins and when it ends.
+/// Runs one round. All replicas are in sync before and after it.
 async fn lose_leader(
     cluster: &mut LocalCluster,
     client: &Client,
@@ -231,10 +231,10 @@ async fn lose_leader(
     })
 }
 
-/// Waits until the partition has taken some more records.
+/// Waits until the partition has acked a few more records.
 async fn goes_on(pulse: &Pulse) -> Result<(), Failure> {
     let goal = pulse.count() + ACKS;
-    let missed = "partition 0 has taken no more records";
+    let missed = "partition 0 did not ack new records";
     nodes::until(missed, LEADER_WITHIN, async || Ok(pulse.count() >= goal)).await
 }
 
@@ -244,8 +244,8 @@ impl Round {
             (args.rounds, self.broker, self.pause_ms, self.in_sync_ms);
         let lost = if args.freeze { "froze" } else { "killed" };
         format!(
-            "round {number} of {of}: {lost} broker {broker}, broker {} leads now; pause {pause:.0} ms, \
-             in sync {:.1} s after it came back",
+            "round {number} of {of}: {lost} broker {broker}, new leader is broker {}; \
+             unavailable for {pause:.0} ms, in sync {:.1} s after recovery began",
             self.new_leader,
             in_sync / 1e3
         )
@@ -275,8 +275,11 @@ impl Report {
         let page = Page::new()
             .table(COLUMNS, rows)
             .facts(self.pauses.facts().into_iter().chain(self.rate.facts()));
-        let verdict =
-            if self.holds { "every acked record was read back once" } else { "not all holds" };
+        let verdict = if self.holds {
+            "every acked record was read back exactly once"
+        } else {
+            "audit failed"
+        };
         page.verdict(self.holds, format!("{verdict}: {}", self.verdict))
     }
 }

@@ -1,14 +1,14 @@
-//! How long things took, as a distribution.
+//! Latency histograms and percentiles.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// The longest time that is told apart.
+/// The largest latency that the histogram tracks. Larger values are clamped.
 const LATENCY_MAX: Duration = Duration::from_secs(600);
 
-/// Times in microseconds, to three digits.
+/// A histogram of latencies in microseconds, with three significant digits.
 #[derive(Clone, Debug)]
 pub(super) struct Latencies(Histogram<u64>);
 
@@ -45,7 +45,7 @@ impl FromIterator<Duration> for Latencies {
     }
 }
 
-/// What is told of a distribution, in milliseconds; zeros when it is empty.
+/// Latency percentiles in milliseconds. All are zero for an empty histogram.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(super) struct Percentiles {
     pub(super) p50_ms: f64,
@@ -55,7 +55,7 @@ pub(super) struct Percentiles {
 }
 
 impl Percentiles {
-    /// For people.
+    /// The labels and values for text output.
     pub(super) fn facts(&self) -> [(&'static str, String); 4] {
         [
             ("p50 ms", format!("{:.2}", self.p50_ms)),

@@ -1,4 +1,4 @@
-//! What a load of a cluster gave.
+//! The results of the `produce`, `consume` and `e2e` benchmarks.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use serde::Serialize;
 use super::latency::Percentiles;
 use crate::output::Page;
 
-/// How much in what time.
+/// The throughput of a run.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Rate {
     pub(super) records: u64,
-    /// Of the values.
+    /// The total size of the record values.
     pub(super) bytes: u64,
     pub(super) seconds: f64,
     pub(super) records_per_s: f64,
@@ -31,7 +31,7 @@ impl Rate {
         }
     }
 
-    /// For people.
+    /// The labels and values for text output.
     pub(super) fn facts(&self) -> [(&'static str, String); 4] {
         [
             ("records", self.records.to_string()),
@@ -42,32 +42,33 @@ impl Rate {
     }
 }
 
-/// What `produce`, `consume` and `e2e` measure.
+/// The throughput and latency of a run.
 #[derive(Debug, Serialize)]
 pub(super) struct Measured {
     pub(super) topic: String,
     pub(super) partitions: u32,
     pub(super) clients: u32,
-    /// Of each value that was written; missing where nothing was.
+    /// The size of each value. Omitted if the benchmark wrote no records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) value_bytes: Option<u32>,
     #[serde(flatten)]
     pub(super) rate: Rate,
     #[serde(flatten)]
     pub(super) latency: Percentiles,
-    /// Whether all of it was read back as written; missing where nobody asked.
+    /// Whether the records read back matched those written. Omitted without `--verify`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) verified: Option<bool>,
 }
 
 impl Measured {
-    /// For people.
+    /// Formats the results as text.
     pub(super) fn page(&self) -> Page {
         let page = Page::new().facts(self.rate.facts().into_iter().chain(self.latency.facts()));
         match self.verified {
             None => page,
-            Some(true) => page.verdict(true, "everything was read back as it was written"),
-            Some(false) => page.verdict(false, "what was read back is not what was written"),
+            Some(true) => page.verdict(true, "verified: all records were read back unchanged"),
+            Some(false) => page
+                .verdict(false, "verification failed: the records read differ from those written"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster of its own, for measurements that kill brokers.
+//! Starts and monitors the local cluster of a benchmark.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,21 +14,20 @@ use crate::args::Globals;
 use crate::interrupt::Interrupt;
 use crate::local::{Broker, Error, LocalCluster, Place, Setup};
 
-/// How long brokers may take to be ready.
+/// How long to wait for brokers to become ready.
 pub(super) const READY_WITHIN: Duration = Duration::from_secs(120);
-/// How long one request may take unless told otherwise: creating a thousand partitions takes a while.
+/// The default request timeout. It is long because creating a thousand partitions is slow.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two looks at a condition that is waited for, unless looking takes longer: the error of what is
-/// measured by looking.
+/// The minimum poll interval, which limits the precision of times measured by polling.
 const POLL: Duration = Duration::from_millis(10);
-/// Partitions that one question is about, within what brokers take.
+/// The number of partitions per request, chosen to stay within the broker's limit.
 const PARTITIONS_A_CALL: usize = 500;
 
 /// A partition and its Raft group.
 type Leader = (TopicPartition, RaftFacts);
 
-/// Does `work` in a directory of its own, until it is done or Ctrl-C. A temporary directory is kept only
-/// when something fails; what `work` prints counts as its result.
+/// Runs `work` in an empty directory until it finishes or Ctrl-C is pressed. A temporary directory
+/// is kept only if `work` fails.
 pub(super) async fn in_place<T>(
     dir: Option<&Path>,
     prefix: &str,
@@ -38,7 +37,7 @@ pub(super) async fn in_place<T>(
     let mut interrupt = Interrupt::listen()?;
     let done = tokio::select! {
         biased;
-        // Brokers and data go with what is dropped here.
+        // Returning drops the cluster, which kills the brokers, and removes temporary data.
         () = interrupt.asked() => return Err(Failure::new("interrupted, nothing was measured")),
         done = work(place.path()) => done,
     };
@@ -47,12 +46,12 @@ pub(super) async fn in_place<T>(
     })
 }
 
-/// Starts so many brokers below `dir` and waits until all are ready.
+/// Starts `nodes` brokers under `dir` and waits until all are ready.
 pub(super) async fn start(dir: &Path, nodes: u32) -> Result<LocalCluster, Failure> {
     start_with(dir, nodes, toml::Table::new()).await
 }
 
-/// The same, of brokers with these keys in their configuration.
+/// Like [`start`], with extra broker configuration.
 pub(super) async fn start_with(
     dir: &Path,
     nodes: u32,
@@ -65,19 +64,19 @@ pub(super) async fn start_with(
     Ok(cluster)
 }
 
-/// A client of the cluster, with connections of its own.
+/// Connects a new client to the cluster.
 pub(super) async fn connect(globals: &Globals, cluster: &LocalCluster) -> Result<Client, Failure> {
     connect_to(globals, cluster.bootstrap()).await
 }
 
-/// The same, of the cluster with brokers at these addresses.
+/// Connects a new client to the given broker addresses.
 pub(super) async fn connect_to(globals: &Globals, brokers: Vec<String>) -> Result<Client, Failure> {
     let client = Client::builder(brokers).client_id("tidelog-bench");
     let client = client.request_timeout(globals.timeout.unwrap_or(REQUEST_TIMEOUT));
     Ok(client.connect().await?)
 }
 
-/// Waits until a partition is led by a broker that is `wanted`. Gives that broker.
+/// Waits until the partition has a leader that satisfies `wanted`, and returns its id.
 pub(super) async fn leader(
     client: &Client,
     topic: &Topic,
@@ -86,7 +85,7 @@ pub(super) async fn leader(
     wanted: impl Fn(u32) -> bool,
 ) -> Result<u32, Failure> {
     let mut found = 0;
-    let what = format!("{}/{partition} has no leader to go on with", topic.name);
+    let what = format!("{}/{partition} did not elect a leader", topic.name);
     until(&what, within, async || {
         let facts = client.admin().describe_topic(&topic.name).await?;
         let leader = facts.partitions.get(partition as usize).and_then(|p| p.leader.as_ref());
@@ -97,15 +96,15 @@ pub(super) async fn leader(
     Ok(found)
 }
 
-/// Waits until the cluster calls itself healthy and every replica of `topic` is at most `lag_max`
-/// entries behind its leader.
+/// Waits until the cluster reports that it is healthy and every replica of `topic` is at most
+/// `lag_max` entries behind its leader.
 pub(super) async fn in_sync(
     client: &Client,
     topic: &Topic,
     lag_max: u64,
     within: Duration,
 ) -> Result<(), Failure> {
-    until("not all replicas are in sync", within, async || {
+    until("the replicas did not all get in sync", within, async || {
         if client.admin().health().await?.status != HealthStatus::Healthy {
             return Ok(false);
         }
@@ -115,8 +114,8 @@ pub(super) async fn in_sync(
     .await
 }
 
-/// Waits until a broker that was away has everything again that its leaders had committed when they were
-/// asked, in every replica, by its own word: what a leader thinks of it may be from before.
+/// Waits until every replica on a restarted broker has reached its leader's current commit index.
+/// This asks the broker itself, because the leader's view of it may predate the restart.
 pub(super) async fn caught_up(
     client: &Client,
     topic: &Topic,
@@ -125,13 +124,13 @@ pub(super) async fn caught_up(
 ) -> Result<(), Failure> {
     let (id, address) = (BrokerId(broker.id()), broker.ports().client_address());
     let mut goals = Vec::new();
-    until("not all leaders tell what they have", within, async || {
+    until("the leaders did not all report their commit index", within, async || {
         goals = leaders(client, topic).await?;
         Ok(true)
     })
     .await?;
     goals.retain(|(_, raft)| raft.replicas.iter().any(|replica| replica.broker == id));
-    until(&format!("broker {id} has not caught up"), within, async || {
+    until(&format!("broker {id} did not catch up"), within, async || {
         for part in goals.chunks(PARTITIONS_A_CALL) {
             let names = part.iter().map(|(name, _)| name.clone());
             let own = client.admin().describe_rafts_at(&address, names).await?;
@@ -150,8 +149,8 @@ pub(super) async fn caught_up(
 
 /// Every partition's Raft group as its leader sees it.
 ///
-/// Asks for the leaders each time: what a client remembers of them may be from before the last election,
-/// and who led then answers too.
+/// Looks up the leaders on every call. The client's cached leaders may predate the last election,
+/// and a former leader would still respond.
 async fn leaders(client: &Client, topic: &Topic) -> Result<Vec<Leader>, Failure> {
     let facts = client.admin().describe_topic(&topic.name).await?;
     let mut by_address = BTreeMap::<_, Vec<_>>::new();
@@ -167,7 +166,7 @@ async fn leaders(client: &Client, topic: &Topic) -> Result<Vec<Leader>, Failure>
             for (name, raft) in rafts {
                 let raft = raft?;
                 if !raft.leads {
-                    return Err(Failure::new(format!("{name} has just changed its leader")));
+                    return Err(Failure::new(format!("the leader of {name} has just changed")));
                 }
                 all.push((name, raft));
             }
@@ -184,7 +183,7 @@ fn is_in_sync(raft: &RaftFacts, lag_max: u64) -> bool {
     })
 }
 
-/// Waits until every partition of `topic` is led by a broker other than `dead`, and serves.
+/// Waits until every partition of `topic` has a leader other than `dead` that serves requests.
 pub(super) async fn serving(
     globals: &Globals,
     cluster: &LocalCluster,
@@ -193,7 +192,7 @@ pub(super) async fn serving(
     within: Duration,
 ) -> Result<(), Failure> {
     let client = connect(globals, cluster).await?;
-    let what = format!("not all partitions of {} have a leader", topic.name);
+    let what = format!("the partitions of {} did not all elect a leader", topic.name);
     until(&what, within, async || {
         let facts = client.admin().describe_topic(&topic.name).await?;
         let led = |leader: Option<BrokerId>| leader.is_some_and(|leader| Some(leader.0) != dead);
@@ -201,13 +200,14 @@ pub(super) async fn serving(
         Ok(facts.partitions.len() == topic.partitions as usize && leaders.all(led))
     })
     .await?;
-    // A new client learns all leaders at once; each is asked for something that only one can answer
-    // that a majority has confirmed.
+    // A new client fetches all leaders at once. Listing offsets then proves that each leader has
+    // been confirmed by a quorum.
     let client = connect(globals, cluster).await?;
     topic.offsets(&client, OffsetAt::Latest).await.map(drop)
 }
 
-/// Asks until the answer is yes. A broker that is just being killed may give an error: only time decides.
+/// Polls `holds` until it returns true. Errors are retried until the deadline, because a broker
+/// that is being killed may fail requests.
 pub(super) async fn until(
     missed: &str,
     within: Duration,
@@ -227,12 +227,12 @@ pub(super) async fn until(
                 Err(failure) => failure.at(|why| format!("{missed}: {why}")),
             });
         }
-        // At most half of the time goes into looking: it must not hold up what it looks for.
+        // Spend at most half of the time polling, so that polling does not slow down the cluster.
         sleep(POLL.max(asked.elapsed())).await;
     }
 }
 
-/// What a broker process did.
+/// Converts an error from the local cluster.
 pub(super) fn local(err: Error) -> Failure {
     Failure::because("the local cluster failed", &err)
 }

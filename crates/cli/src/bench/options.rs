@@ -1,4 +1,4 @@
-//! What the commands that load a cluster have in common on their command lines.
+//! Command-line options shared by the `produce`, `consume` and `e2e` benchmarks.
 
 use clap::Args;
 use tidelog_client::{Client, TopicName};
@@ -8,25 +8,25 @@ use crate::Failure;
 use crate::args::Globals;
 use crate::connect::connect;
 
-/// What to load the cluster with.
+/// The options that describe the load.
 #[derive(Args, Clone, Debug)]
 pub(super) struct LoadArgs {
-    /// Topic to use; else one is created, and deleted at the end
+    /// Existing topic to use [default: a temporary topic, deleted afterwards]
     #[arg(long)]
     pub(super) topic: Option<TopicName>,
-    /// Partitions of the topic that is created
+    /// Number of partitions in the temporary topic
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) partitions: u32,
-    /// Bytes of each value that is written, random
+    /// Size of each random value in bytes
     #[arg(long, default_value_t = 1024, value_parser = quantity::parser(Unit::Bytes, 1..=1_000_000_u32))]
     pub(super) size: u32,
-    /// Clients, each with connections of its own
+    /// Number of clients, each with its own connections
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub(super) clients: u32,
 }
 
 impl LoadArgs {
-    /// So many clients, connected: none is done before the last begins.
+    /// Connects all clients up front, so that they start sending at the same time.
     pub(super) async fn connect(&self, globals: &Globals) -> Result<Vec<Client>, Failure> {
         let mut clients = Vec::new();
         for _ in 0..self.clients {
@@ -36,7 +36,7 @@ impl LoadArgs {
     }
 }
 
-/// How many of `whole` the one with this number, of so many, has to do: as even as it goes.
+/// Splits `whole` as evenly as possible among `of` clients, and returns client `number`'s share.
 pub(super) fn share(whole: u64, of: u32, number: u32) -> u64 {
     let of = u64::from(of);
     whole / of + u64::from(u64::from(number) < whole % of)

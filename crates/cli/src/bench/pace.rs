@@ -1,5 +1,5 @@
-//! A clock for what is due. The runtime's timers go by milliseconds and wake late by one: what is sent late
-//! for that would count as the cluster's latency.
+//! A precise ticker for rate-limited sends. Tokio's timers fire up to a millisecond late, and that
+//! delay would be counted as cluster latency.
 
 use std::io;
 use std::thread;
@@ -8,16 +8,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How far two ticks are apart, and so the heaps in which records are due: a tick per record would
-/// measure the clock.
+/// The tick interval. Records are sent in one burst per tick, because a tick per record would
+/// mostly measure timer overhead.
 pub(super) const TICK: Duration = Duration::from_millis(1);
 
-/// The clock, as one listener hears it. It goes on as long as there is one.
+/// A handle to the ticker. The ticker thread runs until all handles are dropped.
 #[derive(Clone, Debug)]
 pub(super) struct Pace(watch::Receiver<Instant>);
 
 impl Pace {
-    /// Starts the clock on a thread of its own, with the first tick at `begun`.
+    /// Starts the ticker thread, with the first tick at `begun`.
     pub(super) fn start(begun: Instant) -> io::Result<Self> {
         let (ticks, pace) = watch::channel(begun);
         thread::Builder::new().name("pace".to_owned()).spawn(move || {
@@ -32,7 +32,7 @@ impl Pace {
 
     /// Completes with the tick at `due`, or the first one after it. Cancel safe.
     pub(super) async fn until(&mut self, due: Instant) {
-        // The clock goes on as long as this listens.
+        // This cannot fail, because the ticker thread runs while a receiver exists.
         let _ = self.0.wait_for(|now| *now >= due).await;
     }
 }

@@ -1,8 +1,8 @@
-//! `tidelog bench partitions`: what many partitions cost when nobody uses them.
+//! `tidelog bench partitions`: measures the cost of many idle partitions.
 //!
-//! A cluster of its own. How long a topic with so many partitions takes to be ready; then, idle, the
-//! brokers' CPU and memory, and disk and open files of each replica; the first write to a partition that
-//! sleeps; and what becomes of all of them when a broker is killed and comes back.
+//! The benchmark starts a local cluster and measures, in order: the time to create the topic; each
+//! broker's idle CPU and memory; disk space and open files per replica; the latency of the first
+//! write to a quiesced partition; and the recovery time when a broker is killed and restarted.
 
 mod story;
 mod usage;
@@ -23,25 +23,25 @@ use crate::output::{Column, Page};
 /// Arguments of `tidelog bench partitions`.
 #[derive(Args, Debug)]
 pub(crate) struct PartitionsArgs {
-    /// Partitions of the topic, each with three replicas
+    /// Number of partitions, each with three replicas
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     count: u32,
-    /// Seconds to leave the cluster alone before it is looked at
+    /// Seconds to wait before measuring idle usage
     #[arg(long, default_value_t = 120, value_name = "SECONDS", value_parser = quantity::parser(Unit::Seconds, 0..=u32::MAX))]
     settle: u32,
-    /// Seconds over which it is looked at
+    /// Seconds over which to measure idle usage
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = quantity::parser(Unit::Seconds, 1..=u32::MAX))]
     idle: u32,
-    /// Brokers of the cluster that is started for it
+    /// Number of brokers to start
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]
     nodes: u32,
-    /// Directory for data and logs, kept at the end; without it a temporary one, which is kept only when
-    /// something fails
+    /// Directory for data and logs, kept afterwards [default: a temporary directory, kept only on
+    /// failure]
     #[arg(long)]
     dir: Option<PathBuf>,
 }
 
-/// What was measured.
+/// The benchmark's results.
 #[derive(Debug, Serialize)]
 struct Report {
     nodes: u32,
@@ -49,50 +49,53 @@ struct Report {
     replicas_per_partition: u32,
     settle_s: u32,
     idle_s: u32,
-    /// A broker alone, without a topic: from its start until it says that it is ready.
+    /// The startup time of a single broker with no topics.
     empty_ready_ms: f64,
-    /// What it holds in memory then, in units of 2^20 bytes.
+    /// That broker's resident memory, in MiB.
     empty_rss_mib: f64,
-    /// From the wish until the topic exists.
+    /// The time from the create request until the topic exists.
     create_ms: f64,
-    /// From the wish until every partition has a leader that serves.
+    /// The time from the create request until every partition has a serving leader.
     ready_ms: f64,
-    /// While nothing happens.
+    /// Each broker's resource usage while idle.
     brokers: Vec<Idle>,
-    /// What the topic takes of the disks of all brokers, by replica.
+    /// The disk space that the topic uses per replica.
     disk_bytes_per_replica: f64,
-    /// Files and sockets that are open for the topic at all brokers, by replica.
+    /// The files and sockets that the topic keeps open per replica.
     open_files_per_replica: f64,
-    /// First writes to partitions that sleep, one after another.
+    /// The number of quiesced partitions that were written to, one at a time.
     first_writes: u32,
-    /// Of the first writes.
+    /// The latency of those writes.
     #[serde(flatten)]
     first_write: Percentiles,
     killed_broker: u32,
-    /// Partitions that it led.
+    /// The number of partitions that the killed broker led.
     leaders_lost: u32,
-    /// From SIGKILL until all of them have another leader that serves.
+    /// The time from SIGKILL until all of those partitions have a new serving leader.
     leaders_again_ms: f64,
-    /// From its start until it is ready, and in sync in all its replicas.
+    /// The time from the broker's restart until it is ready and all its replicas are in sync.
     in_sync_ms: f64,
 }
 
-/// A broker while nothing happens.
+/// A broker's resource usage while idle.
 #[derive(Debug, Serialize)]
 struct Idle {
     broker: u32,
-    /// Of one core.
+    /// CPU usage as a percentage of one core.
     cpu_percent: f64,
-    /// In units of 2^20 bytes.
+    /// Resident memory in MiB.
     rss_mib: f64,
     open_files: u64,
     disk_bytes: u64,
 }
 
-/// Measures with a cluster of its own.
+/// Runs the benchmark on a new local cluster.
 pub(crate) async fn run(globals: &Globals, args: PartitionsArgs) -> Result<ExitCode, Failure> {
     if !Path::new("/proc/self/stat").exists() {
-        return Err(Failure::new("what brokers use is told by /proc, which this system has not"));
+        return Err(Failure::new(
+            "bench partitions needs /proc to measure resource usage, but this system does not \
+             have it",
+        ));
     }
     nodes::in_place(args.dir.as_deref(), "tidelog-partitions-", async |dir| {
         let report = story::tell(globals, &args, dir).await?;
@@ -125,14 +128,14 @@ impl Report {
                 ("open files per replica", format!("{:.2}", self.open_files_per_replica)),
             ])
             .table(COLUMNS, rows)
-            .sentence(format!("first writes to {} sleeping partitions", self.first_writes))
+            .sentence(format!("first writes to {} quiesced partitions", self.first_writes))
             .facts(self.first_write.facts())
             .sentence(format!(
                 "killed broker {}, leader of {} partitions",
                 self.killed_broker, self.leaders_lost
             ))
             .facts([
-                ("leaders again ms", ms(self.leaders_again_ms)),
+                ("new leaders elected ms", ms(self.leaders_again_ms)),
                 ("in sync again ms", ms(self.in_sync_ms)),
             ])
     }

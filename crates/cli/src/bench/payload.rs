@@ -1,22 +1,23 @@
-//! What the values are made of: random bytes, and where it matters a stamp that says whose they are.
+//! Generates record values, optionally stamped with an id that identifies the record.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::{Rng, RngCore};
 
-/// Different payloads, so that nothing compresses across records of a batch.
+/// The number of distinct random values, so that records in a batch do not compress together.
 const PAYLOADS: usize = 64;
 
-/// Bytes of different text values: many batches' worth, so that a codec never meets a value twice.
+/// The total size of the distinct text values. It spans many batches, so that no batch repeats a
+/// value.
 const TEXT_BYTES: usize = 16 << 20;
 
-/// Random values, made once: cheap to clone and to give out.
+/// A pool of pregenerated values that is cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Payloads(Arc<[Bytes]>);
 
 impl Payloads {
-    /// Values of this size.
+    /// Generates random values of the given size.
     pub(super) fn random(bytes: u32) -> Self {
         let mut random = rand::rng();
         let mut payload = || {
@@ -52,26 +53,26 @@ impl Payloads {
     }
 }
 
-/// Who wrote a record. Stands at the beginning of its value:
+/// Identifies a record. It is stored at the start of the value:
 ///
 /// ```text
 /// run u64 · client u32 · number u64, little endian
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp {
-    /// Of the run, random.
+    /// The random id of the run.
     pub(super) run: u64,
-    /// Of the client within the run, from zero.
+    /// The client's number within the run, starting at zero.
     pub(super) client: u32,
-    /// Of the record within its client's, from zero.
+    /// The record's sequence number within its client, starting at zero.
     pub(super) number: u64,
 }
 
 impl Stamp {
-    /// The least size of a value that has room for a stamp.
+    /// The size of a stamp, and so the minimum size of a stamped value.
     pub(super) const BYTES: u32 = 20;
 
-    /// The value of the record, stamped.
+    /// Returns a value that starts with this stamp.
     pub(super) fn on(&self, payloads: &Payloads) -> Bytes {
         let payload = payloads.of(self.number);
         let rest = &payload[Self::BYTES as usize..];
@@ -84,7 +85,8 @@ impl Stamp {
         value.into()
     }
 
-    /// The stamp of a value; any bytes that are long enough have one, so look at the run.
+    /// Parses the stamp of a value. Any value that is long enough parses, so callers must check
+    /// `run`.
     pub(super) fn read(value: &[u8]) -> Option<Self> {
         let (run, rest) = value.split_first_chunk()?;
         let (client, rest) = rest.split_first_chunk()?;

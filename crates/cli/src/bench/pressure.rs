@@ -1,8 +1,9 @@
-//! `tidelog bench pressure`: what others do to the latency of a load that asks for little.
+//! `tidelog bench pressure`: measures how competing workloads affect a light produce load.
 //!
-//! A cluster of its own. A quiet load writes at a rate to partitions that are told nothing of the others: alone,
-//! then beside each kind of pressure in turn, over and over, so that what changes in the course of the
-//! measurement hits all. Brokers, loads and readers share one machine: where that is busy, so is everybody.
+//! The benchmark starts a local cluster and produces a light, fixed-rate foreground load to its own
+//! topic. Each round runs that load alone and then alongside each competing workload. Interleaving
+//! them spreads any drift in the machine's performance over all results. The brokers and clients
+//! share one machine, so they also compete for its CPU.
 
 mod bystander;
 mod press;
@@ -33,47 +34,48 @@ use crate::progress::Teller;
 /// Arguments of `tidelog bench pressure`.
 #[derive(Args, Debug)]
 pub(crate) struct PressureArgs {
-    /// How often each kind of pressure has its turn
+    /// Number of times to run each competing workload
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rounds: u32,
-    /// Seconds of each turn
+    /// Duration of each run in seconds
     #[arg(long, default_value_t = 5, value_name = "SECONDS", value_parser = quantity::parser(Unit::Seconds, 1..=3_600_u64))]
     seconds: u64,
-    /// Partitions that the quiet load writes to
+    /// Number of partitions for the foreground load
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     partitions: u32,
-    /// Records per second of the quiet load
+    /// Rate of the foreground load in records per second
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
-    /// Megabytes that the readers have to read
+    /// Megabytes of data to store for the competing consumers to read
     #[arg(long, default_value_t = 512, value_name = "MB", value_parser = quantity::parser(Unit::Megabytes, 1..=u64::MAX / 1_000_000))]
     stored: u64,
-    /// The brokers' `storage.read_rate_max`; 0: none
+    /// Value of `storage.read_rate_max` for the brokers, or 0 for no limit
     #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = quantity::parser(Unit::Mebibytes, 0..=10_240_u32))]
     read_rate_max: u32,
-    /// The brokers' `limits.partition_rate_max`; 0: none
+    /// Value of `limits.partition_rate_max` for the brokers, or 0 for no limit
     #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = quantity::parser(Unit::Mebibytes, 0..=10_240_u32))]
     partition_rate_max: u32,
-    /// Turn the brokers' `storage.read_percent` and `limits.bulk_write_bytes` off, to see what they gain
-    #[arg(long)]
-    no_giving_way: bool,
-    /// Brokers of the cluster that is started for it
+    /// Disable throttling of background work (`storage.read_percent` and
+    /// `limits.bulk_write_bytes`), for comparison
+    #[arg(long, alias = "no-giving-way")]
+    no_throttling: bool,
+    /// Number of brokers to start
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]
     nodes: u32,
-    /// Directory for data and logs, kept at the end; without it a temporary one, which is kept only when
-    /// something fails
+    /// Directory for data and logs, kept afterwards [default: a temporary directory, kept only on
+    /// failure]
     #[arg(long)]
     dir: Option<PathBuf>,
 }
 
 impl PressureArgs {
-    /// What the brokers are told.
+    /// Returns the broker configuration for these options.
     fn settings(&self) -> toml::Table {
         let (read, partition) = (self.read_rate_max, self.partition_rate_max);
         let mut text = format!(
             "storage.read_rate_max = '{read}MiB'\nlimits.partition_rate_max = '{partition}MiB'"
         );
-        if self.no_giving_way {
+        if self.no_throttling {
             text.push_str("\nstorage.read_percent = 100\nlimits.bulk_write_bytes = '0B'");
         }
         text.parse().expect("it is TOML")
@@ -83,10 +85,10 @@ impl PressureArgs {
 /// Bytes of each value.
 const VALUE_BYTES: u32 = 1_024;
 
-/// Of each partition.
+/// The replication factor.
 const REPLICAS: u32 = 3;
 
-/// What was measured.
+/// The benchmark's results.
 #[derive(Debug, Serialize)]
 struct Report {
     nodes: u32,
@@ -96,26 +98,27 @@ struct Report {
     seconds: u64,
     read_rate_max_mib: u32,
     partition_rate_max_mib: u32,
+    /// Whether the brokers throttled background work. False with `--no-throttling`.
     gives_way: bool,
-    /// The first is the quiet load alone.
+    /// One entry per competing workload. The first is the baseline without competition.
     beside: Vec<Beside>,
 }
 
-/// The latency of the quiet load's acks beside one kind of pressure, over all rounds.
+/// The ack latency of the foreground load alongside one competing workload, over all rounds.
 #[derive(Debug, Serialize)]
 struct Beside {
     pressure: &'static str,
-    /// What it has read or written meanwhile: values alone, 10^6 bytes.
+    /// The competing workload's throughput, in 10^6 bytes of values per second.
     pressure_mb_per_s: f64,
     #[serde(flatten)]
     latency: Percentiles,
-    /// The median of the rounds' own p99: one stall of the machine decides `p99_ms`, and not this.
+    /// The median of the per-round p99 latencies. Unlike `p99_ms`, it is robust to a single stall.
     round_p99_ms: f64,
-    /// `round_p99_ms` divided by that of the quiet load alone.
+    /// `round_p99_ms` relative to the baseline.
     p99_ratio: f64,
 }
 
-/// The latencies of each round beside one kind of pressure; at least one.
+/// The latencies of each round for one competing workload. Holds at least one round.
 #[derive(Clone, Default)]
 struct Rounds(Vec<Latencies>);
 
@@ -133,7 +136,7 @@ impl Rounds {
     }
 }
 
-/// Measures with a cluster of its own.
+/// Runs the benchmark on a new local cluster.
 pub(crate) async fn run(globals: &Globals, args: PressureArgs) -> Result<ExitCode, Failure> {
     if !cfg!(target_os = "linux") {
         return Err(Failure::new(
@@ -183,7 +186,7 @@ async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<R
         seconds: args.seconds,
         read_rate_max_mib: args.read_rate_max,
         partition_rate_max_mib: args.partition_rate_max,
-        gives_way: !args.no_giving_way,
+        gives_way: !args.no_throttling,
         beside: beside.collect(),
     })
 }
@@ -195,7 +198,7 @@ async fn create(client: &Client, name: &str, partitions: u32) -> Result<Topic, F
     Ok(Topic { name, partitions })
 }
 
-/// The load whose latency counts.
+/// The light foreground load whose latency is measured.
 struct Quiet<'a> {
     globals: &'a Globals,
     cluster: &'a LocalCluster,
@@ -222,13 +225,13 @@ impl Quiet<'_> {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::text("BESIDE"),
-    Column::number("ITS MB/S"),
+    Column::text("COMPETING LOAD"),
+    Column::number("LOAD MB/S"),
     Column::number("P50 MS"),
     Column::number("P99 MS"),
     Column::number("P99.9 MS"),
     Column::number("MAX MS"),
-    Column::number("P99 OF A ROUND"),
+    Column::number("MEDIAN P99 MS"),
     Column::number("RATIO"),
 ];
 

@@ -1,4 +1,4 @@
-//! What a process uses, as Linux tells in `/proc`.
+//! Reads a process's resource usage from `/proc` on Linux.
 
 use std::fs;
 use std::io;
@@ -6,30 +6,32 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// The unit of [`fs::Metadata::blocks`], whatever the file system's own is.
+/// The unit of [`fs::Metadata::blocks`], regardless of the file system's block size.
 const BLOCK_BYTES: u64 = 512;
 
-/// The time that all its threads have run, in user and kernel mode.
+/// Returns the user and kernel CPU time of all threads of a process.
 pub(super) fn cpu_time(pid: u32) -> io::Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    let ticks = cpu_ticks(&stat).ok_or_else(|| io::Error::other("/proc is not as expected"))?;
+    let ticks = cpu_ticks(&stat)
+        .ok_or_else(|| io::Error::other("cannot parse the CPU time in /proc/PID/stat"))?;
     Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
 }
 
-/// `utime` and `stime` of proc_pid_stat(5), the 14th and 15th field. The second is the name of the
-/// program in parentheses, which may hold anything.
+/// Sums `utime` and `stime`, fields 14 and 15 of proc_pid_stat(5). Field 2 is the program name in
+/// parentheses and may contain any character, so parsing starts after it.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, behind_name) = stat.rsplit_once(')')?;
     let mut ticks = behind_name.split_whitespace().skip(11).take(2).map(str::parse::<u64>);
     Some(ticks.next()?.ok()? + ticks.next()?.ok()?)
 }
 
-/// How many files and sockets it has open.
+/// Returns the number of files and sockets that a process has open.
 pub(super) fn open_files(pid: u32) -> io::Result<u64> {
     Ok(fs::read_dir(format!("/proc/{pid}/fd"))?.count() as u64)
 }
 
-/// What the files below a directory take on disk, in bytes. Files that go meanwhile count as gone.
+/// Returns the disk space used under a directory, in bytes. Files deleted during the scan are
+/// skipped.
 pub(super) fn disk_bytes(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     let mut dirs = vec![dir.to_owned()];

@@ -1,7 +1,7 @@
-//! `tidelog bench produce`: acked records per second, and how long acks take.
+//! `tidelog bench produce`: measures produce throughput and ack latency.
 //!
-//! Without a rate the records per second are what the cluster can do, and the latencies are mostly time
-//! in the clients' buffers. With one they count from when each record was due.
+//! Without `--rate`, it measures maximum throughput, and latency is mostly time spent in the
+//! clients' buffers. With `--rate`, latency is measured from each record's scheduled send time.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -29,25 +29,25 @@ use crate::{Failure, parse_duration};
 pub(crate) struct ProduceArgs {
     #[command(flatten)]
     load: LoadArgs,
-    /// Records to write, of all clients together
+    /// Total number of records to produce
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     records: u64,
-    /// Records per second of all clients together; else as fast as acks come
+    /// Target rate in records per second, across all clients [default: unlimited]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
-    /// How long a producer waits for more records before it sends a batch; else 5ms
+    /// How long a producer waits for more records before sending a batch [default: 5ms]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     linger: Option<Duration>,
-    /// Codec of batches. With a codec, values are compressible text instead of random bytes
+    /// Compression codec. With a codec, values are compressible text instead of random bytes
     #[arg(short = 'z', long, value_name = "CODEC", default_value = "none")]
     compression: Codec,
-    /// Read everything back that was written, and compare count and checksum of each partition; nobody
-    /// else may write to the topic meanwhile
+    /// Read the records back and compare each partition's count and checksum. No other client may
+    /// write to the topic during the run
     #[arg(long)]
     verify: bool,
 }
 
-/// Measures, and takes away what it created.
+/// Runs the benchmark, and deletes the topic if it created one.
 pub(crate) async fn run(globals: &Globals, args: ProduceArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let (measured, difference) = with_topic(&client, &args.load, async |topic| {
@@ -115,16 +115,16 @@ fn written(topic: &Topic, acks: &[Acks]) -> Sums {
     all
 }
 
-/// What one client sends, and how long each ack took.
+/// A client's workload, which records the latency of each ack.
 pub(super) struct Acks {
     payloads: Payloads,
     latencies: Latencies,
-    /// Of what was acked; `None` where nobody wants to verify.
+    /// The checksums of the acked records, or `None` without `--verify`.
     sums: Option<Sums>,
 }
 
 impl Acks {
-    /// Values of which nobody wants the sums.
+    /// Creates a workload that computes no checksums.
     pub(super) fn new(payloads: Payloads) -> Self {
         Self { payloads, latencies: Latencies::new(), sums: None }
     }

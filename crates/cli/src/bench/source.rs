@@ -1,8 +1,8 @@
-//! Sends records to all partitions in turn, as fast as acks come or when they are due.
+//! The load generator, which sends records round-robin to all partitions.
 //!
-//! Without a rate each client sends as fast as its buffer empties. With a rate every record has a
-//! moment at which it is due, and its latency counts from then on, so that a cluster that stalls is not
-//! asked less (no coordinated omission).
+//! Without a rate, each client sends as fast as its buffer drains. With a rate, each record has a
+//! scheduled send time from which its latency is measured. A stall in the cluster therefore shows
+//! up in the results instead of reducing the load (no coordinated omission).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,51 +23,52 @@ use super::unacked::{Outcome, Unacked};
 use super::watched::Counter;
 use crate::{Failure, chain};
 
-/// What a client sends, and what becomes of it.
+/// Supplies the values that a client sends, and receives their acks.
 pub(super) trait Cargo: Send + 'static {
-    /// The value of a record; they are numbered from zero, in the order of sending.
+    /// Returns the value of record `number`. Records are numbered from zero in send order.
     fn value(&mut self, number: u64) -> Bytes;
 
-    /// A record was acked. `from` is when it was due or, without a rate, sent.
+    /// Called when a record is acked. `from` is its scheduled send time or, without a rate, its
+    /// actual send time.
     fn acked(&mut self, number: u64, from: Instant, at: &RecordMetadata);
 }
 
-/// When the records of one client are due.
+/// The send schedule of one client.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schedule {
     begun: Instant,
-    /// Records that are due with each heap; `None` as fast as acks come.
+    /// The number of records to send per tick, or `None` for no rate limit.
     per_heap: Option<f64>,
 }
 
 impl Schedule {
-    /// The share of one of `clients` in `rate`, in records per second.
+    /// Creates the schedule for one of `clients` that together send `rate` records per second.
     pub(super) fn new(begun: Instant, rate: Option<u64>, clients: u32) -> Self {
         let per_heap = |rate| rate as f64 * TICK.as_secs_f64() / f64::from(clients);
         Self { begun, per_heap: rate.map(per_heap) }
     }
 
-    /// When a record should be sent; `None` as soon as there is room for it.
+    /// Returns a record's scheduled send time, or `None` if there is no rate limit.
     pub(super) fn due(&self, number: u64) -> Option<Instant> {
         let heaps = (number as f64 / self.per_heap?).floor();
         Some(self.begun + TICK.mul_f64(heaps))
     }
 }
 
-/// What all clients of a run send together.
+/// The load that all clients of a run generate together.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) topic: Topic,
-    /// Of all clients; `None` until [`Plan::stop`] is set.
+    /// The total number of records, or `None` to run until [`Plan::stop`] is set.
     pub(super) records: Option<u64>,
-    /// Records per second of all clients.
+    /// The total rate in records per second.
     pub(super) rate: Option<u64>,
-    /// How long a producer waits for more records before it sends a batch; `None` as producers do.
+    /// How long a producer waits to fill a batch, or `None` for the client's default.
     pub(super) linger: Option<Duration>,
     pub(super) compression: Compression,
-    /// Is raised with every ack.
+    /// Counts the acked records and bytes.
     pub(super) counter: Arc<Counter>,
-    /// Ends it early: no new record is sent, and every ack still due is awaited.
+    /// Set this to stop sending. Outstanding acks are still awaited.
     pub(super) stop: Arc<AtomicBool>,
 }
 
@@ -84,7 +85,7 @@ impl Plan {
         }
     }
 
-    /// Starts a source for each client, with the cargo of its number.
+    /// Starts one producer task per client, each with its own workload.
     pub(super) async fn start<C: Cargo>(
         &self,
         clients: &[Client],
@@ -121,7 +122,7 @@ impl Plan {
     }
 }
 
-/// Sources at work; dropped they stop.
+/// The running producer tasks. Dropping this aborts them.
 #[derive(Debug)]
 pub(super) struct Sources<C> {
     sources: JoinSet<Result<C, Failure>>,
@@ -129,12 +130,12 @@ pub(super) struct Sources<C> {
 }
 
 impl<C: Cargo> Sources<C> {
-    /// When each client's records are due.
+    /// The send schedule, which is the same for all clients.
     pub(super) fn schedule(&self) -> Schedule {
         self.schedule
     }
 
-    /// Waits until every record is acked. Gives all cargo back, and how long it took.
+    /// Waits until every record is acked, and returns the workloads and the elapsed time.
     pub(super) async fn join(mut self) -> Result<(Vec<C>, Duration), Failure> {
         let mut all = Vec::new();
         while let Some(done) = self.sources.join_next().await {
@@ -144,19 +145,19 @@ impl<C: Cargo> Sources<C> {
     }
 }
 
-/// One producer's work.
+/// The state of one producer task.
 struct Source<C> {
     number: u32,
     producer: Producer,
     plan: Plan,
     records: u64,
     schedule: Schedule,
-    /// Where records have a time at which they are due.
+    /// The ticker, present only if there is a rate limit.
     pace: Option<Pace>,
     cargo: C,
 }
 
-/// What is kept of a record on its way.
+/// The bookkeeping for a record in flight.
 struct Sent {
     number: u64,
     from: Instant,
@@ -169,7 +170,7 @@ impl<C: Cargo> Source<C> {
         let mut number = 0;
         while number < self.records && !self.plan.stop.load(Ordering::Relaxed) {
             let due = self.schedule.due(number);
-            // Acks are taken while nothing is due: they must not wait for the next record.
+            // Process acks while waiting to send. Delaying them would inflate their latency.
             while let Some((due, pace)) = due.zip(self.pace.as_mut())
                 && due > Instant::now()
             {
@@ -198,7 +199,7 @@ impl<C: Cargo> Source<C> {
         Ok(self.cargo)
     }
 
-    /// Clients begin with different partitions: at a rate they send at the same moments.
+    /// Builds a record. Clients send on the same ticks, so each starts at a different partition.
     fn record(&mut self, number: u64) -> (Record, u64) {
         let Topic { name, partitions } = &self.plan.topic;
         let partition = (number + u64::from(self.number)) % u64::from(*partitions);
@@ -218,9 +219,9 @@ impl<C: Cargo> Source<C> {
     }
 }
 
-/// What ends a measurement.
+/// Converts a produce error, which aborts the benchmark.
 pub(super) fn failed(err: ProduceError) -> Failure {
-    Failure::new(format!("a record was not written: {}", chain(&err)))
+    Failure::new(format!("cannot produce a record: {}", chain(&err)))
 }
 
 #[cfg(test)]

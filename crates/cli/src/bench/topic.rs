@@ -11,7 +11,7 @@ use crate::interrupt::Interrupt;
 use crate::topic::partition_count;
 use crate::{Failure, offsets};
 
-/// How long a new topic may be without leaders.
+/// How long to wait for a new topic to elect its leaders.
 pub(super) const LEADERS_WITHIN: Duration = Duration::from_secs(60);
 
 /// A topic and its number of partitions.
@@ -28,7 +28,7 @@ impl Topic {
         (0..self.partitions).map(PartitionId).map(name).collect()
     }
 
-    /// One offset of each partition.
+    /// Lists the offset `at` for each partition.
     pub(super) async fn offsets(
         &self,
         client: &Client,
@@ -38,8 +38,8 @@ impl Topic {
     }
 }
 
-/// Does `work` on the topic that the command line names, or on one that is created for it. That one is
-/// deleted at the end, also after an error and on Ctrl-C.
+/// Runs `work` on the topic given with `--topic`, or else on a temporary topic. A temporary topic
+/// is deleted afterwards, even after an error or Ctrl-C.
 pub(super) async fn with_topic<T>(
     client: &Client,
     args: &LoadArgs,
@@ -68,15 +68,15 @@ pub(super) async fn with_topic<T>(
     match (done, delete(client, &name).await) {
         (done, Ok(())) => done,
         (Ok(_), Err(failure)) => Err(failure),
-        // It may never have been created: the first failure says more.
+        // The topic may never have been created, so report the original failure.
         (Err(failure), Err(undeleted)) if undeleted.is_unknown_topic() => Err(failure),
-        (Err(failure), Err(_)) => {
-            Err(failure.next_step(format!("topic {name} is left: tidelog topic delete {name}")))
-        }
+        (Err(failure), Err(_)) => Err(failure.next_step(format!(
+            "topic {name} could not be deleted; remove it with: tidelog topic delete {name}"
+        ))),
     }
 }
 
-/// Creates a topic and waits for its leaders. Gives its number of partitions.
+/// Creates a topic, waits for its leaders, and returns its partition count.
 pub(super) async fn create(client: &Client, topic: NewTopic) -> Result<u32, Failure> {
     let name = topic.name.clone();
     let mut partitions = 0;

@@ -1,7 +1,7 @@
-//! Records that wait for their acks.
+//! Tracks the records that are waiting for an ack.
 //!
-//! Those of a partition are acked in their order, whole batches at once. So only the oldest of each partition is
-//! awaited: a future for each record would take more of the machine than the producer does.
+//! A partition acks its records in order, a batch at a time, so only the oldest record of each
+//! partition is awaited. Polling a future per record would use more CPU than the producer itself.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::iter;
@@ -11,13 +11,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tidelog_client::{Delivery, PartitionId, ProduceError, RecordMetadata};
 
-/// What was kept of a record, and what became of it.
+/// The caller's data for a record, and the result of producing it.
 pub(super) type Outcome<T> = (T, Result<RecordMetadata, ProduceError>);
 
-/// Records on their way, each with a `T`.
+/// The records in flight, each with caller data of type `T`.
 pub(super) struct Unacked<T> {
     oldest: FuturesUnordered<BoxFuture<'static, (PartitionId, Outcome<T>)>>,
-    /// Those behind the oldest, of each partition that has one.
+    /// For each partition with records in flight, the records queued after the oldest.
     behind: BTreeMap<PartitionId, VecDeque<(T, Delivery)>>,
 }
 
@@ -38,11 +38,14 @@ impl<T: Send + 'static> Unacked<T> {
         }
     }
 
-    /// Waits for an outcome, and gives all that its partition has by then; `None` when no record is on its way. Cancel
-    /// safe.
+    /// Waits for a record to complete, and returns all completed records of its partition. Returns
+    /// `None` if no record is in flight. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<impl Iterator<Item = Outcome<T>> + use<T>> {
         let (partition, first) = self.oldest.next().await?;
-        let behind = self.behind.get_mut(&partition).expect("it has had an oldest record");
+        let behind = self
+            .behind
+            .get_mut(&partition)
+            .expect("a partition with a record in flight has a queue");
         let mut more = Vec::new();
         loop {
             let Some((kept, delivery)) = behind.pop_front() else {

@@ -1,4 +1,4 @@
-//! Reads back what a run has written, and compares.
+//! Reads back the records of a run and compares them with the acks.
 
 use std::time::Duration;
 
@@ -11,18 +11,18 @@ use super::watched::{Counter, watched};
 use crate::audit::mix;
 use crate::{Failure, chain};
 
-/// The longest wait for something to read.
+/// How long to wait for the next batch before failing.
 const READ_WITHIN: Duration = Duration::from_secs(60);
 
-/// What a partition holds of a run. Records may come in any order: each one's CRC32C is bound to its
-/// offset, and these are added up.
+/// The record count and checksum of one partition. The checksum is a sum of hashes of each record's
+/// offset and CRC-32C, so records can be added in any order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Sum {
     records: u64,
     checksum: u64,
 }
 
-/// Such sums, by partition.
+/// The record count and checksum of each partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sums(Vec<Sum>);
 
@@ -31,7 +31,7 @@ impl Sums {
         Self(vec![Sum::default(); partitions as usize])
     }
 
-    /// A value that was acked at this place.
+    /// Adds an acked record.
     pub(super) fn acked(&mut self, at: &RecordMetadata, value: &[u8]) {
         self.note(at.partition, at.offset, value);
     }
@@ -44,15 +44,15 @@ impl Sums {
     }
 
     fn note(&mut self, partition: PartitionId, offset: Offset, value: &[u8]) {
-        // A partition that nobody wrote to cannot be read either.
+        // The reader only reads partitions that were written to, so this should not happen.
         let Some(sum) = self.0.get_mut(partition.0 as usize) else { return };
-        // Mixed, so that two values that changed places do not add up to the same.
+        // Hash the offset with the value, so that swapping two values changes the sum.
         let placed = mix(mix(offset.0) ^ u64::from(crc32c(value)));
         sum.records += 1;
         sum.checksum = sum.checksum.wrapping_add(placed);
     }
 
-    /// Says in one line how what was read differs from this; `None` when it does not.
+    /// Describes how `read` differs from these sums, or returns `None` if they match.
     fn difference(&self, read: &Self) -> Option<String> {
         let mut differ =
             (0..).zip(self.0.iter().zip(&read.0)).filter(|(_, (own, read))| own != read);
@@ -62,14 +62,14 @@ impl Sums {
             more => format!(", and {more} more partitions differ"),
         };
         Some(format!(
-            "partition {partition} holds {} records with checksum {:016x}, written were {} with \
-             {:016x}{others}",
+            "partition {partition} holds {} records with checksum {:016x}, but {} were written \
+             with checksum {:016x}{others}",
             read.records, read.checksum, written.records, written.checksum
         ))
     }
 }
 
-/// Where a run begins: what lies before is not its own.
+/// The end offsets before a run. Earlier records are excluded from verification.
 #[derive(Clone, Debug)]
 pub(super) struct Start(Vec<Offset>);
 
@@ -78,7 +78,8 @@ impl Start {
         topic.offsets(client, OffsetAt::Latest).await.map(Self)
     }
 
-    /// Reads from here to the end and compares with what was acked; gives the difference in one line.
+    /// Reads the run's records and compares them with `written`. Returns a description of any
+    /// difference.
     pub(super) async fn verify(
         self,
         client: &Client,
@@ -115,19 +116,22 @@ impl Start {
     }
 }
 
-/// The next batch of a reader that has more to come; `None` at the end.
+/// Returns the reader's next batch, or `None` at the end. Fails if no records arrive in time.
 pub(super) async fn next_batch(
     reader: &mut tidelog_client::Reader,
 ) -> Result<Option<Vec<tidelog_client::ReadRecord>>, Failure> {
     let batch = reader.recv_batch(usize::MAX, READ_WITHIN).await;
     let batch = batch.map_err(|err| Failure::new(format!("cannot read: {}", chain(&err))))?;
     if batch.as_ref().is_some_and(Vec::is_empty) {
-        return Err(Failure::new(format!("nothing came to read for {} s", READ_WITHIN.as_secs())));
+        return Err(Failure::new(format!(
+            "no records were received for {} s",
+            READ_WITHIN.as_secs()
+        )));
     }
     Ok(batch)
 }
 
-/// Of the values of these records.
+/// Returns the total size of the records' values.
 pub(super) fn bytes_of(records: &[tidelog_client::ReadRecord]) -> u64 {
     let value = |record: &tidelog_client::ReadRecord| record.value.as_ref().map_or(0, |v| v.len());
     records.iter().map(value).sum::<usize>() as u64

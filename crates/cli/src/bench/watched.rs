@@ -1,4 +1,4 @@
-//! Shows how a load goes while it runs.
+//! Shows the progress of a running benchmark.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,10 +7,10 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::progress::Live;
 
-/// How often the line is drawn anew: a rate over less would flicker.
+/// The redraw interval. A rate measured over a shorter interval would flicker.
 const REDRAW: Duration = Duration::from_millis(500);
 
-/// What was done so far.
+/// The records and bytes processed so far.
 #[derive(Debug, Default)]
 pub(super) struct Counter {
     records: AtomicU64,
@@ -32,7 +32,7 @@ impl Counter {
     }
 }
 
-/// Does `work`, with a live line on a terminal: how far, and how fast now.
+/// Runs `work` while showing its progress and current rate, if stderr is a terminal.
 pub(super) async fn watched<T>(
     what: &'static str,
     total: u64,

@@ -1,4 +1,4 @@
-//! The file of a bundle: a gzipped tar, which gets its name when it is whole.
+//! The bundle's .tar.gz file, which gets its final name only when complete.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,21 +9,21 @@ use flate2::write::GzEncoder;
 use tar::{Builder, Header};
 use tempfile::NamedTempFile;
 
-/// A bundle in the making. Dropped before [`Archive::finish`], it leaves nothing.
+/// An archive being written. Dropping it before [`Archive::finish`] deletes the temporary file.
 pub(super) struct Archive {
     builder: Builder<GzEncoder<NamedTempFile>>,
     path: PathBuf,
-    /// The folder that everything lies in when it is unpacked.
+    /// The top-level directory inside the archive.
     folder: String,
-    /// Seconds since the epoch, of every file.
+    /// The modification time of every file, in seconds since the Unix epoch.
     time: u64,
 }
 
 impl Archive {
-    /// Begins the file that will be at `path`; only its owner may read it.
+    /// Starts an archive that will be saved at `path`, readable only by its owner.
     pub(super) fn create(path: &Path) -> io::Result<Self> {
         if path.try_exists()? {
-            let there = "a file of this name is there";
+            let there = "the file already exists";
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, there));
         }
         let beside = path.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -31,7 +31,7 @@ impl Archive {
         let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
         let name = name.unwrap_or_default();
         let folder = name.strip_suffix(".tar.gz").or(name.strip_suffix(".tgz")).unwrap_or(&name);
-        // A clock from before the epoch is no reason to have no bundle.
+        // Fall back to 0 if the clock is before the epoch: a wrong clock must not prevent a bundle.
         let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let builder = Builder::new(GzEncoder::new(file, Compression::default()));
         Ok(Self { builder, path: path.to_owned(), folder: folder.to_owned(), time })
@@ -46,8 +46,8 @@ impl Archive {
         self.builder.append_data(&mut header, format!("{}/{name}", self.folder), bytes)
     }
 
-    /// Ends the file, puts it on the disk and gives it its name, if nobody took that meanwhile; tells how
-    /// many bytes it has.
+    /// Finishes and syncs the archive, renames it to its final path, and returns its size. Fails if
+    /// another file has been created at that path in the meantime.
     pub(super) fn finish(self) -> io::Result<u64> {
         let file = self.builder.into_inner()?.finish()?;
         file.as_file().sync_all()?;
@@ -70,7 +70,7 @@ mod tests {
         let mut archive = Archive::create(&path).unwrap();
         archive.add("version.json", b"{}").unwrap();
         archive.add("brokers/1/metrics.txt", b"x 1\n").unwrap();
-        assert!(!path.exists(), "it is not whole yet");
+        assert!(!path.exists(), "the archive is not finished yet");
         let bytes = archive.finish().unwrap();
         assert_eq!(bytes, std::fs::metadata(&path).unwrap().len());
         let file = std::fs::File::open(&path).unwrap();

@@ -1,4 +1,4 @@
-//! `tidelog debug bundle`: the parts of a bundle, one after the other.
+//! `tidelog debug bundle`: collects each part of a diagnostic bundle in turn.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,25 +18,25 @@ use crate::output::{json_item, json_items, plural};
 use crate::progress::Teller;
 use crate::{Exit, Failure, Page, version};
 
-/// How long a part may take: a broker that hangs must not hold up the others.
+/// The timeout for each part, so that one unresponsive broker cannot block the bundle.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What whoever opens a bundle reads first.
+/// The README.txt included in every bundle.
 const README: &str = "\
-Made by `tidelog debug bundle`. There are no keys, values or headers of records in it.
+Created by `tidelog debug bundle`. It contains no record keys, values or headers.
 
-version.json           what made this: version, commit, feature levels, formats
-cluster/info.json      as `tidelog cluster info -o json`, and so on:
+version.json           the CLI's version, commit, feature levels, formats
+cluster/info.json      output of `tidelog cluster info -o json`; likewise:
 cluster/health.json    cluster health
 cluster/brokers.json   cluster brokers
-cluster/topics.json    topic describe, of all topics: configs, partitions, offsets
-cluster/raft.json      partition raft, of all partitions
-cluster/groups.json    group describe, of all groups, with and without --lag
-brokers/ID/            of each broker: its effective configuration, its page of metrics
-data/                  of --data: names and sizes of all files, heads of segments, votes, identity
+cluster/topics.json    topic describe, for all topics: configs, partitions, offsets
+cluster/raft.json      partition raft, for all partitions
+cluster/groups.json    group describe, for all groups, with and without --lag
+brokers/ID/            each broker's effective configuration and metrics
+data/                  with --data: file names and sizes, segment headers, votes, identity
 
-A part that could not be had is a file NAME.error.txt, which says why.
-Brokers keep no log lines, they write them to stderr: ask for what caught that (journalctl -u tidelog).
+If a part could not be collected, NAME.error.txt gives the reason.
+The bundle has no log lines. Brokers log to stderr, so collect it separately (journalctl -u tidelog).
 ";
 
 /// Arguments of `debug bundle`.
@@ -45,18 +45,19 @@ pub(crate) struct BundleArgs {
     /// The file to write [default: tidelog-bundle-TIME.tar.gz]
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Take the heads of the files of this data directory, too; its broker may be running
+    /// Also include file listings and segment headers from this data directory. The broker may be
+    /// running
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
 }
 
-/// What became of it.
+/// The result of writing a bundle.
 #[derive(Debug, Serialize)]
 struct Bundled {
     file: String,
     bytes: u64,
     parts: u64,
-    /// The parts that could not be had, and why.
+    /// The parts that could not be collected, with the reasons.
     missing: Vec<Missing>,
 }
 
@@ -84,7 +85,7 @@ pub(super) async fn run(globals: &Globals, args: &BundleArgs) -> Result<ExitCode
     bundle.finish(globals)
 }
 
-/// A bundle in the making.
+/// A bundle being written.
 pub(super) struct Bundle {
     archive: Archive,
     path: PathBuf,
@@ -94,18 +95,19 @@ pub(super) struct Bundle {
 }
 
 impl Bundle {
-    /// Waits for a part, but not for ever, and puts it in.
+    /// Collects a part with a timeout and adds it to the bundle.
     pub(super) async fn take(
         &mut self,
         name: impl Into<String>,
         part: impl Future<Output = Result<Vec<u8>, Failure>>,
     ) -> Result<(), Failure> {
-        let late = || Failure::new(format!("no answer within {} s", PART_TIMEOUT.as_secs()));
+        let late = || Failure::new(format!("timed out after {} s", PART_TIMEOUT.as_secs()));
         let part = timeout(PART_TIMEOUT, part).await.unwrap_or_else(|_| Err(late()));
         self.put(name.into(), part)
     }
 
-    /// Puts a part in, or why it is not there; only a disk that takes no more ends it all.
+    /// Adds a part, or an error file if it could not be collected. Fails only if the archive cannot
+    /// be written.
     pub(super) fn put(
         &mut self,
         name: String,
@@ -150,26 +152,29 @@ impl Bundled {
             0 => Page::new().verdict(true, sentence),
             missing => Page::new().verdict(
                 false,
-                format!("{sentence}; {} missing, see *.error.txt in it", plural(missing, "part")),
+                format!(
+                    "{sentence}; {} missing, see the *.error.txt files in the archive",
+                    plural(missing, "part")
+                ),
             ),
         }
     }
 }
 
-/// A part in JSON, as the command of this kind prints it.
+/// Serializes a part in the same JSON format as the corresponding command.
 pub(super) fn json<T: Serialize>(kind: &'static str, item: &T) -> Result<Vec<u8>, Failure> {
     json_item(kind, item).map_err(Failure::from)
 }
 
-/// The same of a list.
+/// Like [`json`], for a list.
 pub(super) fn json_list<T: Serialize>(kind: &'static str, items: &[T]) -> Result<Vec<u8>, Failure> {
     json_items(kind, items).map_err(Failure::from)
 }
 
 fn not_written(path: &Path, error: &io::Error) -> Failure {
-    let failure = Failure::because(format!("{} cannot be written", path.display()), error);
+    let failure = Failure::because(format!("cannot write {}", path.display()), error);
     match error.kind() {
-        io::ErrorKind::AlreadyExists => failure.next_step("name another file with -f"),
+        io::ErrorKind::AlreadyExists => failure.next_step("choose another file name with -f"),
         _ => failure,
     }
 }

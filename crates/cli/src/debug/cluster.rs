@@ -1,4 +1,4 @@
-//! What the cluster and its brokers tell.
+//! Collects the parts of a bundle that come from the cluster and its brokers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,29 +17,29 @@ use crate::local::http_get;
 use crate::topic::{TopicView, describe_with_offsets};
 use crate::{Failure, cluster, group, partition};
 
-/// How long a broker may take for its page of metrics.
+/// The timeout for fetching a broker's metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The parts that need a cluster that answers.
+/// The parts that require a connection to the cluster.
 const CLUSTER_PARTS: [&str; 6] = ["info", "health", "brokers", "topics", "raft", "groups"];
 
-/// All topics, and why some could not be described.
+/// All topics, and the errors for those that could not be described.
 #[derive(Debug, Serialize)]
 struct Topics {
     topics: Vec<TopicView>,
     problems: BTreeMap<String, String>,
 }
 
-/// A group as it is and how far it is.
+/// A consumer group's state and lag.
 #[derive(Debug, Serialize)]
 struct Group {
     group: GroupView,
     lag: Vec<PartitionLag>,
-    /// What leaders did not tell.
+    /// The errors for partitions whose leaders did not report offsets.
     untold: Vec<String>,
 }
 
-/// All groups, and why some could not be described.
+/// All consumer groups, and the errors for those that could not be described.
 #[derive(Debug, Serialize)]
 struct Groups {
     groups: Vec<Group>,
@@ -100,12 +100,13 @@ async fn ask_broker(
 async fn metrics(listeners: &[Listener]) -> Result<Vec<u8>, Failure> {
     let http = listeners.iter().find(|listener| listener.name == "http");
     let Some(Listener { host, port, .. }) = http else {
-        return Err(Failure::new("the broker has not said where it listens for HTTP"));
+        return Err(Failure::new("the broker does not advertise an HTTP listener"));
     };
     let failed =
         |error: std::io::Error| Failure::because(format!("GET {host}:{port}/metrics"), &error);
     let found = lookup_host((host.as_str(), *port)).await.map_err(failed)?.next();
-    let at: SocketAddr = found.ok_or_else(|| Failure::new(format!("{host} has no address")))?;
+    let at: SocketAddr =
+        found.ok_or_else(|| Failure::new(format!("{host} did not resolve to any address")))?;
     let (status, page) = http_get(at, "/metrics", METRICS_TIMEOUT).await.map_err(failed)?;
     match status {
         200 => Ok(page.into_bytes()),

@@ -1,4 +1,4 @@
-//! What a data directory holds: names and sizes, and the heads of its files. Never what is in a record.
+//! Collects file names, sizes and headers from a data directory. Record data is never included.
 
 use std::fs;
 use std::io;
@@ -11,16 +11,16 @@ use tidelog_log::dump;
 use super::bundle::{Bundle, json, json_list};
 use crate::{Failure, chain};
 
-/// The identity of a broker, which is no secret.
+/// The broker's identity file, which contains no secrets.
 const IDENTITY: &str = "node.toml";
 
-/// The most files that are listed; a directory with more says so.
+/// The maximum number of files to list. A longer listing is marked as truncated.
 const FILES_MAX: usize = 100_000;
 
 /// All files below the directory, by name.
 #[derive(Debug, Serialize)]
 struct Files {
-    /// Whether there are more than are listed.
+    /// Whether the listing was truncated.
     more: bool,
     files: Vec<File>,
 }
@@ -31,7 +31,7 @@ struct File {
     bytes: u64,
 }
 
-/// What a segment says of itself, or why it cannot be read.
+/// A segment's header, or the error from reading it.
 #[derive(Debug, Serialize)]
 struct Segment {
     path: String,
@@ -54,7 +54,7 @@ pub(super) fn gather(dir: &Path, bundle: &mut Bundle) -> Result<(), Failure> {
     let files = listed.as_ref().map_or(&[][..], |files| &files.files);
     let is_segment = |file: &&File| {
         let path = Path::new(&file.path);
-        // In a folder of its own; votes.log is no segment.
+        // Segments are in per-replica directories. This excludes the top-level votes.log.
         path.extension().is_some_and(|e| e == "log") && path.components().count() == 2
     };
     let segments: Vec<Segment> =
@@ -90,7 +90,7 @@ fn head(dir: &Path, path: &str) -> Segment {
     Segment { path: path.to_owned(), head, problem }
 }
 
-/// All files below a directory, links not followed.
+/// Lists all files under a directory, without following symbolic links.
 fn list(dir: &Path) -> io::Result<Files> {
     let (mut files, mut folders) = (Vec::new(), vec![PathBuf::new()]);
     let mut more = false;
@@ -100,7 +100,7 @@ fn list(dir: &Path) -> io::Result<Files> {
             let path = folder.join(entry.file_name());
             let metadata = match entry.metadata() {
                 Ok(metadata) => metadata,
-                // Deleted since it was listed: its broker is running.
+                // A running broker may have deleted the file since it was listed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
@@ -118,7 +118,7 @@ fn list(dir: &Path) -> io::Result<Files> {
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> Failure {
-    Failure::because(format!("read {}", path.display()), error)
+    Failure::because(format!("cannot read {}", path.display()), error)
 }
 
 #[cfg(test)]

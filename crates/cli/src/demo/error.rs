@@ -1,4 +1,4 @@
-//! Why a demo could not be finished. A failed audit is no error but a result.
+//! Errors that abort the demo. A failed audit is reported as a result, not as an error.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,45 +6,45 @@ use std::process::ExitStatus;
 
 use crate::local;
 
-/// What went wrong.
+/// An error that aborts the demo.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The processes of the cluster.
+    /// A broker process could not be started or controlled.
     #[error(transparent)]
     Local(#[from] local::Error),
-    /// The cluster did not answer a client.
+    /// A request to the cluster failed.
     #[error(transparent)]
     Client(#[from] tidelog_client::Error),
-    /// A reader cannot go on.
+    /// A reader failed.
     #[error(transparent)]
     Read(#[from] tidelog_client::ReadError),
-    /// A producer cannot go on.
+    /// A producer failed.
     #[error(transparent)]
     Produce(#[from] tidelog_client::ProduceError),
-    /// A file or directory of the demo.
+    /// A file or directory operation failed.
     #[error("cannot {action} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The topic did not come up or a leader did not come back in time.
+    /// A partition did not elect a leader in time.
     #[error("{what} within {seconds} s")]
     TimedOut {
-        /// What was waited for, as in "orders/1 had no leader".
+        /// The event that did not happen, such as "orders/1 did not elect a leader".
         what: String,
-        /// How long.
+        /// The timeout in seconds.
         seconds: u64,
     },
-    /// The process that reads everything back failed.
-    #[error("the process that reads back ended with {0}")]
+    /// The verification process failed.
+    #[error("the verification process failed with {0}")]
     ReadBack(ExitStatus),
-    /// It answered something else than a verdict.
-    #[error("the process that reads back gave no verdict")]
+    /// The output of the verification process could not be parsed.
+    #[error("cannot parse the output of the verification process")]
     Verdict(#[source] serde_json::Error),
 }
 
@@ -55,8 +55,8 @@ impl Error {
         move |source| Self::Io { action, path, source }
     }
 
-    /// A failure with an ack file; its message has the path when one is known.
+    /// Converts an error from writing an ack file.
     pub(super) fn acks(source: io::Error) -> Self {
-        Self::Io { action: "write", path: PathBuf::from("the file of acks"), source }
+        Self::Io { action: "write", path: PathBuf::from("the ack file"), source }
     }
 }

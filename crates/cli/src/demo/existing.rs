@@ -1,4 +1,5 @@
-//! The demo on a cluster that is there: orders into a topic of its own, nobody killed, the same audit.
+//! `tidelog demo --existing`: produces to a temporary topic on an existing cluster and audits it,
+//! without killing any broker.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -20,10 +21,10 @@ use crate::local::Place;
 use crate::progress::Teller;
 use crate::target::Target;
 
-/// How long the new topic may be without leaders.
+/// How long to wait for the new topic to elect its leaders.
 const LEADERS_WITHIN: Duration = Duration::from_secs(60);
 
-/// Runs the demo on the cluster that the command line names.
+/// Runs the demo on the cluster given on the command line.
 pub(super) async fn run(globals: &Globals, args: &Args) -> Result<ExitCode, Failure> {
     let place =
         Place::new(args.dir.as_deref(), "tidelog-demo-").map_err(|err| failed(err.into()))?;
@@ -39,30 +40,30 @@ pub(super) async fn run(globals: &Globals, args: &Args) -> Result<ExitCode, Fail
     if let Some(Ok(report)) = &told {
         print(globals, report);
     }
-    // What a promise was broken on is kept: somebody will want to look at it.
+    // Keep the topic if the audit failed, so that the user can investigate.
     let keep = args.keep || matches!(&told, Some(Ok(report)) if !report.holds);
     let left = if keep || !delete(&client, &name).await {
-        format!("; topic {name} is left: tidelog topic delete {name}")
+        format!("; topic {name} still exists, remove it with: tidelog topic delete {name}")
     } else {
         String::new()
     };
     match told {
         Some(Ok(report)) if report.holds && (left.is_empty() || args.keep) => Ok(ExitCode::SUCCESS),
-        Some(Ok(report)) if report.holds => Err(Failure::new(format!("the audit holds{left}"))),
+        Some(Ok(report)) if report.holds => Err(Failure::new(format!("the audit passed{left}"))),
         Some(Ok(_)) => Err(broken(place, &left)),
         Some(Err(failure)) => Err(failure.next_step(kept(place) + &left)),
-        // Nobody asks for the acks of half a run.
+        // The ack files of an interrupted run are useless, so they are not kept.
         None => Err(Failure::new(format!("interrupted before the audit{left}"))),
     }
 }
 
-/// Deletes the topic of the demo, if it can be.
+/// Deletes the demo's topic, and returns whether that succeeded.
 async fn delete(client: &Client, name: &TopicName) -> bool {
     let deleted = client.admin().delete_topics([name.clone()]).await;
     deleted.is_ok_and(|deleted| deleted.into_iter().all(|(_, deleted)| deleted.is_ok()))
 }
 
-/// Makes the topic under a name that nobody has.
+/// Creates the demo's topic. Fails if the name is already in use.
 async fn create(client: &Client, args: &Args) -> Result<TopicName, Failure> {
     let name = args.topic.clone().unwrap_or_else(new_name);
     let mut new = NewTopic::new(name.clone()).partitions(args.partitions.unwrap_or(PARTITIONS));
@@ -74,7 +75,7 @@ async fn create(client: &Client, args: &Args) -> Result<TopicName, Failure> {
             let failure = Failure::from(error);
             match failure.is(ErrorCode::TopicAlreadyExists) {
                 true => failure.next_step(
-                    "the demo fills and deletes a topic of its own: name one that is free with \
+                    "the demo creates and deletes its own topic: choose an unused name with \
                      --topic",
                 ),
                 false => failure,
@@ -89,7 +90,7 @@ fn new_name() -> TopicName {
     TopicName::new(&name).expect("letters, hyphens and digits make a topic name")
 }
 
-/// Produces, reads back, compares.
+/// Produces the orders, reads them back and audits them.
 async fn tell(
     client: &Client,
     bootstrap: Vec<String>,
@@ -99,7 +100,7 @@ async fn tell(
 ) -> Result<Report, Error> {
     let teller = Teller::new();
     let seed = args.seed.unwrap_or_else(rand::random);
-    teller.say(&format!("acks of topic {name} go into {} (seed {seed})", dir.display()));
+    teller.say(&format!("recording the acks for topic {name} in {} (seed {seed})", dir.display()));
     client.admin().wait_for_leaders(name, LEADERS_WITHIN).await?;
     let partitions = client.admin().describe_topic(name).await?.partitions;
     let shape = Shape {

@@ -1,4 +1,4 @@
-//! The process that reads everything back: one that has seen nothing of the run.
+//! Runs the audit in a separate process, which shares no state with the producers.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -9,13 +9,13 @@ use super::{Args, Error, TOPIC};
 use crate::audit::Verdict;
 use crate::progress::Teller;
 
-/// What that process is told, beside the shape of the run.
+/// The parameters of the verification process, in addition to the demo's arguments.
 pub(super) struct Fresh {
-    /// What it runs.
+    /// The binary to run.
     pub(super) binary: PathBuf,
-    /// Whom it asks.
+    /// The bootstrap addresses.
     pub(super) bootstrap: Vec<String>,
-    /// What it reads.
+    /// The topic to read.
     pub(super) topic: String,
 }
 
@@ -45,7 +45,7 @@ pub(super) async fn in_fresh_process(
     serde_json::from_slice(&output.stdout).map_err(Error::Verdict)
 }
 
-/// The part of that process.
+/// The entry point of the verification process: reads the topic and audits it against the acks.
 pub(super) async fn read_back(
     bootstrap: &[String],
     args: &Args,

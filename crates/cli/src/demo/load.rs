@@ -1,4 +1,4 @@
-//! Producers of order events that write every ack down: the demo's, and the end-to-end tests'.
+//! Producers that send order events and record every ack. Used by the demo and end-to-end tests.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,37 +17,38 @@ use crate::audit::file::AckWriter;
 use crate::audit::{Ack, RecordId};
 use crate::progress::Step;
 
-/// Records that one producer keeps in flight, at most: four of them keep thousands on each partition.
+/// The maximum records in flight per producer. Four producers keep thousands in flight per
+/// partition.
 const IN_FLIGHT_MAX: u64 = 8_192;
 
-/// Between two drawings of how far it has come.
+/// The interval between progress updates.
 pub(super) const REDRAW: Duration = Duration::from_millis(50);
 
-/// What to produce.
+/// The configuration of a load.
 #[derive(Clone, Debug)]
 pub struct LoadSetup {
-    /// Brokers to begin with.
+    /// The bootstrap addresses.
     pub bootstrap: Vec<String>,
-    /// The topic; it exists.
+    /// The topic, which must already exist.
     pub topic: String,
-    /// Its number of partitions.
+    /// The number of partitions in the topic.
     pub partitions: u32,
-    /// Producers, each with a client and connections of its own.
+    /// The number of producers, each with its own client and connections.
     pub producers: u32,
-    /// Records of all producers together; `None` goes on until [`Load::finish`].
+    /// The total number of records, or `None` to run until [`Load::finish`].
     pub records: Option<u64>,
-    /// Records that one producer has sent and not got acked, at most.
+    /// The maximum number of unacked records per producer.
     pub in_flight_max: usize,
-    /// The pause of each producer after each send; zero to go as fast as acks come.
+    /// The delay after each send. Zero means no rate limit.
     pub pause: Duration,
-    /// What the orders are made from.
+    /// The seed used to generate the orders.
     pub seed: u64,
-    /// Where the ack files go.
+    /// The directory for the ack files.
     pub dir: PathBuf,
 }
 
 impl LoadSetup {
-    /// The share of one producer.
+    /// Returns the number of records that one producer sends.
     fn records_of(&self, producer: u32) -> u64 {
         let Some(records) = self.records else { return u64::MAX };
         let producers = u64::from(self.producers);
@@ -55,7 +56,7 @@ impl LoadSetup {
     }
 }
 
-/// Producers at work.
+/// A set of running producers.
 #[derive(Debug)]
 pub struct Load {
     tide: Arc<Tide>,
@@ -67,14 +68,14 @@ impl Load {
     /// Starts the producers; each is connected before this returns.
     ///
     /// # Errors
-    /// No connection, or an ack file that cannot be created.
+    /// Fails if a producer cannot connect or an ack file cannot be created.
     pub async fn start(setup: LoadSetup) -> Result<Self, Error> {
         let mut connected = Vec::new();
         for number in 0..setup.producers {
             let client = connect(&setup.bootstrap, &format!("orders-{number}")).await?;
             connected.push((number, client.producer().build().await?));
         }
-        // Time begins when all are connected: neither is the first done before the last begins.
+        // Start the clock only once all producers are connected, so that they start together.
         let tide = Arc::new(Tide::new(setup.partitions));
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
@@ -97,31 +98,31 @@ impl Load {
         Ok(Self { tide, stop, tasks })
     }
 
-    /// How far it has come.
+    /// The load's progress counters.
     #[must_use]
     pub fn tide(&self) -> &Arc<Tide> {
         &self.tide
     }
 
-    /// Whether every producer has ended.
+    /// Whether every producer has finished.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.tide.ended_producers() == self.tasks.len() as u64
     }
 
-    /// Ends the load: no new record is sent, and every ack still due is awaited.
+    /// Stops sending and waits for the outstanding acks.
     ///
     /// # Errors
-    /// A producer that could not go on or not write its acks down.
+    /// Fails if a producer hit a fatal error or could not write its ack file.
     pub async fn finish(mut self) -> Result<(), Error> {
         self.stop.store(true, Ordering::Relaxed);
         self.join().await
     }
 
-    /// Waits until a load with a number of records has sent them all and every ack is there.
+    /// Waits until all records have been sent and acked. The load must have a record limit.
     ///
     /// # Errors
-    /// A producer that could not go on or not write its acks down.
+    /// Fails if a producer hit a fatal error or could not write its ack file.
     pub async fn join(&mut self) -> Result<(), Error> {
         while let Some(ended) = self.tasks.join_next().await {
             ended.expect("a producer task neither panics nor is aborted")?;
@@ -129,7 +130,7 @@ impl Load {
         Ok(())
     }
 
-    /// The same, and `step` tells how far it has come.
+    /// Like [`Load::join`], and reports progress to `step`.
     pub(super) async fn join_telling(&mut self, mut step: Step) -> Result<(), Error> {
         let tide = Arc::clone(&self.tide);
         let tell = async {
@@ -140,29 +141,30 @@ impl Load {
         };
         tokio::select! {
             joined = self.join() => joined?,
-            () = tell => unreachable!("the telling never ends"),
+            () = tell => unreachable!("the progress loop never ends"),
         }
         step.end(tide.acked());
         Ok(())
     }
 }
 
-/// All producers together have at most an eighth of the run in flight: when half of it is acked there
-/// is more to come, and the partitions of the users are known.
+/// Returns the per-producer limit that keeps at most an eighth of all records in flight. This
+/// ensures that records remain to be sent at the halfway point, when the leader is killed, and that
+/// each user's partition is known by then.
 pub(super) fn in_flight_max(args: &Args) -> usize {
     let share = args.records / u64::from(args.producers) / 8;
     share.clamp(1, IN_FLIGHT_MAX) as usize
 }
 
-/// Connects a client of the demo's.
+/// Connects a client with the given client id.
 ///
 /// # Errors
-/// No broker answers.
+/// Fails if no broker responds.
 pub async fn connect(bootstrap: &[String], client_id: &str) -> Result<Client, Error> {
     Ok(Client::builder(bootstrap).client_id(client_id).connect().await?)
 }
 
-/// One producer and the file of its acks.
+/// One producer and its ack file.
 struct Source {
     number: u32,
     producer: Producer,
@@ -176,14 +178,15 @@ struct Source {
     stop: Arc<AtomicBool>,
 }
 
-/// What is remembered of a record on its way.
+/// The bookkeeping for a record in flight.
 struct Sent {
     id: RecordId,
     user: u32,
     hash: u64,
     bytes: u64,
     invoked_us: u64,
-    /// Where it is counted as in flight: `None` until its user's partition is known.
+    /// The partition whose in-flight count includes this record, or `None` if the user's partition
+    /// was not yet known.
     counted: Option<PartitionId>,
 }
 
@@ -195,7 +198,8 @@ impl Source {
         self.acks.finish(sent).map_err(Error::acks)
     }
 
-    /// Sends and collects in one task: acks are taken as they come, whatever partition is behind.
+    /// Sends records and handles acks in one task. Acks are handled in completion order, so a slow
+    /// partition does not delay the others.
     async fn produce(&mut self) -> Result<u64, Error> {
         let mut due = FuturesUnordered::new();
         let mut sequence = 0;
@@ -216,7 +220,7 @@ impl Source {
             self.tide.send(sent.counted);
             match self.producer.enqueue(record).await {
                 Ok(delivery) => due.push(async move { (sent, delivery.await) }),
-                // Refused before it was sent: it counts as sent, and is never acked.
+                // The producer rejected the record. It counts as sent but is never acked.
                 Err(err) if !err.is_fatal() => self.tide.fail(sent.counted, &err),
                 Err(err) => return Err(err.into()),
             }
@@ -263,7 +267,7 @@ impl Source {
             completed_us: self.tide.now_us(),
         };
         self.tide.ack(sent.user, md.partition, sent.counted, sent.bytes);
-        // Written into the page cache: the file must survive brokers, not this machine.
+        // No fsync is needed: the file only has to survive broker crashes, not a machine crash.
         self.acks.append(&ack).map_err(Error::acks)
     }
 }

@@ -1,9 +1,9 @@
-//! `tidelog demo`: three brokers, 200,000 orders, a leader killed under load, everything killed at
-//! the end, and an audit of what is left.
+//! `tidelog demo`: produces 200,000 orders to three brokers, kills a leader under load, then kills
+//! and restarts all brokers and audits the topic.
 //!
-//! The brokers are real processes, killed with SIGKILL. The producers write every ack into a file;
-//! a process that has seen nothing of the run reads the topic and compares. With `--existing` the
-//! brokers are somebody's cluster, and nobody is killed.
+//! The brokers are real processes and are killed with SIGKILL. The producers record every ack in a
+//! file, and a separate process reads the topic and compares it with those files. With
+//! `--existing`, the demo uses an existing cluster and kills no brokers.
 
 mod error;
 mod existing;
@@ -41,43 +41,43 @@ const BROKERS: u32 = 3;
 /// Arguments of `tidelog demo`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Order events to produce
+    /// Number of order events to produce
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(100..))]
     pub records: u64,
-    /// Producers to share them
+    /// Number of concurrent producers
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub producers: u32,
-    /// Directory for data, logs and acks, kept at the end; without it a temporary one, which is
-    /// kept only when something fails
+    /// Directory for data, logs and acks, kept afterwards [default: a temporary directory, kept
+    /// only on failure]
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Use the cluster that --bootstrap, --context or the environment names, and kill nobody
+    /// Use the cluster given by --bootstrap, --context or the environment. No brokers are killed
     #[arg(long)]
     pub existing: bool,
-    /// With --existing: topic to create, fill and delete; orders-demo-… by default
+    /// With --existing: name of the temporary topic [default: orders-demo-…]
     #[arg(long, value_name = "TOPIC")]
     pub topic: Option<TopicName>,
-    /// With --existing: partitions of that topic; 3 by default
+    /// With --existing: number of partitions [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub partitions: Option<u32>,
-    /// With --existing: replicas of each partition; what the cluster gives by default
+    /// With --existing: replication factor [default: the cluster's default]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub replicas: Option<u32>,
-    /// With --existing: leave the topic there at the end
+    /// With --existing: do not delete the topic afterwards
     #[arg(long)]
     pub keep: bool,
-    /// Seed of the orders; random by default
+    /// Seed for generating the orders [default: random]
     #[arg(long)]
     pub seed: Option<u64>,
-    /// Compare the topic with the acks in this directory, for a run that is going on
+    /// Audit the topic against the ack files in this directory (used internally by the demo)
     #[arg(long, hide = true, value_name = "DIR")]
     pub read_back: Option<PathBuf>,
 }
 
-/// Runs the demo, or the part of it that a process of its own does.
+/// Runs the demo or, with `--read-back`, its verification process.
 ///
 /// # Errors
-/// The demo could not be finished, or its audit fails.
+/// Fails if the demo cannot finish or the audit fails.
 pub fn run(globals: &Globals, args: Args) -> Result<ExitCode, Failure> {
     let runtime = runtime::server(None)?;
     if let Some(dir) = &args.read_back {
@@ -91,7 +91,8 @@ pub fn run(globals: &Globals, args: Args) -> Result<ExitCode, Failure> {
 }
 
 impl Args {
-    /// Refuses what would be passed over in silence: nobody shall believe that his cluster was used.
+    /// Rejects flags that need `--existing`. Ignoring them could make users think that their own
+    /// cluster was tested.
     fn check(&self, globals: &Globals) -> Result<(), Failure> {
         if self.existing {
             return Ok(());
@@ -103,17 +104,18 @@ impl Args {
             ("--keep", self.keep),
         ];
         if let Some((flag, _)) = of_a_topic.iter().find(|(_, given)| *given) {
-            let failure = Failure::usage(format!("{flag} is for a cluster that is there"));
-            return Err(failure.next_step("add --existing, and name the cluster with -b"));
+            let failure = Failure::usage(format!("{flag} requires --existing"));
+            return Err(failure.next_step("add --existing, and select the cluster with -b"));
         }
         let of_a_cluster = [
             ("--bootstrap", !globals.bootstrap.is_empty()),
             ("--context", globals.context.is_some()),
         ];
         if let Some((flag, _)) = of_a_cluster.iter().find(|(_, given)| *given) {
-            let failure =
-                Failure::usage(format!("{flag} is given, but the demo starts brokers of its own"));
-            return Err(failure.next_step("add --existing to use the cluster, or leave it out"));
+            let failure = Failure::usage(format!(
+                "{flag} requires --existing: by default the demo starts its own brokers"
+            ));
+            return Err(failure.next_step("add --existing to use that cluster, or remove the flag"));
         }
         Ok(())
     }
@@ -125,7 +127,7 @@ async fn first_process(globals: &Globals, args: &Args) -> Result<ExitCode, Failu
     let mut interrupt = Interrupt::listen()?;
     let told = tokio::select! {
         biased;
-        // Brokers and data go with what is dropped here.
+        // Returning drops the cluster, which kills the brokers, and removes temporary data.
         () = interrupt.asked() => return Err(Failure::new("interrupted before the audit")),
         told = story::tell(args, place.path()) => told,
     };
@@ -146,9 +148,10 @@ fn print(globals: &Globals, report: &Report) {
     }
 }
 
-/// The audit does not hold. `more` says what else is left.
+/// The error for a failed audit. `more` is appended to the note about the files that were kept.
 fn broken(place: Place, more: &str) -> Failure {
-    let failure = Failure::new("the audit fails: the cluster broke a promise");
+    let failure =
+        Failure::new("the audit failed: the cluster violated a durability or ordering guarantee");
     failure.next_step(kept(place) + more)
 }
 
@@ -160,11 +163,11 @@ async fn second_process(
 ) -> Result<ExitCode, Failure> {
     let verdict =
         fresh::read_back(&Target::find(globals)?.bootstrap, args, dir).await.map_err(failed)?;
-    println!("{}", serde_json::to_string(&verdict).expect("counts have a form in JSON"));
+    println!("{}", serde_json::to_string(&verdict).expect("a verdict serializes to JSON"));
     Ok(ExitCode::SUCCESS)
 }
 
-/// Keeps what is there, and says where.
+/// Keeps the working directory, and returns a message with its path.
 fn kept(place: Place) -> String {
     format!("data, logs and acks are kept in {}", place.keep().display())
 }

@@ -1,7 +1,7 @@
-//! The order events of the demo's shop: what an order service publishes when an order is created.
+//! Generates the demo's `OrderCreated` events.
 //!
-//! A record is made from a seed and its [`RecordId`] alone, so that a process that reads it back can
-//! say what it must be without having seen it sent. The key is the user's id.
+//! A record depends only on the seed and its [`RecordId`], so the verification process can
+//! regenerate the expected content. The key is the user id.
 //!
 //! ```json
 //! {"type":"OrderCreated","data":{"order_id":"5b1c…","user_id":"user123","product_id":"product456",
@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use crate::audit::{RecordId, fingerprint, mix};
 
-/// How many users order.
+/// The number of distinct users.
 pub const USERS: u32 = 1_000;
 const PRODUCTS: u64 = 500;
 const QUANTITY_MAX: u64 = 5;
@@ -35,13 +35,13 @@ pub struct Order {
 }
 
 impl Orders {
-    /// The orders that `seed` gives.
+    /// Creates a generator with the given seed.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self { seed }
     }
 
-    /// What they are made from.
+    /// The generator's seed.
     #[must_use]
     pub const fn seed(&self) -> u64 {
         self.seed
@@ -84,7 +84,7 @@ impl Order {
     }
 }
 
-/// Which record of the run a value says it is; `None` when it is no order of ours.
+/// Extracts the record id from a value, or returns `None` if it is not one of the demo's orders.
 #[must_use]
 pub fn recognise(value: &[u8]) -> Option<RecordId> {
     #[derive(Deserialize)]

@@ -1,4 +1,4 @@
-//! Reads a whole topic and compares it with what producers wrote down.
+//! Reads a whole topic and the producers' ack files for an audit.
 
 use std::path::Path;
 
@@ -8,11 +8,12 @@ use super::Error;
 use super::order::{Orders, recognise};
 use crate::audit::{Ledger, Read, file, fingerprint};
 
-/// Reads every partition of `topic` from its first offset to the end it has now. `seen` is told how
-/// many records were read so far.
+/// Reads every partition of `topic` from its first offset to its current end. Calls `seen` with the
+/// number of records read so far.
 ///
 /// # Errors
-/// The topic cannot be read. A read that ends too early is none: the audit finds what is missing.
+/// Fails if the topic cannot be read. Missing records are not an error here: the audit reports
+/// them.
 pub async fn read_all(
     client: &Client,
     topic: &str,
@@ -28,10 +29,10 @@ pub async fn read_all(
     Ok(reads)
 }
 
-/// What the producers of a run wrote down below `dir`, and the orders that they sent.
+/// Loads the ack files in `dir`, and returns them with the run's order generator.
 ///
 /// # Errors
-/// A file that is not whole.
+/// Fails if an ack file is missing, malformed or incomplete.
 pub fn ledger_of(dir: &Path, producers: u32) -> Result<(Ledger, Orders), Error> {
     let mut ledger = Ledger::default();
     let mut seed = 0;
@@ -44,10 +45,10 @@ pub fn ledger_of(dir: &Path, producers: u32) -> Result<(Ledger, Orders), Error> 
     Ok((ledger, Orders::new(seed)))
 }
 
-/// One record, as an audit wants it.
+/// Reduces a record to the id and fingerprints that the audit compares.
 #[must_use]
 pub fn reduce(record: &ReadRecord) -> Read {
-    // A record of ours has both; one that lacks either is foreign, whatever it hashes to.
+    // The demo's records always have a key and a value, so treating null as empty is safe.
     let key = record.key.as_deref().unwrap_or_default();
     let value = record.value.as_deref().unwrap_or_default();
     Read {

@@ -1,4 +1,4 @@
-//! What the demo found, for people and for programs.
+//! The demo's report, as text and as JSON.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,34 +12,34 @@ use crate::progress::thousands;
 /// The outcome of one run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// What the audit found; its fields stand beside the others.
+    /// The audit's result. Its fields are flattened into the JSON object.
     #[serde(flatten)]
     pub verdict: Verdict,
-    /// Whether the audit holds.
+    /// Whether the audit passed.
     pub holds: bool,
     /// Sends that ended with an error.
     pub failed: u64,
     /// The first of those errors.
     pub failures: Vec<String>,
-    /// What was killed under load; its fields stand beside the others. `None` on a cluster that is not
-    /// the demo's.
+    /// The leader that was killed under load, flattened into the JSON object. `None` with
+    /// `--existing`.
     #[serde(flatten)]
     pub kill: Option<Kill>,
-    /// The longest time between two consecutive acks: of the partition whose leader was killed, from the
-    /// last ack before the kill on, or of any where nobody was killed.
+    /// The longest gap between consecutive acks. It covers the killed leader's partition from the
+    /// last ack before the kill, or all partitions if no broker was killed.
     pub gap_ms_max: f64,
-    /// Acked records by the time of producing, the pause included.
+    /// Acked records per second, including the failover pause.
     pub records_per_s: f64,
-    /// Acked bytes of keys and values, in 10^6 bytes, by the same time.
+    /// Throughput of acked keys and values over the same period, in 10^6 bytes per second.
     pub mb_per_s: f64,
-    /// The time of producing.
+    /// The duration of the produce phase in seconds.
     pub produce_s: f64,
-    /// What each broker did to make it durable; empty where they were not asked.
+    /// Each broker's fsync statistics. Empty with `--existing`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub brokers: Vec<BrokerReport>,
-    /// What the run's records were made from.
+    /// The seed used to generate the records.
     pub seed: u64,
-    /// What was run; its fields but the number of brokers stand beside the others.
+    /// The run's parameters, flattened into the JSON object, except for the broker count.
     #[serde(flatten)]
     pub shape: Shape,
 }
@@ -50,45 +50,45 @@ pub struct Kill {
     /// The partition.
     #[serde(rename = "killed_partition")]
     pub partition: u32,
-    /// The broker that led it then.
+    /// The broker that was killed.
     #[serde(rename = "killed_broker")]
     pub broker: u32,
-    /// The broker that led it when the killed one came back, if one did.
+    /// The partition's leader when the killed broker was restarted, if there was one.
     pub new_leader: Option<u32>,
-    /// Records sent to that partition and not acked at the kill.
+    /// The partition's unacked records at the time of the kill.
     #[serde(rename = "in_flight_at_kill")]
     pub in_flight: u64,
 }
 
-/// The size of a run.
+/// The parameters of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Shape {
-    /// Brokers.
+    /// The number of brokers.
     #[serde(skip)]
     pub brokers: u32,
     /// The topic.
     pub topic: String,
-    /// Its partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// The replicas of each.
+    /// The replication factor.
     pub replicas: u32,
-    /// Producers.
+    /// The number of producers.
     pub producers: u32,
 }
 
-/// The work of one broker over all its lives but the one that only served the read.
+/// A broker's fsync statistics, summed across restarts during the produce phase.
 #[derive(Clone, Debug, Serialize)]
 pub struct BrokerReport {
     /// The broker.
     pub broker: u32,
     /// Calls of fdatasync or fsync.
     pub fdatasync_calls: u64,
-    /// Bytes written before them.
+    /// The bytes made durable by those calls.
     pub synced_bytes: u64,
 }
 
 impl Report {
-    /// What is known of a run whose brokers nobody killed or asked.
+    /// Creates a report without failover or fsync statistics.
     pub(super) fn new(
         verdict: Verdict,
         tide: &Tide,
@@ -116,7 +116,7 @@ impl Report {
     /// One JSON object on one line.
     #[must_use]
     pub fn to_json(&self) -> String {
-        serde_json::to_string(self).expect("numbers and strings have a form in JSON")
+        serde_json::to_string(self).expect("a report serializes to JSON")
     }
 }
 
@@ -143,7 +143,7 @@ impl fmt::Display for Report {
         for (name, count) in counts {
             writeln!(f, "  {name:<14}{:>12}", thousands(count))?;
         }
-        // Faults that people do not ask for are shown when there are any.
+        // Show the less common fault counts only if they are non-zero.
         let rare = [
             ("changed", verdict.changed),
             ("gaps", verdict.gaps),
@@ -156,7 +156,7 @@ impl fmt::Display for Report {
         }
         let sentences = verdict.examples.iter().chain(&self.failures);
         sentences.into_iter().try_for_each(|sentence| writeln!(f, "    {sentence}"))?;
-        writeln!(f, "\nSpeed")?;
+        writeln!(f, "\nPerformance")?;
         let pause = match self.kill {
             Some(kill) => format!("longest pause of {topic}/{}", kill.partition),
             None => "longest pause of a partition".to_owned(),
@@ -179,24 +179,24 @@ impl fmt::Display for Report {
             )?;
         }
         let sentence = if self.holds {
-            "The audit holds: every acked record was read back, once, in order."
+            "Audit passed: every acked record was read back exactly once, in order."
         } else {
-            "THE AUDIT FAILS."
+            "AUDIT FAILED."
         };
         write!(f, "\n{sentence}")
     }
 }
 
 impl Report {
-    /// What was done to the brokers.
+    /// Writes the lines that describe which brokers were killed.
     fn happened(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Shape { brokers, topic, .. } = &self.shape;
         let Some(kill) = self.kill else {
-            return writeln!(f, "  nobody was killed; it was read by a new process");
+            return writeln!(f, "  no broker was killed; a new process read the topic back");
         };
         write!(
             f,
-            "  broker {}, leader of {topic}/{}, was killed with {} records in flight on it",
+            "  broker {}, leader of {topic}/{}, was killed with {} records in flight",
             kill.broker,
             kill.partition,
             thousands(kill.in_flight),
@@ -207,7 +207,8 @@ impl Report {
         }
         writeln!(
             f,
-            "  at the end all {brokers} were killed, started again, and read by a new process"
+            "  all {brokers} brokers were then killed and restarted; a new process read the \
+             topic back"
         )
     }
 }
@@ -251,14 +252,14 @@ mod tests {
         for line in [
             "  sent               200,000\n",
             "  lost                     0\n",
-            "killed with 4,211 records in flight on it; broker 3 took over\n",
+            "killed with 4,211 records in flight; broker 3 took over\n",
             "longest pause of orders/1          412 ms\n",
-            "The audit holds",
+            "Audit passed",
         ] {
             assert!(text.contains(line), "{line:?} is not in\n{text}");
         }
         assert!(!text.contains("gaps"), "{text}");
-        assert!(report(1).to_string().ends_with("THE AUDIT FAILS."));
+        assert!(report(1).to_string().ends_with("AUDIT FAILED."));
     }
 
     #[test]
@@ -288,7 +289,10 @@ mod tests {
     fn where_nobody_was_killed_nothing_is_said_of_it() {
         let report = Report { kill: None, brokers: Vec::new(), ..report(0) };
         let text = report.to_string();
-        assert!(text.contains("\n  nobody was killed; it was read by a new process\n"), "{text}");
+        assert!(
+            text.contains("\n  no broker was killed; a new process read the topic back\n"),
+            "{text}"
+        );
         assert!(text.contains("longest pause of a partition"), "{text}");
         assert!(!text.contains("fdatasync") && !text.contains("took over"), "{text}");
         let json: serde_json::Value = serde_json::from_str(&report.to_json()).unwrap();

@@ -1,4 +1,4 @@
-//! What the demo does, in the order in which it does it.
+//! The steps of the demo on a local cluster.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::progress::{Step, Teller, thousands};
 
 /// The partition whose leader is killed.
 const VICTIM: u32 = 1;
-/// Records that must be in flight on it then, in a run large enough for them.
+/// The number of records that must be in flight on that partition when its leader is killed.
 const IN_FLIGHT_AT_KILL: u64 = 1_000;
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const LEADER_WITHIN: Duration = Duration::from_secs(30);
@@ -57,7 +57,7 @@ pub(super) async fn tell(args: &Args, dir: &Path) -> Result<Report, Error> {
     drop(client);
     let brokers = syncs.end().await;
 
-    teller.say(&format!("killing all {BROKERS} brokers, starting them again"));
+    teller.say(&format!("killing and restarting all {BROKERS} brokers"));
     cluster.kill_all()?;
     cluster.start_all()?;
     cluster.ready(READY_WITHIN).await?;
@@ -79,8 +79,8 @@ pub(super) async fn tell(args: &Args, dir: &Path) -> Result<Report, Error> {
     Ok(Report { kill: Some(kill), brokers, ..Report::new(verdict, &tide, pause, seed, shape) })
 }
 
-/// SIGKILLs the leader of one partition when half of the records are acked and enough are in flight on
-/// it; starts it again once another broker leads.
+/// Kills a partition's leader with SIGKILL once half of the records are acked and enough are in
+/// flight. Restarts the broker after a new leader is elected.
 async fn kill_under_load(
     cluster: &mut LocalCluster,
     client: &Client,
@@ -90,7 +90,7 @@ async fn kill_under_load(
 ) -> Result<Kill, Error> {
     let tide = load.tide();
     let broker = leader(client, VICTIM).await?;
-    // A run too small to have that many in flight on one of three partitions has its share.
+    // A small run never has that many records in flight on one partition, so scale the threshold.
     let in_flight_min = IN_FLIGHT_AT_KILL.min(records / 40);
     let mut told = Instant::now();
     tide.until(|tide| {
@@ -98,7 +98,7 @@ async fn kill_under_load(
             told = Instant::now();
             step.reach(tide.acked());
         }
-        // Late rather than never: when the load ends without it, the report says how many it were.
+        // If the load finishes first, kill the leader anyway. The report shows the actual count.
         let due = tide.acked() >= records / 2 && tide.in_flight(VICTIM) >= in_flight_min;
         due || load.is_done()
     })
@@ -107,12 +107,12 @@ async fn kill_under_load(
     tide.watch(VICTIM);
     cluster.broker_mut(broker).kill()?;
     step.say(&format!(
-        "killed broker {broker}, leader of {TOPIC}/{VICTIM}, with {} records in flight on it",
+        "killed broker {broker}, leader of {TOPIC}/{VICTIM}, with {} records in flight",
         thousands(in_flight)
     ));
     let new_leader = until_another_leads(client, broker).await?;
     cluster.broker_mut(broker).start()?;
-    step.say(&format!("broker {new_leader} leads {TOPIC}/{VICTIM}; started broker {broker} again"));
+    step.say(&format!("broker {new_leader} now leads {TOPIC}/{VICTIM}; restarted broker {broker}"));
     Ok(Kill { partition: VICTIM, broker, new_leader: Some(new_leader), in_flight })
 }
 
@@ -143,13 +143,13 @@ async fn leader_that(
 ) -> Result<u32, Error> {
     let deadline = Instant::now() + LEADER_WITHIN;
     loop {
-        // A broker that is just being killed may answer with an error: only time decides.
+        // Retry errors until the deadline, because a broker that is being killed may fail requests.
         let found = leader_now(client, TOPIC, partition).await;
         match found {
             Ok(Some(leader)) if wanted(leader) => return Ok(leader),
             Err(err) if Instant::now() >= deadline => return Err(err),
             Ok(_) if Instant::now() >= deadline => {
-                let what = format!("{TOPIC}/{partition} had no leader to go on with");
+                let what = format!("{TOPIC}/{partition} did not elect a leader");
                 return Err(Error::TimedOut { what, seconds: LEADER_WITHIN.as_secs() });
             }
             Ok(_) | Err(_) => sleep(POLL).await,
@@ -157,10 +157,10 @@ async fn leader_that(
     }
 }
 
-/// The leader of a partition as the cluster sees it now.
+/// Returns the partition's current leader according to the cluster metadata.
 ///
 /// # Errors
-/// The topic does not exist, or no broker answers.
+/// Fails if the topic does not exist or no broker responds.
 pub async fn leader_now(
     client: &Client,
     topic: &str,

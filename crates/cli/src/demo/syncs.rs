@@ -1,4 +1,4 @@
-//! Adds up, over restarts, what brokers say they synced.
+//! Sums the brokers' fsync metrics across restarts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::report::BrokerReport;
 use crate::local::{Broker, LocalCluster, Scraper};
 
-/// Between two scrapes: what a killed broker did after the last one is not counted.
+/// The scrape interval. Syncs between the last scrape and a kill are not counted.
 const EVERY: Duration = Duration::from_millis(200);
 
 /// Watches the counters of every broker of a cluster.
@@ -34,7 +34,7 @@ impl SyncWatch {
         Self { task, stop }
     }
 
-    /// The counts up to now, one broker each in the order of ids.
+    /// Stops scraping and returns each broker's totals, in order of broker id.
     pub(super) async fn end(self) -> Vec<BrokerReport> {
         self.stop.notify_one();
         let counts = self.task.await.expect("the watch neither panics nor is aborted");
@@ -53,7 +53,7 @@ async fn watch(scrapers: Vec<Scraper>, stop: Arc<Notify>) -> Vec<Count> {
             _ = ticks.tick() => false,
         };
         for (scraper, count) in scrapers.iter().zip(&mut counts) {
-            // A broker that is down has nothing to say, and nothing new to count.
+            // Skip a broker that is down. Its counters cannot change until it restarts.
             let Ok(metrics) = scraper.metrics().await else { continue };
             let value = |name| metrics.get(name).copied().unwrap_or_default() as u64;
             count.see((value(SYNCS), value(SYNCED_BYTES)));
@@ -65,7 +65,7 @@ async fn watch(scrapers: Vec<Scraper>, stop: Arc<Notify>) -> Vec<Count> {
 }
 
 impl Count {
-    /// A counter that went back belongs to a new life of the process.
+    /// Records a sample. A counter that decreased means that the broker restarted.
     fn see(&mut self, sample: (u64, u64)) {
         if sample.0 < self.current.0 {
             self.ended.0 += self.current.0;

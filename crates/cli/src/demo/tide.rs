@@ -1,4 +1,4 @@
-//! The counters that producers share: how far a load has come, and how each partition fares.
+//! Progress counters that the producers of a load share, in total and per partition.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -10,10 +10,10 @@ use tokio::sync::Notify;
 use super::order::USERS;
 
 const UNKNOWN: u32 = u32::MAX;
-/// How many failed sends are remembered in words.
+/// The maximum number of send errors whose messages are kept.
 const FAILURES_MAX: usize = 5;
 
-/// Where a load stands. Counters only grow, but for those of what is in flight.
+/// The progress of a load. All counters are monotonic except the in-flight counts.
 #[derive(Debug)]
 pub struct Tide {
     began: Instant,
@@ -24,8 +24,8 @@ pub struct Tide {
     failures: Mutex<Vec<String>>,
     ended_producers: AtomicU64,
     partitions: Box<[Partition]>,
-    /// The partition of each user, learned from acks: in-flight records are counted by partition
-    /// without knowing how the client chooses it.
+    /// Each user's partition, learned from acks. This allows counting in-flight records per
+    /// partition without depending on the client's partitioner.
     homes: Box<[AtomicU32]>,
     moved: Notify,
 }
@@ -35,14 +35,14 @@ struct Partition {
     in_flight: AtomicI64,
     acked: AtomicU64,
     last_ack_us: AtomicU64,
-    /// The longest time between consecutive acks, of those that ended after `watched_us`.
+    /// The longest gap between consecutive acks that ended after `watched_us`.
     gap_us_max: AtomicU64,
-    /// Zero: not watched.
+    /// When gap tracking started, or zero if it is off.
     watched_us: AtomicU64,
 }
 
 impl Tide {
-    /// Counters for a topic with that many partitions. Time begins now.
+    /// Creates the counters for a topic with `partitions` partitions, and starts the clock.
     #[must_use]
     pub fn new(partitions: u32) -> Self {
         Self {
@@ -89,48 +89,50 @@ impl Tide {
         self.failed.load(Ordering::Relaxed)
     }
 
-    /// The first errors of sends.
+    /// The messages of the first few send errors.
     #[must_use]
     pub fn failures(&self) -> Vec<String> {
         self.failures.lock().expect("no holder of this lock panics").clone()
     }
 
-    /// Records of one partition acked.
+    /// The number of acked records in one partition.
     #[must_use]
     pub fn acked_of(&self, partition: u32) -> u64 {
         self.partitions[partition as usize].acked.load(Ordering::Relaxed)
     }
 
-    /// Records sent to one partition and not acked; less when the partition of some is unknown yet.
+    /// The number of unacked records in one partition. Records whose partition is not yet known are
+    /// not counted.
     #[must_use]
     pub fn in_flight(&self, partition: u32) -> u64 {
         let in_flight = self.partitions[partition as usize].in_flight.load(Ordering::Relaxed);
         in_flight.try_into().unwrap_or(0)
     }
 
-    /// From now on, keeps the longest pause of one partition, and forgets those before.
+    /// Starts tracking the longest gap between a partition's acks, discarding earlier gaps.
     pub fn watch(&self, partition: u32) {
         let partition = &self.partitions[partition as usize];
         partition.gap_us_max.store(0, Ordering::Relaxed);
         partition.watched_us.store(self.now_us(), Ordering::Relaxed);
     }
 
-    /// The longest time between two consecutive acks of a watched partition, the second of them after
-    /// the watch began.
+    /// The longest gap between consecutive acks of a partition that ended after [`Self::watch`] was
+    /// called.
     #[must_use]
     pub fn longest_pause(&self, partition: u32) -> Duration {
         let longest = self.partitions[partition as usize].gap_us_max.load(Ordering::Relaxed);
         Duration::from_micros(longest)
     }
 
-    /// When the last ack came, from the beginning.
+    /// The time from the start of the load to the last ack.
     #[must_use]
     pub fn last_ack(&self) -> Duration {
         let last = self.partitions.iter().map(|p| p.last_ack_us.load(Ordering::Relaxed)).max();
         Duration::from_micros(last.unwrap_or_default())
     }
 
-    /// Waits until `reached` holds; it is asked again whenever something was sent, acked or ended.
+    /// Waits until `reached` returns true. It is re-evaluated after every send, ack, failure and
+    /// producer exit.
     pub async fn until(&self, mut reached: impl FnMut(&Self) -> bool) {
         loop {
             let moved = self.moved.notified();
@@ -150,7 +152,7 @@ impl Tide {
         self.moved.notify_waiters();
     }
 
-    /// Where a user's records go, once one was acked.
+    /// Returns a user's partition, which is known once one of the user's records has been acked.
     pub(super) fn home(&self, user: u32) -> Option<PartitionId> {
         let home = self.homes[user as usize].load(Ordering::Relaxed);
         (home != UNKNOWN).then_some(PartitionId(home))
@@ -199,7 +201,7 @@ impl Tide {
 impl Partition {
     fn ack(&self, now_us: u64) {
         self.acked.fetch_add(1, Ordering::Relaxed);
-        // Two producers may get here in the wrong order; the later time stands.
+        // Concurrent producers may get here out of order, so keep the later time.
         let before = self.last_ack_us.fetch_max(now_us, Ordering::Relaxed);
         let watched_us = self.watched_us.load(Ordering::Relaxed);
         if watched_us != 0 && now_us >= watched_us && before != 0 {
@@ -239,7 +241,7 @@ mod tests {
         for now in [1_400, 1_450] {
             partition.ack(now);
         }
-        // 900 to 1400, and not 100 to 900, which ended before the watch.
+        // The gap from 900 to 1400 counts. The gap from 100 to 900 ended before tracking started.
         assert_eq!(partition.gap_us_max.load(Ordering::Relaxed), 500);
     }
 }

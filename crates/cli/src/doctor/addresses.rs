@@ -1,4 +1,4 @@
-//! What others are told to dial: does it lead here from where they are?
+//! Checks that clients and peers could reach this broker at its advertised addresses.
 
 use std::net::IpAddr;
 
@@ -9,21 +9,21 @@ use super::finding::Finding;
 use super::listeners;
 use super::others::{self, resolve};
 
-/// What is known of an address that is told to others.
+/// An advertised address and the context needed to evaluate it.
 #[derive(Clone, Debug)]
 struct Told {
     name: ListenerName,
     check: &'static str,
     address: HostPort,
-    /// The port that is bound, if it was chosen.
+    /// The listener's port, or `None` if the operating system chooses it.
     bound_port: Option<u16>,
-    /// What the name means here, or why nothing.
+    /// The result of resolving the host name on this machine.
     ips: Result<Vec<IpAddr>, String>,
-    /// Other brokers are on other machines.
+    /// Whether any peer is on another machine.
     others_elsewhere: bool,
 }
 
-/// Looks at all three.
+/// Checks the advertised address of each of the three listeners.
 pub(super) async fn look(config: &Config) -> Vec<Finding> {
     let others_elsewhere = are_elsewhere(&others::addresses(config)).await;
     let mut findings = Vec::new();
@@ -37,7 +37,7 @@ pub(super) async fn look(config: &Config) -> Vec<Finding> {
     findings
 }
 
-/// Whether any of them is surely not on this machine's loopback.
+/// Whether any peer resolves to a non-loopback address.
 async fn are_elsewhere(others: &[HostPort]) -> bool {
     for other in others {
         if let Ok(found) = resolve(other).await
@@ -52,28 +52,41 @@ async fn are_elsewhere(others: &[HostPort]) -> bool {
 fn judge(told: &Told) -> Finding {
     let (check, name, address) = (told.check, told.name, &told.address);
     let change = match name {
-        ListenerName::Internal => "set listener.internal.advertised, or this broker's address in \
-                                   initial_brokers, to what others dial"
-            .to_owned(),
-        _ => format!("set listener.{name}.advertised to what others dial"),
+        ListenerName::Internal => {
+            "set listener.internal.advertised, or this broker's address in initial_brokers, to \
+             an address that other brokers can reach"
+                .to_owned()
+        }
+        _ => format!("set listener.{name}.advertised to an address that clients can reach"),
     };
     let ips = match &told.ips {
         Ok(ips) => ips,
         Err(error) => {
-            let seen = format!("{address} is told to others, and means nothing here: {error}");
-            // No failure: a name may be given only to what runs already, as in Kubernetes.
+            let seen =
+                format!("advertised address {address} does not resolve on this machine: {error}");
+            // Only warn: in Kubernetes, for example, a name resolves only once the broker is
+            // running.
             return Finding::warn(
                 check,
                 seen,
-                format!("see that they can resolve it, or {change}"),
+                format!("check that other machines can resolve it, or {change}"),
             );
         }
     };
     if ips.iter().any(IpAddr::is_unspecified) {
-        return Finding::fail(check, format!("{address} can be dialed by nobody"), change);
+        return Finding::fail(
+            check,
+            format!(
+                "advertised address {address} is a wildcard address, which cannot be connected to"
+            ),
+            change,
+        );
     }
     if ips.iter().all(IpAddr::is_loopback) && told.others_elsewhere {
-        let seen = format!("{address} is told to others, and other brokers are on other machines");
+        let seen = format!(
+            "advertised address {address} is a loopback address, but other brokers are on other \
+             machines"
+        );
         return match name {
             ListenerName::Http => Finding::warn(check, seen, change),
             _ => Finding::fail(check, seen, change),
@@ -82,10 +95,10 @@ fn judge(told: &Told) -> Finding {
     match told.bound_port {
         Some(bound) if bound != address.port && address.port != 0 => Finding::note(
             check,
-            format!("{address} is told to others, and port {bound} is bound"),
-            "see that what stands between passes it on",
+            format!("advertised as {address}, but listening on port {bound}"),
+            "check that a proxy or port mapping forwards the advertised port",
         ),
-        _ => Finding::ok(check, format!("{address} is told to others")),
+        _ => Finding::ok(check, format!("advertised as {address}")),
     }
 }
 
@@ -130,7 +143,7 @@ mod tests {
         );
         let mapped = Told { bound_port: Some(9), ..told("b1:7071", &["10.0.0.1"], true) };
         assert_eq!(judge(&mapped).level, Level::Note);
-        // The system chooses: nothing to compare.
+        // The operating system chooses the port, so there is nothing to compare.
         let chosen = Told { bound_port: None, ..told("b1:7071", &["10.0.0.1"], true) };
         assert_eq!(judge(&chosen).level, Level::Ok);
     }

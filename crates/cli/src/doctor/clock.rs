@@ -1,4 +1,4 @@
-//! The clock: leaders stamp records with it, and retention goes by the stamps.
+//! Checks the system clock, which record timestamps and time-based retention depend on.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::moment::Zone;
 const TIME: &str = "clock";
 const SYNC: &str = "clock sync";
 
-/// Looks at the time, and at who keeps it.
+/// Checks that the time is plausible and that the clock is synchronized.
 pub(super) fn look() -> [Finding; 2] {
     let binary = std::env::current_exe().and_then(fs::metadata).and_then(|file| file.modified());
     let timesyncd = Path::new("/run/systemd/timesync/synchronized").exists();
@@ -21,7 +21,7 @@ pub(super) fn look() -> [Finding; 2] {
     [judge_time(SystemTime::now(), binary.ok()), judge_sync(synchronized)]
 }
 
-/// What systemd knows from the kernel, whoever keeps the time; `None` where there is no systemd.
+/// Asks systemd whether the kernel clock is synchronized. Returns `None` without systemd.
 fn by_timedatectl() -> Option<bool> {
     let mut command = Command::new("timedatectl");
     command.args(["show", "--property=NTPSynchronized", "--value"]).stdin(Stdio::null());
@@ -37,7 +37,7 @@ fn read_timedatectl(answer: &str) -> Option<bool> {
     }
 }
 
-/// A time before this program was made is surely wrong.
+/// Fails if the current time is earlier than the binary's modification time.
 fn judge_time(now: SystemTime, binary: Option<SystemTime>) -> Finding {
     let show = |time: SystemTime| {
         let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -46,8 +46,13 @@ fn judge_time(now: SystemTime, binary: Option<SystemTime>) -> Finding {
     match binary {
         Some(made) if now < made => Finding::fail(
             TIME,
-            format!("it says {}, this program is from {}", show(now), show(made)),
-            "set it: records would be stamped with it, and be deleted by age once it is right",
+            format!(
+                "the system time {} is earlier than this binary's modification time {}",
+                show(now),
+                show(made)
+            ),
+            "correct the clock: records would get old timestamps, and retention would delete \
+             them early",
         ),
         _ => Finding::ok(TIME, show(now)),
     }
@@ -59,13 +64,13 @@ fn judge_sync(synchronized: Option<bool>) -> Finding {
         Some(false) => Finding::warn(
             SYNC,
             "not synchronized",
-            "start chrony or systemd-timesyncd: nothing is lost without, but times of records and \
-             retention by age go by this clock",
+            "start chrony or systemd-timesyncd: durability does not depend on the clock, but \
+             record timestamps and time-based retention do",
         ),
         None => Finding::note(
             SYNC,
-            "unknown, systemd does not answer here",
-            "see that the host's clock is kept in time",
+            "unknown: cannot query systemd",
+            "check that the host's clock is synchronized",
         ),
     }
 }
@@ -84,8 +89,8 @@ mod tests {
         assert_eq!(judge_time(at(10), None).level, Level::Ok);
         let found = judge_time(at(0), Some(at(1_700_000_000)));
         assert_eq!(found.level, Level::Fail);
-        let seen =
-            "it says 1970-01-01T00:00:00.000Z, this program is from 2023-11-14T22:13:20.000Z";
+        let seen = "the system time 1970-01-01T00:00:00.000Z is earlier than this binary's modification \
+             time 2023-11-14T22:13:20.000Z";
         assert_eq!(found.seen, seen);
     }
 

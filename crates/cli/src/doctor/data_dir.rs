@@ -1,4 +1,4 @@
-//! The data directory: there or to be made, writable, free, and this broker's.
+//! Checks that the data directory is writable, is not locked, and belongs to this broker.
 
 use std::fs;
 use std::io;
@@ -15,16 +15,16 @@ const CHECK: &str = "data directory";
 const LOCK: &str = "lock";
 const IDENTITY: &str = "identity";
 
-/// A data directory for as long as it is looked at: what of it had to be made goes with this.
+/// A data directory under inspection. Directories created for the checks are removed on drop.
 #[derive(Debug)]
 pub(super) struct Visit {
     path: PathBuf,
-    /// Those that were made, the outermost first.
+    /// The directories that were created, outermost first.
     made: Vec<PathBuf>,
 }
 
 impl Visit {
-    /// Makes the directory and those above it, as a broker would.
+    /// Creates the directory and any missing parents, as a broker would.
     pub(super) fn begin(path: &Path) -> io::Result<Self> {
         let missing =
             path.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists());
@@ -34,7 +34,7 @@ impl Visit {
             fs::create_dir(&dir)?;
             visit.made.push(dir);
         }
-        // A file at its place exists too.
+        // `exists` is also true for a regular file, so check that the path is a directory.
         fs::read_dir(path)?;
         Ok(visit)
     }
@@ -44,7 +44,7 @@ impl Visit {
         &self.path
     }
 
-    /// A file in it that has no name: it is gone however this process ends.
+    /// Creates an unnamed temporary file in the directory, which disappears even after a crash.
     pub(super) fn file(&self) -> io::Result<fs::File> {
         tempfile::tempfile_in(&self.path)
     }
@@ -57,13 +57,14 @@ impl Visit {
 impl Drop for Visit {
     fn drop(&mut self) {
         for dir in self.made.iter().rev() {
-            // One that is not empty any more belongs to a broker that started meanwhile.
+            // This fails if the directory is not empty, which means that a broker has started using
+            // it.
             let _ = fs::remove_dir(dir);
         }
     }
 }
 
-/// Looks at the directory; gives the visit when it can be used.
+/// Checks the data directory, and returns a handle to it if it is writable.
 pub(super) fn look(path: &Path, broker: Option<BrokerId>) -> (Vec<Finding>, Option<Visit>) {
     let visit = match Visit::begin(path).and_then(|visit| visit.file().map(|_| visit)) {
         Ok(visit) => visit,
@@ -77,15 +78,15 @@ pub(super) fn look(path: &Path, broker: Option<BrokerId>) -> (Vec<Finding>, Opti
     (findings, Some(visit))
 }
 
-/// Whether it can be written, and had to be made for that.
+/// Reports whether the directory is writable. `Ok(true)` means that it had to be created.
 fn judge(path: &Path, seen: Result<bool, &io::Error>) -> Finding {
     let path = path.display();
     match seen {
         Ok(false) => Finding::ok(CHECK, format!("{path} is writable")),
-        Ok(true) => Finding::ok(CHECK, format!("{path} does not exist and can be made")),
+        Ok(true) => Finding::ok(CHECK, format!("{path} does not exist but can be created")),
         Err(error) => Finding::fail(
             CHECK,
-            format!("{path} cannot be made or written: {error}"),
+            format!("cannot create or write to {path}: {error}"),
             "make it writable for the broker's user, or choose another data_dir",
         ),
     }
@@ -93,7 +94,7 @@ fn judge(path: &Path, seen: Result<bool, &io::Error>) -> Finding {
 
 fn judge_lock(seen: Result<(), LockError>) -> Finding {
     match seen {
-        Ok(()) => Finding::ok(LOCK, "no broker uses the data directory"),
+        Ok(()) => Finding::ok(LOCK, "no broker is using the data directory"),
         Err(error @ LockError::InUse { .. }) => {
             Finding::fail(LOCK, chain(&error), "stop that process, or choose another data_dir")
         }
@@ -105,7 +106,10 @@ fn judge_lock(seen: Result<(), LockError>) -> Finding {
 
 fn judge_identity(seen: Result<Option<Identity>, IdentityError>) -> Finding {
     match seen {
-        Ok(None) => Finding::ok(IDENTITY, "the data directory is empty: a new broker"),
+        Ok(None) => Finding::ok(
+            IDENTITY,
+            "the data directory is empty, so the broker will start as a new one",
+        ),
         Ok(Some(identity)) => {
             let broker = identity.node().broker;
             Finding::ok(IDENTITY, format!("broker {broker} of cluster {}", identity.cluster_id))
@@ -113,7 +117,7 @@ fn judge_identity(seen: Result<Option<Identity>, IdentityError>) -> Finding {
         Err(error) => Finding::fail(
             IDENTITY,
             chain(&error),
-            "docs/runbook.md says how a broker comes back with another disk",
+            "see docs/runbook.md for how to replace a broker's disk",
         ),
     }
 }
@@ -135,7 +139,7 @@ mod tests {
         let data = dir.path().join("a/b/data");
         let (findings, visit) = look(&data, Some(BrokerId(1)));
         assert!(findings.iter().all(|finding| finding.level == Level::Ok), "{findings:?}");
-        assert!(findings[0].seen.ends_with("can be made") && data.exists());
+        assert!(findings[0].seen.ends_with("can be created") && data.exists());
         drop(visit);
         assert_eq!(names(dir.path()), Vec::<String>::new());
 
@@ -167,7 +171,7 @@ mod tests {
             let [Finding { level: Level::Fail, seen, .. }] = &findings[..] else {
                 panic!("{findings:?}")
             };
-            assert!(seen.starts_with(path.to_str().unwrap()), "{seen}");
+            assert!(seen.contains(path.to_str().unwrap()), "{seen}");
         }
         assert_eq!(names(dir.path()), ["file"]);
     }

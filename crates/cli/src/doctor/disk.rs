@@ -1,4 +1,4 @@
-//! How long the disk takes to make bytes durable: every ack waits for that.
+//! Measures fdatasync latency, which every ack has to wait for.
 
 use std::fs::File;
 use std::io;
@@ -9,30 +9,30 @@ use super::finding::Finding;
 
 const CHECK: &str = "disk";
 
-/// What is written before each sync: about what a busy partition gathers.
+/// The bytes written before each sync, about the size of a busy partition's write.
 const BYTES: usize = 64 << 10;
 const ROUNDS: usize = 25;
-/// A disk so slow that the rounds take longer has told enough.
+/// Stop measuring after this long, so that a slow disk does not stall the command.
 const TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Slower, and acks take longer than anybody expects.
+/// A median latency above this causes a warning about slow acks.
 const SLOW: Duration = Duration::from_millis(20);
-/// No device answers within this: nothing was written to one.
+/// A median latency below this suggests that the data never reached a storage device.
 const TOO_FAST: Duration = Duration::from_micros(20);
 
-/// How long single syncs took.
+/// The latency of individual syncs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Syncs {
     median: Duration,
     worst: Duration,
 }
 
-/// Measures with a file on the disk.
+/// Measures sync latency using the given temporary file.
 pub(super) fn look(file: io::Result<File>) -> Finding {
     judge(file.and_then(measure).map_err(|error| error.to_string()))
 }
 
-/// Appends, as a log does: each sync has the file's new length to store as well.
+/// Appends and syncs like a log does, so that each sync also persists the new file size.
 fn measure(mut file: File) -> io::Result<Syncs> {
     let bytes = vec![0xa5; BYTES];
     let began = Instant::now();
@@ -51,8 +51,8 @@ fn judge(syncs: Result<Syncs, String>) -> Finding {
     let syncs = match syncs {
         Ok(syncs) => syncs,
         Err(error) => {
-            let seen = format!("64 KiB cannot be written and synced: {error}");
-            return Finding::fail(CHECK, seen, "see what the system's log says about the disk");
+            let seen = format!("cannot write and sync 64 KiB: {error}");
+            return Finding::fail(CHECK, seen, "check the system log for disk errors");
         }
     };
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
@@ -65,12 +65,13 @@ fn judge(syncs: Result<Syncs, String>) -> Finding {
         median if median > SLOW => Finding::warn(
             CHECK,
             seen,
-            "every ack takes longer than that: use a faster disk, or see who else uses it",
+            "every ack waits at least this long: use a faster disk, or check for other processes \
+             using it",
         ),
         median if median < TOO_FAST => Finding::warn(
             CHECK,
             seen,
-            "no disk is that fast, so it is memory or a cache that a power loss empties: see that \
+            "this is too fast for a real disk, so a power failure may lose data: check that \
              flushes reach the device",
         ),
         _ => Finding::ok(CHECK, seen),

@@ -1,4 +1,4 @@
-//! The file system of the data directory: of which kind, and with how much room.
+//! Checks the type and free space of the data directory's file system.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use super::finding::{Finding, size};
 const KIND: &str = "file system";
 const SPACE: &str = "free space";
 
-/// Those whose disk is another machine's.
+/// File system types whose storage is on another machine.
 const NETWORK: &[&str] = &[
     "9p",
     "afs",
@@ -33,7 +33,7 @@ const NETWORK: &[&str] = &[
     "virtiofs",
 ];
 
-/// Looks at the file system that holds `dir`, which exists.
+/// Checks the file system that holds `dir`, which must exist.
 pub(super) fn look(dir: &Path, free_min: u64) -> [Finding; 2] {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let dir = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
@@ -41,8 +41,8 @@ pub(super) fn look(dir: &Path, free_min: u64) -> [Finding; 2] {
     [judge_kind(kind_of(&mounts, &dir)), judge_space(free.map_err(|err| err.to_string()), free_min)]
 }
 
-/// The kind of file system at `dir`, by the lines of `mountinfo` (proc(5)): the mount point that is
-/// nearest above it, and of several at one place the last, which hides the others.
+/// Finds the file system type of `dir` in `mountinfo` (proc(5)). The deepest enclosing mount point
+/// wins. Among mounts at the same path, the last one hides the others.
 fn kind_of(mounts: &str, dir: &Path) -> Option<String> {
     let mut nearest: Option<(usize, &str)> = None;
     for line in mounts.lines() {
@@ -57,7 +57,7 @@ fn kind_of(mounts: &str, dir: &Path) -> Option<String> {
     nearest.map(|(_, kind)| kind.to_owned())
 }
 
-/// A mount point without the octal escapes for blanks.
+/// Decodes the octal escapes for whitespace and backslashes in a mount point.
 fn unescape(point: &str) -> String {
     let blanks = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
     blanks.iter().fold(point.to_owned(), |point, (code, blank)| point.replace(code, blank))
@@ -65,29 +65,29 @@ fn unescape(point: &str) -> String {
 
 fn judge_kind(kind: Option<String>) -> Finding {
     let Some(kind) = kind else {
-        return Finding::note(KIND, "of unknown kind", "see that it is on a disk of this machine");
+        return Finding::note(KIND, "unknown type", "check that data_dir is on a local disk");
     };
     match kind.as_str() {
         "tmpfs" | "ramfs" => Finding::warn(
             KIND,
-            format!("{kind} is memory"),
-            "an ack outlives no reboot here: put data_dir on a disk",
+            format!("{kind} stores data in memory"),
+            "acked records will be lost on reboot: put data_dir on a disk",
         ),
         "overlay" | "aufs" => Finding::warn(
             KIND,
-            format!("{kind} is a container's own layer"),
-            "it goes when the container goes: mount a volume at data_dir",
+            format!("{kind} is a container's writable layer"),
+            "the data will be deleted with the container: mount a volume at data_dir",
         ),
         name if NETWORK.contains(&name) => Finding::warn(
             KIND,
-            format!("{kind} is reached over a network or a host"),
-            "locks and fdatasync are only as good as it is: use a disk of this machine, replicas \
-             are what copies are for",
+            format!("{kind} is a network or host-shared file system"),
+            "locks and fdatasync may be unreliable: use a local disk, and rely on replication \
+             for redundancy",
         ),
         name if name.starts_with("fuse") => Finding::warn(
             KIND,
-            format!("{kind} is a program's"),
-            "whether fdatasync reaches a disk is up to it: use a disk of this machine",
+            format!("{kind} is a user-space file system"),
+            "fdatasync may not reach the disk: use a local file system",
         ),
         _ => Finding::ok(KIND, kind),
     }
@@ -96,19 +96,19 @@ fn judge_kind(kind: Option<String>) -> Finding {
 fn judge_space(free: Result<u64, String>, free_min: u64) -> Finding {
     let free = match free {
         Ok(free) => free,
-        Err(error) => return Finding::note(SPACE, format!("unknown: {error}"), "look with df"),
+        Err(error) => return Finding::note(SPACE, format!("unknown: {error}"), "check it with df"),
     };
     let seen = format!("{} free, storage.free_min is {}", size(free), size(free_min));
     match free {
         free if free <= free_min => Finding::fail(
             SPACE,
             seen,
-            "a broker takes no records here: make room, or give it a larger disk",
+            "the broker will reject writes: free up space, or use a larger disk",
         ),
         free if free < free_min.saturating_mul(2) => Finding::warn(
             SPACE,
             seen,
-            "it will soon take no records: make room, or give it a larger disk",
+            "the broker will soon reject writes: free up space, or use a larger disk",
         ),
         _ => Finding::ok(SPACE, seen),
     }

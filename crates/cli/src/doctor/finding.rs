@@ -1,46 +1,46 @@
-//! What one check found.
+//! The result of one check.
 
 use serde::Serialize;
 use tidelog_broker::config::ByteSize;
 
 use crate::{Column, Page};
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Level {
-    /// As it should be.
+    /// The check passed.
     Ok,
-    /// Not known, or not yet as it should be, and no fault of this machine.
+    /// The result is unknown, or depends on something outside this machine.
     Note,
-    /// A broker starts, and may come to regret it.
+    /// The broker will start, but may run into problems.
     Warn,
-    /// A broker does not start, or is of no use.
+    /// The broker will not start, or will be unusable.
     Fail,
 }
 
-/// One line of the doctor's.
+/// One line of the doctor's report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Finding {
-    /// What was looked at.
+    /// The name of the check.
     pub(super) check: &'static str,
     pub(super) level: Level,
-    /// What was there.
+    /// What the check observed.
     pub(super) seen: String,
-    /// What to do about it.
+    /// The recommended action.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) advice: Option<String>,
 }
 
-const COLUMNS: &[Column] = &[Column::text("LEVEL"), Column::text("CHECK"), Column::text("SEEN")];
+const COLUMNS: &[Column] = &[Column::text("LEVEL"), Column::text("CHECK"), Column::text("RESULT")];
 
 impl Finding {
-    /// All is well.
+    /// A check that passed.
     pub(super) fn ok(check: &'static str, seen: impl Into<String>) -> Self {
         Self { check, level: Level::Ok, seen: seen.into(), advice: None }
     }
 
-    /// Nothing that this machine could be blamed for.
+    /// An informational finding.
     pub(super) fn note(
         check: &'static str,
         seen: impl Into<String>,
@@ -49,7 +49,7 @@ impl Finding {
         Self { check, level: Level::Note, seen: seen.into(), advice: Some(advice.into()) }
     }
 
-    /// Worth changing.
+    /// A problem that should be fixed.
     pub(super) fn warn(
         check: &'static str,
         seen: impl Into<String>,
@@ -58,7 +58,7 @@ impl Finding {
         Self { level: Level::Warn, ..Self::note(check, seen, advice) }
     }
 
-    /// To be changed before a broker starts.
+    /// A problem that must be fixed before the broker starts.
     pub(super) fn fail(
         check: &'static str,
         seen: impl Into<String>,
@@ -82,19 +82,20 @@ impl Finding {
     }
 }
 
-/// All findings for people, and what they come to.
+/// Formats the findings as a table followed by a summary.
 pub(super) fn page(findings: &[Finding]) -> Page {
     let count = |level| findings.iter().filter(|finding| finding.level == level).count();
     let (fails, warns) = (count(Level::Fail), count(Level::Warn));
     let verdict = match (fails, warns) {
-        (0, 0) => "nothing keeps a broker from running here".to_owned(),
+        (0, 0) => "a broker can run here; no problems found".to_owned(),
         (0, warns) => format!("a broker can run here; warnings: {warns}"),
         (fails, warns) => format!("a broker cannot run here; failures: {fails}, warnings: {warns}"),
     };
     Page::new().table(COLUMNS, findings.iter().map(Finding::line)).verdict(fails == 0, verdict)
 }
 
-/// A number of bytes, as the configuration writes them, without what is less than a MiB.
+/// Formats a byte count like a configuration value. Sizes above 1 MiB are rounded down to whole
+/// MiB.
 pub(super) fn size(bytes: u64) -> ByteSize {
     if bytes < 1 << 20 { ByteSize(bytes) } else { ByteSize::mib(bytes >> 20) }
 }
@@ -111,7 +112,7 @@ mod tests {
         let text = |findings: &[Finding]| page(findings).to_plain();
         assert_eq!(
             text(std::slice::from_ref(&good)),
-            "ok\tclock\tsynchronized\nnothing keeps a broker from running here\n"
+            "ok\tclock\tsynchronized\na broker can run here; no problems found\n"
         );
         let all = text(&[good.clone(), odd.clone(), bad]);
         assert!(

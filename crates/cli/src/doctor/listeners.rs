@@ -1,4 +1,4 @@
-//! The three listeners: can their addresses be bound?
+//! Checks that the three listeners can bind their addresses.
 
 use std::io;
 use std::net::TcpListener;
@@ -7,16 +7,16 @@ use tidelog_broker::{Config, ListenerName};
 
 use super::finding::Finding;
 
-/// The listeners, and what their checks are called.
+/// Each listener, with the names of its bind check and its advertised address check.
 pub(super) const ALL: [(ListenerName, &str, &str); 3] = [
     (ListenerName::Client, "listener client", "address client"),
     (ListenerName::Internal, "listener internal", "address internal"),
     (ListenerName::Http, "listener http", "address http"),
 ];
 
-/// Binds each, and lets go of it.
+/// Binds each listener's address and releases it again.
 pub(super) fn look(config: &Config) -> Vec<Finding> {
-    // All at once: two of them must not find the same port free.
+    // Hold all sockets at once, to detect two listeners that are configured with the same port.
     let bound = ALL.map(|(name, check, _)| {
         let bind = &config.listener(name).bind;
         (name, check, bind.to_string(), TcpListener::bind((bind.host.as_str(), bind.port)))
@@ -35,12 +35,12 @@ fn judge(
     let Err(error) = bound else { return Finding::ok(check, format!("{bind} can be bound")) };
     let advice = match error.kind() {
         io::ErrorKind::AddrInUse => {
-            "stop what listens there (ss -ltnp tells), or change".to_owned()
+            "stop the process that uses the port (see `ss -ltnp`), or change".to_owned()
         }
-        io::ErrorKind::PermissionDenied => "use a port from 1024 on: change".to_owned(),
+        io::ErrorKind::PermissionDenied => "use port 1024 or higher: change".to_owned(),
         _ => "use an address of this machine: change".to_owned(),
     };
-    let seen = format!("{bind} cannot be bound: {error}");
+    let seen = format!("cannot bind {bind}: {error}");
     Finding::fail(check, seen, format!("{advice} listener.{name}.bind"))
 }
 
@@ -70,13 +70,15 @@ mod tests {
         let taken = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let mut config = config();
         config.listener.http.bind.port = taken.local_addr().unwrap().port();
-        // RFC 5737: an address that no machine has.
+        // This address is reserved for documentation (RFC 5737), so no machine has it.
         config.listener.internal.bind.host = "192.0.2.1".to_owned();
         let found = look(&config);
         let levels: Vec<Level> = found.iter().map(|finding| finding.level).collect();
         assert_eq!(levels, [Level::Ok, Level::Fail, Level::Fail], "{found:?}");
         assert!(found[1].advice.as_ref().unwrap().ends_with("change listener.internal.bind"));
-        assert!(found[2].seen.starts_with(&taken.local_addr().unwrap().to_string()), "{found:?}");
-        assert!(found[2].advice.as_ref().unwrap().starts_with("stop what listens there"));
+        assert!(found[2].seen.contains(&taken.local_addr().unwrap().to_string()), "{found:?}");
+        assert!(
+            found[2].advice.as_ref().unwrap().starts_with("stop the process that uses the port")
+        );
     }
 }

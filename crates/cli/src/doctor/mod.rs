@@ -1,8 +1,8 @@
-//! `tidelog doctor`: what keeps a broker from running on this machine, before one is started.
+//! `tidelog doctor`: checks whether a broker can run on this machine.
 //!
-//! One file for each family of checks: it observes, and a `judge` that touches nothing turns what was
-//! seen into a [`Finding`](finding::Finding). Nothing stays on the disk, and no broker is disturbed: the
-//! directory's lock is only looked at, a running broker's ports are found taken.
+//! Each module gathers observations, and a pure `judge` function turns them into a
+//! [`Finding`](finding::Finding). The checks leave no files behind and do not disturb a running
+//! broker: its lock and ports are just reported as in use.
 
 mod addresses;
 mod clock;
@@ -32,19 +32,19 @@ const CONFIGURATION: &str = "configuration";
 /// Arguments of `tidelog doctor`.
 #[derive(Args, Debug)]
 pub(crate) struct DoctorArgs {
-    /// Configuration file of the broker; each key can also come from a variable TIDELOG_…
+    /// Broker configuration file. Each key can also be set with a TIDELOG_… environment variable
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
 
-/// Looks at the machine, and says what was found.
+/// Runs all checks and prints the findings.
 pub(crate) fn run(globals: &Globals, args: &DoctorArgs) -> Result<ExitCode, Failure> {
     let findings = match server::load(args.config.as_deref()) {
         Ok(config) => block_on(async { Ok(look(&config).await) })?,
         Err(error) => {
             let advice = match args.config {
-                Some(_) => "docs/config.md lists all keys; nothing else was looked at",
-                None => "name a configuration file with -c FILE; nothing else was looked at",
+                Some(_) => "see docs/config.md for the valid keys; the other checks were skipped",
+                None => "pass a configuration file with -c FILE; the other checks were skipped",
             };
             vec![Finding::fail(CONFIGURATION, error.to_string(), advice)]
         }
@@ -54,11 +54,11 @@ pub(crate) fn run(globals: &Globals, args: &DoctorArgs) -> Result<ExitCode, Fail
     Ok(if failed { Exit::Unhealthy.into() } else { ExitCode::SUCCESS })
 }
 
-/// Everything, in the order in which a start would come to it.
+/// Runs the checks in the order in which a starting broker would hit the problems.
 async fn look(config: &Config) -> Vec<Finding> {
     let who = match config.broker_id {
-        Some(id) => format!("of broker {id}"),
-        None => "of a broker that the cluster gives an id".to_owned(),
+        Some(id) => format!("valid for broker {id}"),
+        None => "valid; the cluster will assign the broker id".to_owned(),
     };
     let mut findings = vec![Finding::ok(CONFIGURATION, who)];
     let (found, visit) = data_dir::look(&config.data_dir, config.broker_id.map(BrokerId));

@@ -1,4 +1,4 @@
-//! The other brokers that the configuration names: do they take connections?
+//! Checks that the other brokers in the configuration accept connections.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use tokio::time::timeout;
 use super::finding::Finding;
 
 const CHECK: &str = "other brokers";
-/// A broker that is up answers sooner; a firewall never.
+/// The timeout for lookups and connections. A firewall may drop packets without responding.
 const WITHIN: Duration = Duration::from_secs(2);
 
-/// The internal addresses of the others.
+/// Returns the internal addresses of the other brokers.
 pub(super) fn addresses(config: &Config) -> Vec<HostPort> {
     let others = config.initial_brokers.iter().filter(|one| one.id != config.broker());
     others.map(|one| one.address.clone()).chain(config.seeds.iter().cloned()).collect()
 }
 
-/// Connects to each, all at the same time.
+/// Connects to all peers concurrently.
 pub(super) async fn look(config: &Config) -> Finding {
     let mut tries = JoinSet::new();
     for address in addresses(config) {
@@ -31,7 +31,7 @@ pub(super) async fn look(config: &Config) -> Finding {
     }
     let mut tried = Vec::new();
     while let Some(ended) = tries.join_next().await {
-        tried.push(ended.expect("a try neither panics nor is aborted"));
+        tried.push(ended.expect("a connection task neither panics nor is aborted"));
     }
     judge(tried, !config.seeds.is_empty())
 }
@@ -39,16 +39,21 @@ pub(super) async fn look(config: &Config) -> Finding {
 async fn reach(address: &HostPort) -> Result<(), String> {
     let found = resolve(address).await?;
     let connected = timeout(WITHIN, TcpStream::connect(&found[..])).await;
-    let connected = connected.map_err(|_| format!("no answer within {} s", WITHIN.as_secs()))?;
+    let connected =
+        connected.map_err(|_| format!("connection timed out after {} s", WITHIN.as_secs()))?;
     connected.map(drop).map_err(|error| error.to_string())
 }
 
-/// What a name means on this machine; never nothing.
+/// Resolves an address on this machine. A successful result is never empty.
 pub(super) async fn resolve(address: &HostPort) -> Result<Vec<SocketAddr>, String> {
     let found = timeout(WITHIN, lookup_host((address.host.as_str(), address.port))).await;
-    let found = found.map_err(|_| format!("no answer within {} s", WITHIN.as_secs()))?;
+    let found = found.map_err(|_| format!("DNS lookup timed out after {} s", WITHIN.as_secs()))?;
     let found: Vec<SocketAddr> = found.map_err(|error| error.to_string())?.collect();
-    if found.is_empty() { Err("it has no address".to_owned()) } else { Ok(found) }
+    if found.is_empty() {
+        Err("the name did not resolve to any address".to_owned())
+    } else {
+        Ok(found)
+    }
 }
 
 fn judge(tried: Vec<Result<(), String>>, joins: bool) -> Finding {
@@ -58,21 +63,21 @@ fn judge(tried: Vec<Result<(), String>>, joins: bool) -> Finding {
     let answered = count - missed.len();
     if missed.is_empty() {
         return match count {
-            0 => Finding::ok(CHECK, "this one forms a cluster alone"),
-            count => Finding::ok(CHECK, format!("{answered} of {count} take connections")),
+            0 => Finding::ok(CHECK, "none configured: this is a single-broker cluster"),
+            count => Finding::ok(CHECK, format!("{answered} of {count} reachable")),
         };
     }
-    let seen = format!("{answered} of {count} take connections; not {}", missed.join(", "));
+    let seen = format!("{answered} of {count} reachable; cannot reach {}", missed.join(", "));
     match joins && answered == 0 {
         true => Finding::warn(
             CHECK,
             seen,
-            "a broker that joins waits for one of its seeds: start one, or see what stands between",
+            "a joining broker needs a running seed: start one, or check the network and firewall",
         ),
         false => Finding::note(
             CHECK,
             seen,
-            "they may not be up yet; if they are, see what stands between",
+            "they may not be running yet; if they are, check the network and firewall",
         ),
     }
 }
@@ -86,9 +91,9 @@ mod tests {
     fn those_that_do_not_answer_are_named_and_no_failure() {
         let missed = |who: &str| Err(who.to_owned());
         assert_eq!(judge(vec![], false).level, Level::Ok);
-        assert_eq!(judge(vec![Ok(()), Ok(())], false).seen, "2 of 2 take connections");
+        assert_eq!(judge(vec![Ok(()), Ok(())], false).seen, "2 of 2 reachable");
         let some = judge(vec![missed("b:1 (refused)"), Ok(()), missed("a:1 (refused)")], true);
-        assert_eq!(some.seen, "1 of 3 take connections; not a:1 (refused), b:1 (refused)");
+        assert_eq!(some.seen, "1 of 3 reachable; cannot reach a:1 (refused), b:1 (refused)");
         assert_eq!(some.level, Level::Note);
         assert_eq!(judge(vec![missed("a:1")], false).level, Level::Note);
         assert_eq!(judge(vec![missed("a:1")], true).level, Level::Warn);
@@ -106,7 +111,7 @@ mod tests {
             format!("3@127.0.0.1:{down}").parse().unwrap(),
         ];
         let found = look(&config).await;
-        assert!(found.seen.starts_with("1 of 2 take"), "{found:?}");
-        assert!(found.seen.contains(&format!("not 127.0.0.1:{down} (")), "{found:?}");
+        assert!(found.seen.starts_with("1 of 2 reachable"), "{found:?}");
+        assert!(found.seen.contains(&format!("cannot reach 127.0.0.1:{down} (")), "{found:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Open files and memory: does the system give what the limits allow?
+//! Checks that the system provides enough file descriptors and memory for the configured limits.
 
 use std::fs;
 use std::path::Path;
@@ -12,12 +12,12 @@ use super::finding::{Finding, size};
 const FILES: &str = "open files";
 const MEMORY: &str = "memory";
 
-/// So many replicas are what a broker is to hold without anybody thinking about it.
+/// The number of replicas per broker that the estimates assume.
 const REPLICAS: u64 = 1_000;
 
-/// Looks at both.
+/// Checks the open file limit and the available memory.
 pub(super) fn look(config: &Config) -> [Finding; 2] {
-    // A broker raises its limit to the highest one.
+    // The broker raises its soft limit to the hard limit at startup.
     let files = getrlimit(Resource::Nofile).maximum;
     let memory = memory_of(
         &fs::read_to_string("/proc/meminfo").unwrap_or_default(),
@@ -36,27 +36,30 @@ fn judge_files(allowed: Option<u64>, wanted: u64, connections: u32) -> Finding {
         None => Finding::ok(FILES, "no limit"),
         Some(allowed) if allowed < wanted => Finding::warn(
             FILES,
-            format!("{allowed} allowed, {wanted} are needed for {what}"),
+            format!("the limit is {allowed}, but {wanted} are needed for {what}"),
             format!(
-                "allow {wanted} (LimitNOFILE= of systemd, ulimit -n), or fewer connections; otherwise the broker closes and reopens idle log files"
+                "raise the limit to {wanted} (LimitNOFILE= in systemd, or ulimit -n), or lower \
+                 limits.connections; otherwise the broker closes and reopens idle log files"
             ),
         ),
-        Some(allowed) => {
-            Finding::ok(FILES, format!("{allowed} allowed, {wanted} needed for {what}"))
-        }
+        Some(allowed) => Finding::ok(
+            FILES,
+            format!("the limit is {allowed}, and {wanted} are needed for {what}"),
+        ),
     }
 }
 
-/// What this process can have at most, in bytes: the machine's, or the least of its control groups'.
+/// Returns the memory available to this process in bytes: the minimum of the machine's total and
+/// its cgroup limits.
 fn memory_of(meminfo: &str, limits: &[String]) -> Option<u64> {
     let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
     let total = total.and_then(|rest| rest.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    // A group without a limit says `max`.
+    // A cgroup without a limit contains `max`, which does not parse and is skipped.
     let limits = limits.iter().filter_map(|limit| limit.trim().parse::<u64>().ok());
     limits.chain(total.map(|kib| kib << 10)).min()
 }
 
-/// The memory limits of the control groups (version 2) that this process is in, from its own upwards.
+/// Reads the memory limits of this process's cgroup (v2) and its ancestors.
 fn limits_of_groups(groups: &str) -> Vec<String> {
     let Some(group) = groups.lines().find_map(|line| line.strip_prefix("0::/")) else {
         return Vec::new();
@@ -69,11 +72,11 @@ fn limits_of_groups(groups: &str) -> Vec<String> {
 
 fn judge_memory(there: Option<u64>, at_most: u64) -> Finding {
     let Some(there) = there else {
-        let advice = format!("see that there are {}", size(at_most));
-        return Finding::note(MEMORY, "unknown how much there is", advice);
+        let advice = format!("check that at least {} is available", size(at_most));
+        return Finding::note(MEMORY, "cannot determine the available memory", advice);
     };
     let seen = format!(
-        "{} there, a broker with these limits and {REPLICAS} replicas takes at most {}",
+        "{} available; a broker with these limits and {REPLICAS} replicas uses at most {}",
         size(there),
         size(at_most)
     );
@@ -81,8 +84,8 @@ fn judge_memory(there: Option<u64>, at_most: u64) -> Finding {
         true => Finding::warn(
             MEMORY,
             seen,
-            "under full load the system may kill it: lower limits.connections, which allow 2MiB \
-             each, or other limits (docs/limits.md)",
+            "the broker may be OOM-killed under full load: lower limits.connections (2MiB per \
+             connection) or other limits (see docs/limits.md)",
         ),
         false => Finding::ok(MEMORY, seen),
     }
@@ -99,7 +102,7 @@ mod tests {
         assert_eq!(judge_files(Some(3_000), 3_000, 10).level, Level::Ok);
         let few = judge_files(Some(1_024), 3_000, 10);
         assert_eq!(few.level, Level::Warn);
-        assert!(few.advice.unwrap().starts_with("allow 3000 "));
+        assert!(few.advice.unwrap().starts_with("raise the limit to 3000 "));
     }
 
     #[test]

@@ -28,7 +28,7 @@ struct SegmentView {
     record_count: u64,
     whole: bool,
     damage: Vec<DamageView>,
-    /// Absent when only the verdict was asked for.
+    /// Omitted with `--verify`.
     #[serde(skip_serializing_if = "Option::is_none")]
     entries: Option<Vec<EntryView>>,
 }
@@ -92,7 +92,9 @@ pub(super) fn run(globals: &Globals, file: &Path, verify: bool) -> Result<ExitCo
     let mut view = SegmentView::new(file, segment.head());
     let mut entries = Vec::new();
     for found in segment {
-        match found.map_err(|error| Failure::because(format!("read {}", file.display()), &error))? {
+        match found
+            .map_err(|error| Failure::because(format!("cannot read {}", file.display()), &error))?
+        {
             Ok(entry) => {
                 view.count(&entry);
                 if !verify {
@@ -108,8 +110,9 @@ pub(super) fn run(globals: &Globals, file: &Path, verify: bool) -> Result<ExitCo
     if view.whole {
         return Ok(ExitCode::SUCCESS);
     }
-    Err(Failure::new(format!("{} is not whole", view.file)).next_step(
-        "behind the last entry this may be what a crash tore off, which the broker cuts at its start",
+    Err(Failure::new(format!("{} is corrupt or incomplete", view.file)).next_step(
+        "damage after the last entry may be a torn write from a crash, which the broker \
+         truncates at startup",
     ))
 }
 
@@ -155,7 +158,7 @@ impl SegmentView {
         }
         let counts = format!(
             "{}, {}",
-            plural(self.entry_count, "whole entry").replace("entrys", "entries"),
+            plural(self.entry_count, "valid entry").replace("entrys", "entries"),
             plural(self.record_count, "record")
         );
         page.verdict(self.whole, if self.whole { format!("{counts}, no damage") } else { counts })
@@ -170,8 +173,8 @@ impl DamageView {
 
     fn sentence(&self) -> String {
         let behind = match self.resumes_at {
-            Some(position) => format!("good again from byte {position}"),
-            None => "nothing good behind it".to_owned(),
+            Some(position) => format!("valid entries resume at byte {position}"),
+            None => "no valid entries follow".to_owned(),
         };
         format!("damaged at byte {}: {}; {behind}", self.position, self.reason)
     }
@@ -209,7 +212,7 @@ impl EntryView {
             (false, 0) => "-".to_owned(),
             (false, _) => format!("{}..{end}", self.base_offset),
         };
-        // Before the first records of a log there is no time yet.
+        // Entries before a log's first record have no timestamp.
         let time = match self.append_time_ms {
             0 => "-".to_owned(),
             ms => zone.show(Timestamp(ms)),

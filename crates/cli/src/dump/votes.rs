@@ -12,7 +12,7 @@ use crate::args::Globals;
 use crate::topic::or_dash;
 use crate::{Column, Failure, Page};
 
-/// What a node remembers of one Raft group.
+/// A broker's persistent state for one Raft group.
 #[derive(Debug, Serialize)]
 pub(crate) struct VoteView {
     group: String,
@@ -42,7 +42,7 @@ pub(super) fn run(globals: &Globals, file: &Path) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What a node remembers, group by group.
+/// Converts the stored state of each Raft group for output.
 pub(crate) fn views(groups: &[(GroupId, GroupRecord)]) -> Vec<VoteView> {
     groups.iter().map(VoteView::new).collect()
 }

@@ -16,29 +16,29 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Error, Scraper, Setup, http_get};
 
-/// Pause between two looks at a condition that is waited for.
+/// The poll interval when waiting for a broker.
 const POLL: Duration = Duration::from_millis(10);
-/// Longest wait for one answer over HTTP.
+/// The timeout for one HTTP request.
 const HTTP_WAIT: Duration = Duration::from_secs(2);
-/// How much of a log's end an error shows.
+/// How many bytes from the end of the log to include in an error.
 const TAIL_BYTES: u64 = 2048;
 
-/// Where a broker listens: its ports, all on one address.
+/// The IP address and ports that a broker listens on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerPorts {
-    /// The address; 127.0.0.1, unless brokers have networks of their own.
+    /// The IP address. It is 127.0.0.1 unless each broker has its own network.
     pub host: Ipv4Addr,
-    /// For clients, gRPC.
+    /// The gRPC port for clients.
     pub client: u16,
-    /// For other brokers.
+    /// The port for other brokers.
     pub internal: u16,
     /// For `/metrics`, `/healthz` and `/readyz`.
     pub http: u16,
 }
 
 impl BrokerPorts {
-    /// The ports that broker `id` has by default when several run on one machine: 7071, 7171 and
-    /// 8071 for broker 1, one higher for each next.
+    /// Returns the default ports of broker `id` in a local cluster: 7071, 7171 and 8071 for broker
+    /// 1, and one higher for each further broker.
     #[must_use]
     pub fn default_of(id: u32) -> Self {
         let id = id as u16;
@@ -46,19 +46,19 @@ impl BrokerPorts {
         Self { host, client: 7070 + id, internal: 7170 + id, http: 8070 + id }
     }
 
-    /// Where clients connect.
+    /// The address that clients connect to.
     #[must_use]
     pub fn client_address(&self) -> String {
         self.address(self.client)
     }
 
-    /// Where it tells over HTTP how it is.
+    /// The address of the metrics and health endpoints.
     #[must_use]
     pub fn http_address(&self) -> SocketAddr {
         SocketAddr::from((self.host, self.http))
     }
 
-    /// All of them.
+    /// The addresses of all three listeners.
     pub(super) fn addresses(&self) -> [SocketAddr; 3] {
         [self.client, self.internal, self.http].map(|port| SocketAddr::from((self.host, port)))
     }
@@ -72,7 +72,7 @@ impl BrokerPorts {
 #[derive(Debug)]
 pub struct Broker {
     id: u32,
-    /// What it is started with: the binary, and whatever starts that.
+    /// The command that starts the broker: an optional launcher followed by the binary.
     program: Vec<OsString>,
     ports: BrokerPorts,
     config: PathBuf,
@@ -83,14 +83,14 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// One of those that form the cluster.
+    /// Configures one of the cluster's initial brokers.
     pub(super) fn create(id: u32, setup: &Setup) -> Result<Self, Error> {
         let initial = (1_u32..).zip(&setup.ports);
         let initial = initial.map(|(id, ports)| format!("{id}@{}", ports.address(ports.internal)));
         Self::write(id, setup, initial.collect(), Vec::new())
     }
 
-    /// One that joins the cluster of the brokers at `seeds`.
+    /// Configures a broker that joins an existing cluster through `seeds`.
     pub(super) fn join(id: u32, setup: &Setup, seeds: &[BrokerPorts]) -> Result<Self, Error> {
         let seeds = seeds.iter().map(|ports| ports.address(ports.internal));
         Self::write(id, setup, Vec::new(), seeds.collect())
@@ -141,39 +141,40 @@ impl Broker {
         table.to_string()
     }
 
-    /// What the environment of its next process has beside the caller's, instead of what was set before.
+    /// Sets extra environment variables for the next start, replacing any set earlier.
     pub fn set_variables(&mut self, variables: BTreeMap<String, String>) {
         self.variables = variables;
     }
 
-    /// Starts the process; [`Broker::ready`] waits for it. It must not be running.
+    /// Starts the process, which must not be running. Use [`Broker::ready`] to wait for it.
     ///
     /// # Errors
-    /// The log cannot be opened or the binary not be run.
+    /// Fails if the log file cannot be opened or the binary cannot be run.
     pub fn start(&mut self) -> Result<(), Error> {
-        assert!(!self.is_running(), "broker {} is started twice", self.id);
+        assert!(!self.is_running(), "broker {} is already running", self.id);
         let open = || OpenOptions::new().create(true).append(true).open(&self.log);
         let log = open().map_err(Error::at("open", &self.log))?;
         let errors = log.try_clone().map_err(Error::at("open", &self.log))?;
-        let (first, rest) = self.program.split_first().expect("a binary at least");
+        let (first, rest) = self.program.split_first().expect("the command includes the binary");
         let mut command = Command::new(first);
         command.args(rest).arg("server").arg("-c").arg(&self.config).arg("--exit-with-parent");
-        // The caller's variables are about the caller; only what makes brokers talk more is theirs.
+        // Keep the caller's TIDELOG_ variables from configuring the broker, except for logging.
         let ours = |name: &str| name.starts_with("TIDELOG_") && !name.starts_with("TIDELOG_LOG");
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(ours)) {
             command.env_remove(name);
         }
         command.envs(&self.variables);
-        // A group of its own: Ctrl-C on the terminal is for the parent, who stops the brokers.
+        // Use a separate process group so that Ctrl-C reaches only the parent, which stops the
+        // brokers.
         command.stdin(Stdio::piped()).stdout(log).stderr(errors).process_group(0);
         self.process = Some(command.spawn().map_err(Error::at("run", Path::new(first)))?);
         Ok(())
     }
 
-    /// Waits until the broker says over HTTP that it is ready.
+    /// Waits until the broker's `/readyz` endpoint reports that it is ready.
     ///
     /// # Errors
-    /// It exits or is not ready in time.
+    /// Fails if the broker exits or is not ready in time.
     pub async fn ready(&mut self, within: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + within;
         loop {
@@ -189,7 +190,7 @@ impl Broker {
         }
     }
 
-    /// SIGKILL, and waits for the end. Nothing when it does not run.
+    /// Sends SIGKILL and waits for the process to exit. Does nothing if it is not running.
     ///
     /// # Errors
     /// The signal cannot be sent.
@@ -198,10 +199,10 @@ impl Broker {
         self.reap()
     }
 
-    /// SIGTERM, and waits for an orderly end.
+    /// Sends SIGTERM and waits for a graceful shutdown.
     ///
     /// # Errors
-    /// It does not end in time, or not with success.
+    /// Fails if the broker does not exit in time or exits with an error.
     pub async fn stop(&mut self, within: Duration) -> Result<(), Error> {
         self.still_running()?;
         self.signal(Signal::TERM)?;
@@ -212,13 +213,13 @@ impl Broker {
         Ok(())
     }
 
-    /// Waits for the process to end by itself.
+    /// Waits for the process to exit, without signalling it.
     ///
     /// # Errors
-    /// It does not in time.
+    /// Fails if the process does not exit in time.
     ///
     /// # Panics
-    /// When the broker was never started, or its end was seen already.
+    /// Panics if the broker was never started or its exit was already observed.
     pub async fn exited(&mut self, within: Duration) -> Result<ExitStatus, Error> {
         let poll = async {
             loop {
@@ -232,16 +233,16 @@ impl Broker {
         };
         let status = match timeout(within, poll).await {
             Ok(status) => status.map_err(|source| Error::Signal { broker: self.id, source })?,
-            Err(_) => return Err(self.timed_out("did not end", within)),
+            Err(_) => return Err(self.timed_out("did not exit", within)),
         };
         self.process = None;
         Ok(status)
     }
 
-    /// How the process ended by itself, if it did; from then on it can be started again.
+    /// Returns the exit status if the process has exited. The broker can then be started again.
     ///
     /// # Errors
-    /// The system does not say.
+    /// Fails if the process status cannot be queried.
     pub fn ended(&mut self) -> Result<Option<ExitStatus>, Error> {
         let Some(process) = self.process.as_mut() else { return Ok(None) };
         let ended =
@@ -252,7 +253,7 @@ impl Broker {
         Ok(ended)
     }
 
-    /// SIGSTOP: the process freezes, its connections stay open.
+    /// Freezes the process with SIGSTOP. Its connections stay open.
     ///
     /// # Errors
     /// The signal cannot be sent.
@@ -260,7 +261,7 @@ impl Broker {
         self.signal(Signal::STOP)
     }
 
-    /// SIGCONT: a frozen process goes on.
+    /// Resumes a frozen process with SIGCONT.
     ///
     /// # Errors
     /// The signal cannot be sent.
@@ -268,13 +269,14 @@ impl Broker {
         self.signal(Signal::CONT)
     }
 
-    /// Whether the process runs; a frozen one does.
+    /// Whether the process is running. A frozen process counts as running.
     #[must_use]
     pub fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(None)))
     }
 
-    /// Whether it was started and not ended by this side since; it may have ended by itself.
+    /// Whether the broker was started and has not been stopped or reaped since. It may have
+    /// crashed.
     #[must_use]
     pub fn was_started(&self) -> bool {
         self.process.is_some()
@@ -292,44 +294,44 @@ impl Broker {
         self.process.as_ref().map(Child::id)
     }
 
-    /// Its ports.
+    /// The broker's ports.
     #[must_use]
     pub fn ports(&self) -> BrokerPorts {
         self.ports
     }
 
-    /// Its configuration file.
+    /// The path of the broker's configuration file.
     #[must_use]
     pub fn config(&self) -> &Path {
         &self.config
     }
 
-    /// Its data directory.
+    /// The path of the broker's data directory.
     #[must_use]
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    /// Its log file, one for all its lives.
+    /// The path of the broker's log file, which is appended to across restarts.
     #[must_use]
     pub fn log(&self) -> &Path {
         &self.log
     }
 
-    /// The last lines of its log.
+    /// Returns the last lines of the broker's log.
     #[must_use]
     pub fn log_tail(&self) -> String {
         tail(&self.log).unwrap_or_else(|err| format!("(cannot be read: {err})"))
     }
 
-    /// What its process holds in memory, in bytes; `None` when it does not run or the system does
-    /// not say.
+    /// The process's resident memory in bytes, or `None` if it is not running or `/proc` is
+    /// unavailable.
     #[must_use]
     pub fn resident_bytes(&self) -> Option<u64> {
         self.memory("VmRSS:")
     }
 
-    /// The most that its process ever held in memory, in bytes.
+    /// The process's peak resident memory in bytes.
     #[must_use]
     pub fn resident_bytes_max(&self) -> Option<u64> {
         self.memory("VmHWM:")
@@ -342,7 +344,7 @@ impl Broker {
         Some(kibibytes * 1024)
     }
 
-    /// Asks it for its metrics, over all its lives.
+    /// Returns a metrics scraper that remains valid across restarts.
     #[must_use]
     pub fn scraper(&self) -> Scraper {
         Scraper { broker: self.id, http: self.ports.http_address() }
@@ -361,7 +363,7 @@ impl Broker {
     fn signal(&self, signal: Signal) -> Result<(), Error> {
         let failed = |source| Error::Signal { broker: self.id, source };
         let Some(process) = &self.process else {
-            return Err(failed(io::Error::other("it does not run")));
+            return Err(failed(io::Error::other("the broker is not running")));
         };
         kill_process(Pid::from_child(process), signal).map_err(|errno| failed(errno.into()))
     }
@@ -373,7 +375,7 @@ impl Broker {
             Some(Ok(Some(status))) => Err(self.exit_error(status)),
             Some(Err(source)) => Err(Error::Signal { broker: self.id, source }),
             None => {
-                let source = io::Error::other("it does not run");
+                let source = io::Error::other("the broker is not running");
                 Err(Error::Signal { broker: self.id, source })
             }
         }
@@ -390,7 +392,8 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // Nobody is left to be told; a process that cannot be killed still sees its input close.
+        // Drop cannot report an error. If the kill fails, the broker still exits when its stdin
+        // closes.
         let _ = self.kill();
     }
 }
@@ -419,7 +422,7 @@ fn tail(log: &Path) -> io::Result<String> {
     let mut end = Vec::new();
     file.read_to_end(&mut end)?;
     let end = String::from_utf8_lossy(&end);
-    // The first line is whole only when the file is shown from its beginning.
+    // Drop the first line if the read started mid-file, because it may be partial.
     let whole = if start == 0 { &*end } else { end.split_once('\n').map_or("", |(_, rest)| rest) };
     Ok(whole.trim_end().to_owned())
 }

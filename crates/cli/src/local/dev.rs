@@ -1,4 +1,4 @@
-//! `tidelog dev`: a whole cluster in the foreground, until Ctrl-C.
+//! `tidelog dev`: runs a local cluster in the foreground until Ctrl-C.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ use crate::{Failure, runtime};
 
 const READY_WITHIN: Duration = Duration::from_secs(30);
 const STOP_WITHIN: Duration = Duration::from_secs(15);
-/// Pause between two looks at who still runs.
+/// The interval between checks for brokers that have exited.
 const WATCH: Duration = Duration::from_millis(200);
 
 /// Arguments of `tidelog dev`.
@@ -27,25 +27,25 @@ pub struct DevArgs {
         value_parser = PossibleValuesParser::new(["1", "3", "5"]).try_map(|nodes| nodes.parse::<u32>())
     )]
     pub nodes: u32,
-    /// Directory that keeps the data; without it a temporary one, removed at the end
+    /// Directory for persistent data [default: a temporary directory, removed on exit]
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Listen on ports that are free now, instead of 7071, 7171, 8071 and those that follow
+    /// Use any free ports instead of the defaults, which start at 7071, 7171 and 8071
     #[arg(long)]
     pub free_ports: bool,
 }
 
-/// Runs a cluster in the foreground and says how to use it.
+/// Runs a cluster in the foreground and prints how to connect to it.
 ///
 /// # Errors
-/// The cluster cannot be started or stopped, or all its brokers ended.
+/// Fails if the cluster cannot be started or stopped, or if all brokers exit.
 pub fn dev(args: DevArgs) -> Result<ExitCode, Failure> {
     if !args.free_ports {
         refuse_taken_ports(&default_ports(args.nodes))?;
     }
     runtime::block_on(async move {
         let ended = run(args).await;
-        ended.map_err(|err| Failure::because("the local cluster ended", &err))
+        ended.map_err(|err| Failure::because("the local cluster failed", &err))
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -97,9 +97,9 @@ async fn run(args: DevArgs) -> Result<(), Error> {
     }
 }
 
-/// Reports brokers that end by themselves or by somebody's `kill`; returns when none is left.
+/// Reports brokers that crash or are killed, and returns when none is left.
 ///
-/// One broker less is not the end: to see that is what a local cluster is for.
+/// The cluster keeps running after losing a broker, so that users can try out failover.
 async fn watch(cluster: &mut LocalCluster) -> Error {
     let mut ticks = interval(WATCH);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -117,7 +117,7 @@ async fn watch(cluster: &mut LocalCluster) -> Error {
                 if cluster.brokers().iter().all(|b| !b.was_started()) {
                     return error;
                 }
-                eprintln!("{error}\nthe others go on");
+                eprintln!("{error}\nthe other brokers are still running");
             }
         }
     }
@@ -127,18 +127,22 @@ fn default_ports(nodes: u32) -> Vec<BrokerPorts> {
     (1..=nodes).map(BrokerPorts::default_of).collect()
 }
 
-/// Whoever listens there would answer in the place of the new brokers, or form a cluster with them.
+/// Fails if a port is in use. The process on it could receive the new brokers' requests or form a
+/// cluster with them.
 fn refuse_taken_ports(ports: &[BrokerPorts]) -> Result<(), Failure> {
     for address in ports.iter().flat_map(BrokerPorts::addresses) {
         if let Err(error) = listen_once(address) {
             let failure = Failure::because(format!("cannot listen on {address}"), &error);
-            return Err(failure.next_step("stop what listens there, or pass --free-ports"));
+            return Err(
+                failure.next_step("stop the process that uses the port, or pass --free-ports")
+            );
         }
     }
     Ok(())
 }
 
-/// A directory made for another number of brokers would form a cluster that never has been.
+/// Rejects a directory created for a different number of brokers, whose stored membership would not
+/// match the configuration.
 fn refuse_other_size(dir: &Path, nodes: u32) -> Result<(), Error> {
     let has = (1..=9).filter(|id| dir.join(format!("node{id}")).exists()).count();
     if has == 0 || has == nodes as usize {
@@ -156,9 +160,9 @@ fn welcome(cluster: &LocalCluster, dir: &Path) -> String {
         let pid = broker.pid().unwrap_or_default();
         let (client, http) = (ports.client_address(), ports.http_address());
         writeln!(text, "  broker {id}  clients {client}  http {http}  pid {pid}")
-            .expect("a string takes every line");
+            .expect("writing to a String cannot fail");
     }
-    // Commands find a cluster on the default ports by themselves.
+    // Commands connect to the default ports automatically, so `-b` is only needed for other ports.
     let first = cluster.broker(1).ports();
     let at = match first == BrokerPorts::default_of(1) {
         true => String::new(),
@@ -172,7 +176,7 @@ fn welcome(cluster: &LocalCluster, dir: &Path) -> String {
          tidelog consume orders --until end{at}\n\nCtrl-C stops it",
         dir.display()
     )
-    .expect("a string takes every line");
+    .expect("writing to a String cannot fail");
     text
 }
 

@@ -1,80 +1,80 @@
-//! What can go wrong with processes on this machine.
+//! Errors from managing local broker processes.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-/// Why a local cluster cannot go on.
+/// An error from a local cluster.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A file, directory or process is not accessible.
     #[error("cannot {action} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Every port tried is taken.
-    #[error("found no {wanted} free ports on 127.0.0.1 between {from} and {to}")]
+    /// Not enough free ports were found.
+    #[error("cannot find {wanted} free ports on 127.0.0.1 between {from} and {to}")]
     NoPorts {
-        /// How many were wanted.
+        /// The number of ports needed.
         wanted: usize,
         /// The first port tried.
         from: u16,
-        /// The port after the last tried.
+        /// The exclusive end of the port range.
         to: u16,
     },
     /// A signal could not be sent.
     #[error("cannot signal broker {broker}")]
     Signal {
-        /// To whom.
+        /// The broker id.
         broker: u32,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A broker ended although nobody asked it to, or failed while stopping.
-    #[error("broker {broker} ended with {status}; {} ends with:\n{tail}", log.display())]
+    /// A broker exited unexpectedly, or failed during shutdown.
+    #[error("broker {broker} exited with {status}; last lines of {}:\n{tail}", log.display())]
     Exited {
-        /// Which.
+        /// The broker id.
         broker: u32,
-        /// How.
+        /// The process's exit status.
         status: ExitStatus,
-        /// Its log file.
+        /// The broker's log file.
         log: PathBuf,
-        /// The last lines of it.
+        /// The last lines of the log.
         tail: String,
     },
-    /// A broker did not do in time what was waited for.
+    /// Waiting for a broker timed out.
     #[error("broker {broker} {missed} within {within:?}; its log is {}", log.display())]
     TimedOut {
-        /// Which.
+        /// The broker id.
         broker: u32,
-        /// What it did not do, as in "did not stop".
+        /// What the broker failed to do, such as "did not exit".
         missed: &'static str,
-        /// The time it had.
+        /// The timeout.
         within: Duration,
-        /// Its log file.
+        /// The broker's log file.
         log: PathBuf,
     },
-    /// The broker answered a scrape with something else than metrics.
-    #[error("broker {broker} gave no metrics")]
+    /// A broker's metrics could not be fetched.
+    #[error("cannot fetch the metrics of broker {broker}")]
     Metrics {
-        /// Which.
+        /// The broker id.
         broker: u32,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A directory holds a cluster that this command would damage or cannot run.
+    /// A directory has existing contents that this command cannot safely use.
     #[error("{} {problem}", dir.display())]
     Unfit {
         /// The directory.
         dir: PathBuf,
-        /// What is wrong with it and what to do.
+        /// The problem and how to fix it.
         problem: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Just enough HTTP to ask a broker on this machine how it is.
+//! A minimal HTTP client for a broker's health and metrics endpoints.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,20 +7,21 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Longest answer that is read; metrics of a small cluster stay far below.
+/// The maximum response size. The metrics of a small cluster are far smaller.
 const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// GETs `path` from whoever listens at `at`: the status and the body.
+/// Sends a GET request for `path` to `at`, and returns the status code and body.
 ///
-/// HTTP/1.0, so that the body ends with the connection and is never chunked.
+/// Uses HTTP/1.0, so that the body is never chunked and ends when the connection closes.
 ///
 /// # Errors
-/// Nobody listens, no whole answer within `within`, or it is not HTTP.
+/// Fails if the connection fails, the request times out, or the response is not HTTP.
 pub async fn http_get(at: SocketAddr, path: &str, within: Duration) -> io::Result<(u16, String)> {
     let answer = tokio::time::timeout(within, exchange(at, path));
     let answer = answer.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     let answer = String::from_utf8_lossy(&answer);
-    parse(&answer).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not an HTTP answer"))
+    parse(&answer)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid HTTP response"))
 }
 
 async fn exchange(at: SocketAddr, path: &str) -> io::Result<Vec<u8>> {

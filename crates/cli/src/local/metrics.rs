@@ -1,4 +1,4 @@
-//! A broker's metrics, as numbers.
+//! Fetches and parses a broker's Prometheus metrics.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +9,7 @@ use super::{Error, http_get};
 
 const WITHIN: Duration = Duration::from_secs(2);
 
-/// Asks one broker for its metrics, whether or not it runs.
+/// Fetches one broker's metrics. It remains valid across broker restarts.
 #[derive(Clone, Copy, Debug)]
 pub struct Scraper {
     pub(super) broker: u32,
@@ -17,10 +17,10 @@ pub struct Scraper {
 }
 
 impl Scraper {
-    /// The metrics as they stand now: the sum over all labels, by name.
+    /// Returns the current value of each metric, summed over all labels.
     ///
     /// # Errors
-    /// It does not answer, or not with metrics.
+    /// Fails if the broker does not respond or returns an HTTP error.
     pub async fn metrics(&self) -> Result<BTreeMap<String, f64>, Error> {
         let failed = |source| Error::Metrics { broker: self.broker, source };
         let (status, text) = http_get(self.http, "/metrics", WITHIN).await.map_err(failed)?;
@@ -37,7 +37,7 @@ fn sum_by_name(text: &str) -> BTreeMap<String, f64> {
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let name_ends = line.find(['{', ' ']).unwrap_or(line.len());
         let (name, rest) = line.split_at(name_ends);
-        // Labels may hold blanks; the value follows the brace.
+        // Label values may contain spaces, so look for the value after the closing brace.
         let value = rest.rsplit_once('}').map_or(rest, |(_, value)| value);
         if let Some(Ok(value)) = value.split_whitespace().next().map(str::parse::<f64>) {
             *sums.entry(name.to_owned()).or_default() += value;

@@ -1,8 +1,8 @@
 //! A cluster of real broker processes on this machine, for `dev`, `demo`, `bench` and the end-to-end tests.
 //!
-//! Each broker is this very binary, started again as `tidelog server -c FILE`, with its own data
-//! directory, configuration file and log file below one directory. Brokers are killed, stopped,
-//! frozen and started again by process, as an operator or a kernel would do it.
+//! Each broker runs the current binary as `tidelog server -c FILE`, with its own data directory,
+//! configuration file and log file under a common directory. Brokers are stopped, killed and frozen
+//! with real signals, so they fail the way they would in production.
 
 mod broker;
 mod dev;
@@ -29,26 +29,26 @@ pub use parent::parent_watch;
 pub use place::Place;
 pub use ports::free_ports;
 
-/// What a local cluster is made of.
+/// The configuration of a local cluster.
 #[derive(Clone, Debug)]
 pub struct Setup {
     /// The `tidelog` binary.
     pub binary: PathBuf,
-    /// Holds everything of the cluster: `node<id>.toml`, `node<id>.log`, `node<id>/`.
+    /// The directory for each broker's `node<id>.toml`, `node<id>.log` and `node<id>/`.
     pub dir: PathBuf,
-    /// Words before the binary, by which each broker is started; the first are broker 1's.
+    /// An optional command prefix for starting each broker, beginning with broker 1.
     pub launchers: Vec<Vec<OsString>>,
-    /// The ports of each broker; the first has id 1.
+    /// The ports of each broker, beginning with broker 1.
     pub ports: Vec<BrokerPorts>,
-    /// Configuration keys beside the identity and the listeners, as in a node's file.
+    /// Extra configuration keys for every broker, in addition to its identity and listeners.
     pub settings: toml::Table,
 }
 
 impl Setup {
-    /// `nodes` brokers below `dir` that run this process's own binary, on free ports.
+    /// Configures `nodes` brokers under `dir` that run the current binary on free ports.
     ///
     /// # Errors
-    /// No free ports, or no way to find this binary.
+    /// Fails if there are too few free ports or the current binary cannot be found.
     pub fn new(dir: &Path, nodes: u32) -> Result<Self, Error> {
         let binary =
             std::env::current_exe().map_err(Error::at("find", Path::new("this binary")))?;
@@ -72,8 +72,8 @@ impl Setup {
     }
 }
 
-/// A cluster of broker processes. They end with it: on drop they are killed, and when this process
-/// dies in any other way they end by themselves (see [`parent_watch`]).
+/// A cluster of broker processes. Dropping it kills them, and they exit on their own if this
+/// process dies (see [`parent_watch`]).
 #[derive(Debug)]
 pub struct LocalCluster {
     setup: Setup,
@@ -81,20 +81,20 @@ pub struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// Writes the configuration files; starts nothing.
+    /// Writes the configuration files without starting the brokers.
     ///
     /// # Errors
-    /// A file that cannot be written.
+    /// Fails if a file cannot be written.
     pub fn create(setup: &Setup) -> Result<Self, Error> {
         std::fs::create_dir_all(&setup.dir).map_err(Error::at("create", &setup.dir))?;
         let brokers = (1..=setup.ports.len() as u32).map(|id| Broker::create(id, setup));
         Ok(Self { brokers: brokers.collect::<Result<_, _>>()?, setup: setup.clone() })
     }
 
-    /// Adds a broker that joins the cluster of the others; starts nothing. Gives its id.
+    /// Configures a new broker to join the cluster and returns its id, without starting it.
     ///
     /// # Errors
-    /// No free ports, or a file that cannot be written.
+    /// Fails if there are too few free ports or a file cannot be written.
     pub fn join(&mut self) -> Result<u32, Error> {
         let free = free_ports(3)?;
         let seeds = self.setup.ports.clone();
@@ -109,10 +109,10 @@ impl LocalCluster {
         Ok(id)
     }
 
-    /// Starts every broker that does not run.
+    /// Starts every broker that is not running.
     ///
     /// # Errors
-    /// The first that cannot be started.
+    /// Fails at the first broker that cannot be started.
     pub fn start_all(&mut self) -> Result<(), Error> {
         for broker in &mut self.brokers {
             if !broker.is_running() {
@@ -122,10 +122,10 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Waits until every running broker says that it is ready.
+    /// Waits until every running broker is ready.
     ///
     /// # Errors
-    /// A broker that exited meanwhile, with the end of its log, or one that is not ready in time.
+    /// Fails if a broker exits or is not ready in time.
     pub async fn ready(&mut self, within: Duration) -> Result<(), Error> {
         let deadline = tokio::time::Instant::now() + within;
         for broker in self.brokers.iter_mut().filter(|b| b.was_started()) {
@@ -134,21 +134,21 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// SIGKILLs every broker at once: all signals are sent before any end is awaited.
+    /// Kills all brokers at once, sending every SIGKILL before waiting for any process to exit.
     ///
     /// # Errors
-    /// A signal that cannot be sent.
+    /// Fails if a signal cannot be sent.
     pub fn kill_all(&mut self) -> Result<(), Error> {
         self.kill_many(&(1..=self.brokers.len() as u32).collect::<Vec<_>>())
     }
 
-    /// SIGKILLs the running ones of these brokers at once.
+    /// Kills the given brokers at once with SIGKILL, skipping those that are not running.
     ///
     /// # Errors
-    /// A signal that cannot be sent.
+    /// Fails if a signal cannot be sent.
     ///
     /// # Panics
-    /// When there is no broker of an id.
+    /// Panics if an id is unknown.
     pub fn kill_many(&mut self, ids: &[u32]) -> Result<(), Error> {
         for id in ids {
             self.broker_mut(*id).send_kill()?;
@@ -156,10 +156,10 @@ impl LocalCluster {
         ids.iter().try_for_each(|id| self.broker_mut(*id).reap())
     }
 
-    /// Asks every running broker to stop and waits for it, one at a time, each within `within`.
+    /// Gracefully stops the running brokers one at a time, waiting up to `within` for each.
     ///
     /// # Errors
-    /// A broker that does not stop in time or ends with a failure.
+    /// Fails if a broker does not stop in time or exits with an error.
     pub async fn stop_all(&mut self, within: Duration) -> Result<(), Error> {
         for broker in self.brokers.iter_mut().filter(|b| b.was_started()) {
             broker.stop(within).await?;
@@ -173,25 +173,25 @@ impl LocalCluster {
         &self.brokers
     }
 
-    /// The broker of this id.
+    /// Returns the broker with this id.
     ///
     /// # Panics
-    /// When there is none.
+    /// Panics if the id is unknown.
     #[must_use]
     pub fn broker(&self, id: u32) -> &Broker {
         &self.brokers[index(id)]
     }
 
-    /// The broker of this id, to act on it.
+    /// Returns the broker with this id, mutably.
     ///
     /// # Panics
-    /// When there is none.
+    /// Panics if the id is unknown.
     #[must_use]
     pub fn broker_mut(&mut self, id: u32) -> &mut Broker {
         &mut self.brokers[index(id)]
     }
 
-    /// The client addresses of all brokers, up or not.
+    /// The client addresses of all brokers, including those that are not running.
     #[must_use]
     pub fn bootstrap(&self) -> Vec<String> {
         self.brokers.iter().map(|b| b.ports().client_address()).collect()

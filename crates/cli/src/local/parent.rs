@@ -1,4 +1,4 @@
-//! Brokers of a local cluster end with the process that started them, however it ends.
+//! Makes a local cluster's brokers exit when the process that started them exits or is killed.
 
 use std::io::Read;
 use std::thread;
@@ -8,20 +8,21 @@ use tracing::warn;
 /// The exit code of a broker whose parent is gone.
 const EXIT_ORPHANED: i32 = 3;
 
-/// Ends this process as soon as its standard input closes.
+/// Exits this process as soon as its standard input closes.
 ///
-/// For `server --exit-with-parent`: the parent holds the other end of the pipe and never writes, so
-/// the kernel closes it when the parent ends, also by SIGKILL. Chosen over `PR_SET_PDEATHSIG`, which
-/// fires already when the *thread* that started the child ends, and exists on Linux alone. A frozen
-/// parent keeps its brokers.
+/// This implements `server --exit-with-parent`. The parent holds the other end of the pipe and
+/// never writes to it, and the kernel closes it when the parent exits, even on SIGKILL. A frozen
+/// parent keeps its brokers alive. `PR_SET_PDEATHSIG` is not used because it is Linux-only and
+/// fires when the *thread* that started the child exits.
 pub fn parent_watch() {
     let watch = || {
         let mut input = std::io::stdin().lock();
         let mut ignored = [0; 64];
-        // Anything but data, an error too, means that nobody can be listening any more.
+        // Treat both end of file and a read error as the parent having exited.
         while matches!(input.read(&mut ignored), Ok(1..)) {}
-        warn!("parent process is gone, ending");
-        // Not a graceful stop: nobody is left who waits for one, and an ack needs none to be durable.
+        warn!("parent process exited, shutting down");
+        // Skip the graceful shutdown: no process is waiting for it, and acked records are already
+        // durable.
         std::process::exit(EXIT_ORPHANED);
     };
     let name = "parent-watch".to_owned();

@@ -1,4 +1,4 @@
-//! The directory of a run that makes a cluster of its own.
+//! The working directory of a command that starts its own cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -6,21 +6,22 @@ use tempfile::TempDir;
 
 use super::Error;
 
-/// Where data and logs go: a temporary directory goes when this is dropped, a given one stays.
+/// The directory for data and logs. A temporary directory is removed on drop.
 #[derive(Debug)]
 pub enum Place {
-    /// One that was named; it was empty.
+    /// A directory chosen by the user, which was initially empty.
     Given(PathBuf),
-    /// One of its own.
+    /// A temporary directory.
     Temporary(TempDir),
 }
 
 impl Place {
-    /// The directory that was given, made if it does not exist; else a temporary one whose name begins
-    /// with `prefix`.
+    /// Uses the given directory, creating it if needed, or else creates a temporary directory whose
+    /// name starts with `prefix`.
     ///
     /// # Errors
-    /// It cannot be made, or holds something: what an earlier run left would be taken for this one's.
+    /// Fails if the directory cannot be created or is not empty. Files from an earlier run would be
+    /// mistaken for this run's.
     pub fn new(given: Option<&Path>, prefix: &str) -> Result<Self, Error> {
         let Some(given) = given else {
             let place = tempfile::Builder::new().prefix(prefix).tempdir();
@@ -30,7 +31,7 @@ impl Place {
         std::fs::create_dir_all(&given).map_err(Error::at("create", &given))?;
         let mut entries = std::fs::read_dir(&given).map_err(Error::at("list", &given))?;
         if entries.next().is_some() {
-            let problem = "is not empty: name a directory that is, or that does not exist";
+            let problem = "is not empty: choose an empty or new directory";
             return Err(Error::Unfit { dir: given, problem: problem.to_owned() });
         }
         Ok(Self::Given(given))
@@ -45,7 +46,7 @@ impl Place {
         }
     }
 
-    /// Keeps what is there.
+    /// Keeps the directory instead of removing it on drop, and returns its path.
     #[must_use]
     pub fn keep(self) -> PathBuf {
         match self {

@@ -8,18 +8,19 @@ use std::time::SystemTime;
 
 use super::Error;
 
-/// Below the ports that kernels hand to outgoing connections (from 32768 on Linux, 49152 elsewhere),
-/// so that no connection takes the port of a broker that is down, and none connects to itself.
+/// The range lies below the ephemeral ports (from 32768 on Linux, 49152 elsewhere). Otherwise an
+/// outgoing connection could take a stopped broker's port, or connect to itself.
 const FROM: u16 = 10_000;
 const TO: u16 = 32_000;
 
-/// `count` ports of 127.0.0.1 that nobody listens on now. No port is given twice by one process.
+/// Returns `count` ports that are currently free on 127.0.0.1. A process never gets the same port
+/// twice.
 ///
-/// Another process can still take one before it is used; the starting point depends on process and
-/// time to make that unlikely.
+/// Another process could still take a port before it is used. To make that unlikely, the search
+/// starts at a position derived from the process id and the time.
 ///
 /// # Errors
-/// Too few are free.
+/// Fails if too few ports are free.
 pub fn free_ports(count: usize) -> Result<Vec<u16>, Error> {
     static CURSOR: OnceLock<AtomicU32> = OnceLock::new();
     let cursor = CURSOR.get_or_init(|| AtomicU32::new(starting_point()));
@@ -36,14 +37,14 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>, Error> {
     Ok(free)
 }
 
-/// Listens at an address for a moment, which shows whether somebody else does.
+/// Briefly binds an address to check that it is free.
 pub(super) fn listen_once(address: impl ToSocketAddrs) -> io::Result<()> {
     TcpListener::bind(address).map(drop)
 }
 
 fn starting_point() -> u32 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    // Multiplied by odd numbers so that processes started together begin far apart.
+    // Multiply by odd constants so that processes started together search far apart.
     std::process::id().wrapping_mul(7_919) ^ now.subsec_nanos().wrapping_mul(31)
 }
 

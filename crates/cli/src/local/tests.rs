@@ -1,4 +1,4 @@
-//! Processes that are no brokers, treated as brokers are.
+//! Tests process management, using shell scripts in place of brokers.
 
 use std::fs;
 use std::path::Path;
@@ -9,10 +9,10 @@ use super::{Error, LocalCluster, Setup};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A cluster of one whose binary is a shell script.
+/// Creates a single-broker cluster whose binary is a shell script.
 ///
-/// Another process writes the script: what this one has open for writing, another test's child can
-/// hold a moment longer, and the kernel runs no file that is.
+/// A subprocess writes the script. If this process did, another test's child could inherit the open
+/// file descriptor, and executing the script would fail with ETXTBSY.
 fn cluster(dir: &Path, script: &str) -> LocalCluster {
     let binary = dir.join("broker.sh");
     let text = format!("#!/bin/sh\n{script}\n");
@@ -57,7 +57,7 @@ async fn broker_is_killed_stopped_and_started_again() {
     broker.resume().unwrap();
     broker.kill().unwrap();
     assert!(!broker.is_running() && broker.pid().is_none());
-    // What does not run is killed without effect, and not stopped.
+    // Killing a broker that is not running does nothing, but stopping it is an error.
     broker.kill().unwrap();
     assert!(broker.stop(PATIENCE).await.is_err());
 

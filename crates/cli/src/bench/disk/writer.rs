@@ -1,7 +1,8 @@
-//! One process that writes: a hidden command, which [`super::writers`] starts.
+//! The writer process: a hidden command that [`super::writers`] starts.
 //!
-//! It says `ready` on stdout, and for each line that it is sent it writes once and says `done`: at first
-//! to new files, then over them. It ends with its input and takes its files away.
+//! It prints `ready`, then writes its files and prints `done` for each line on stdin. The first
+//! pass creates the files, and later passes overwrite them. When stdin closes, it removes its files
+//! and exits.
 
 use std::fs::OpenOptions;
 use std::io::{self, BufRead, Write};
@@ -16,34 +17,33 @@ use rand::{RngCore, SeedableRng};
 
 use crate::Failure;
 
-/// What the random bytes are made from: all processes write the same.
+/// A fixed seed, so that all processes write the same data.
 const SEED: u64 = 7;
-/// Random bytes that are written over and over: longer than any write, so that two that follow each other
-/// differ.
+/// The size of the random data pool. It exceeds the largest write, so consecutive writes differ.
 const RANDOM_BYTES: usize = 16 << 20;
 
-/// How to write.
+/// The write pattern of one test.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Shape {
-    /// 2^20 bytes to write, over all files
+    /// Total MiB to write across all files
     #[arg(long)]
     pub(super) mib: u32,
-    /// Bytes of each write
+    /// Size of each write in bytes
     #[arg(long)]
     pub(super) write_bytes: u32,
-    /// Files to write at the same time
+    /// Number of files to write concurrently
     #[arg(long)]
     pub(super) files: u32,
 }
 
 impl Shape {
-    /// Writes to each file, one at least.
+    /// The number of writes per file, at least one.
     fn writes(&self) -> u64 {
         let all = (u64::from(self.mib) << 20) / u64::from(self.write_bytes);
         (all / u64::from(self.files)).max(1)
     }
 
-    /// Bytes of all files.
+    /// The total bytes written to all files.
     pub(super) fn bytes(&self) -> u64 {
         self.writes() * u64::from(self.write_bytes) * u64::from(self.files)
     }
@@ -52,22 +52,22 @@ impl Shape {
 /// Arguments of the hidden command.
 #[derive(Args, Debug)]
 pub(crate) struct WriterArgs {
-    /// Directory for the files, its own
+    /// Directory to create for this process's files
     #[arg(long)]
     dir: PathBuf,
     #[command(flatten)]
     shape: Shape,
 }
 
-/// Writes whenever it is told to.
+/// Runs one write pass for each line on stdin.
 pub(crate) fn run(args: &WriterArgs) -> Result<ExitCode, Failure> {
     let written = serve(args);
-    // Whoever started it removes what is above, and all of it if this fails.
+    // The parent process removes the enclosing directory, so it also cleans up if this fails.
     let removed = std::fs::remove_dir_all(&args.dir);
     match written.and(removed) {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(err) => {
-            // When nobody reads it any more, nobody wants to know.
+            // If stdout is closed, the parent is gone and the error cannot be reported.
             let _ = say(&format!("cannot write in {}: {err}", args.dir.display()));
             Ok(ExitCode::FAILURE)
         }
@@ -87,7 +87,7 @@ fn serve(args: &WriterArgs) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes all files from their beginning, a thread each.
+/// Writes every file from the start, using one thread per file.
 fn write(dir: &Path, shape: &Shape, random: &[u8]) -> io::Result<()> {
     thread::scope(|scope| {
         let writer = |number| scope.spawn(move || write_file(dir, number, shape, random));

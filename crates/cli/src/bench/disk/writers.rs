@@ -1,4 +1,4 @@
-//! The processes that write at the same time.
+//! Starts and controls the concurrent writer processes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
@@ -13,12 +13,12 @@ use super::WRITERS;
 use super::writer::Shape;
 use crate::Failure;
 
-/// They end with it, whatever they are doing, and have ended once it is dropped.
+/// The writer processes. Dropping this kills them and waits for them to exit.
 #[derive(Debug)]
 pub(super) struct Writers(Vec<Writer>);
 
 impl Writers {
-    /// Starts them below `dir`; all are ready when this returns.
+    /// Starts the writers in subdirectories of `dir` and waits until all are ready.
     pub(super) async fn start(dir: &Path, shape: &Shape) -> Result<Self, Failure> {
         let mut writers = Self(Vec::new());
         for number in 0..WRITERS {
@@ -28,7 +28,7 @@ impl Writers {
         Ok(writers)
     }
 
-    /// Has all of them write once. Gives the time until the last was done.
+    /// Runs one write pass in all processes, and returns the time until the last one finished.
     pub(super) async fn write(&mut self) -> Result<Duration, Failure> {
         let begun = Instant::now();
         self.0.iter_mut().try_for_each(Writer::tell)?;
@@ -36,12 +36,12 @@ impl Writers {
         Ok(begun.elapsed())
     }
 
-    /// Has them take their files away, and waits for it.
+    /// Tells the writers to remove their files and exit, and waits for them.
     pub(super) async fn end(mut self) -> Result<(), Failure> {
         for writer in &mut self.0 {
             writer.input = None;
         }
-        // An answer that ends without a word: they have ended.
+        // An empty line means that stdout was closed, so the process has exited.
         self.hear("").await
     }
 
@@ -57,34 +57,39 @@ impl Writers {
 struct Writer {
     process: Child,
     input: Option<ChildStdin>,
-    /// Taken while a thread waits for an answer.
+    /// The process's stdout. It is `None` while a blocking task reads from it.
     answers: Option<BufReader<ChildStdout>>,
 }
 
 impl Writer {
     fn start(dir: &Path, shape: &Shape) -> Result<Self, Failure> {
         let binary = std::env::current_exe();
-        let binary = binary.map_err(|err| Failure::because("find this binary", &err))?;
+        let binary =
+            binary.map_err(|err| Failure::because("cannot find the tidelog binary", &err))?;
         let mut command = Command::new(binary);
         command.args(["bench", "disk-writer", "--dir"]).arg(dir);
         command.args(["--mib", &shape.mib.to_string(), "--files", &shape.files.to_string()]);
         command.args(["--write-bytes", &shape.write_bytes.to_string()]);
-        // A group of its own: Ctrl-C on the terminal is for the parent, who ends it.
+        // Use a separate process group so that Ctrl-C reaches only the parent, which then cleans
+        // up.
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).process_group(0);
         let process = command.spawn();
-        let mut process = process.map_err(|err| Failure::because("run this binary", &err))?;
+        let mut process =
+            process.map_err(|err| Failure::because("cannot start a writer process", &err))?;
         let (input, answers) = (process.stdin.take(), process.stdout.take().map(BufReader::new));
         Ok(Self { process, input, answers })
     }
 
     fn tell(&mut self) -> Result<(), Failure> {
-        let input = self.input.as_mut().expect("it is told nothing after its end");
-        input.write_all(b"go\n").map_err(|err| Failure::because("a writing process is gone", &err))
+        let input = self.input.as_mut().expect("stdin is open until the writer is stopped");
+        input
+            .write_all(b"go\n")
+            .map_err(|err| Failure::because("cannot write to a writer process", &err))
     }
 
-    /// Waits for its next line, which should be `word`; anything else says what is wrong.
+    /// Waits for the next line of output. Any line other than `word` is an error message.
     async fn hear(&mut self, word: &str) -> Result<(), Failure> {
-        let mut answers = self.answers.take().expect("one answer is awaited at a time");
+        let mut answers = self.answers.take().expect("only one read is in progress at a time");
         let heard = spawn_blocking(move || {
             let mut line = String::new();
             let read = answers.read_line(&mut line);
@@ -92,10 +97,11 @@ impl Writer {
         });
         let (answers, line) = heard.await.expect("reading a line does not panic");
         self.answers = Some(answers);
-        let line = line.map_err(|err| Failure::because("a writing process is gone", &err))?;
+        let line =
+            line.map_err(|err| Failure::because("cannot read from a writer process", &err))?;
         match line.trim_end() {
             line if line == word => Ok(()),
-            "" => Err(Failure::new("a writing process ended too early")),
+            "" => Err(Failure::new("a writer process exited unexpectedly")),
             problem => Err(Failure::new(problem)),
         }
     }
@@ -103,7 +109,7 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        // It may have ended; one that cannot be killed still sees its input close.
+        // Ignore errors: the process may have exited already, and exits anyway when stdin closes.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

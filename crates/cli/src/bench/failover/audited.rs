@@ -1,4 +1,4 @@
-//! Records that are known again, and the audit of all of them at the end.
+//! Generates identifiable records and audits them at the end of the run.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use crate::bench::source::Cargo;
 use crate::bench::topic::Topic;
 use crate::bench::verify::next_batch;
 
-/// The partition whose leader is lost.
+/// The partition whose leader is killed or frozen.
 const VICTIM: PartitionId = PartitionId(0);
 
-/// What makes the records of this run.
+/// Generates the records of one run.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub(super) id: u64,
@@ -25,13 +25,13 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// What one client sends.
+    /// Creates the workload for one client.
     pub(super) fn cargo(&self, client: u32, pulse: &Arc<Pulse>) -> Audited {
         let pulse = Arc::clone(pulse);
         Audited { client, run: self.clone(), pulse, sent: 0, acks: Vec::new() }
     }
 
-    /// Reads the whole topic and compares.
+    /// Reads the whole topic and compares it with the acks.
     pub(super) async fn audit(
         &self,
         client: &Client,
@@ -63,7 +63,7 @@ impl Run {
         let id = stamp
             .map(|Stamp { client, number, .. }| RecordId { producer: client, sequence: number });
         let (partition, offset) = (record.partition, record.offset);
-        // The records have no keys: all of a partition count as of one.
+        // The records have no keys, so use the partition number as the key.
         Read { partition, offset, id, key: u64::from(partition.0), hash: hash(value) }
     }
 }
@@ -72,7 +72,7 @@ fn hash(value: &[u8]) -> u64 {
     fingerprint(&[value])
 }
 
-/// One client's records, and every ack of them.
+/// A client's workload, which stores every ack for the audit.
 #[derive(Debug)]
 pub(super) struct Audited {
     client: u32,

@@ -1,9 +1,9 @@
-//! When the partition that loses its leader was acked.
+//! Records the ack times of the partition whose leader fails.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
-/// The times of acks, in microseconds from the beginning. All clients share it.
+/// Ack times in microseconds since the start of the run, shared by all clients.
 #[derive(Debug)]
 pub(super) struct Pulse {
     began: Instant,
@@ -19,7 +19,7 @@ impl Pulse {
         self.us_of(Instant::now())
     }
 
-    /// A moment as this counts.
+    /// Converts an instant to microseconds since the start of the run.
     pub(super) fn us_of(&self, at: Instant) -> u64 {
         at.saturating_duration_since(self.began).as_micros() as u64
     }
@@ -32,10 +32,10 @@ impl Pulse {
         self.acks().len()
     }
 
-    /// In milliseconds, see [`longest_pause_us`].
+    /// Returns [`longest_pause_us`] in milliseconds.
     pub(super) fn longest_pause_ms(&self, from_us: u64, until_us: u64) -> f64 {
         let mut acks = self.acks();
-        // Two clients may get here in the wrong order.
+        // Concurrent clients may have recorded their acks out of order.
         acks.sort_unstable();
         longest_pause_us(&acks, from_us, until_us) as f64 / 1e3
     }
@@ -45,8 +45,8 @@ impl Pulse {
     }
 }
 
-/// The longest time between two consecutive acks of which some part lies between `from` and `until`.
-/// It counts whole: it began with the last ack before. Zero when there are none.
+/// Returns the longest gap between consecutive acks that overlaps `from..until`, or zero if there
+/// is none. The whole gap counts, including any part outside the range.
 fn longest_pause_us(acks: &[u64], from: u64, until: u64) -> u64 {
     let overlap = acks.windows(2).filter(|pair| pair[1] > from && pair[0] < until);
     overlap.map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
@@ -60,11 +60,11 @@ mod tests {
     fn pauses_count_whole_when_they_overlap() {
         let acks = [0, 900, 1_000, 1_500, 1_550, 3_000];
         for (from, until, expected, why) in [
-            (1_100, 1_400, 500, "lost and back within one pause"),
-            (1_000, 1_520, 500, "what ends with the loss does not count"),
-            (950, 1_520, 500, "an ack right after the loss is no end of it"),
+            (1_100, 1_400, 500, "the range lies within one gap"),
+            (1_000, 1_520, 500, "a gap that ends at the start of the range is excluded"),
+            (950, 1_520, 500, "an ack just after the failure does not end the search"),
             (1_100, 1_600, 1_450, "the later one is longer"),
-            (1_100, 1_550, 500, "what begins at the end does not count"),
+            (1_100, 1_550, 500, "a gap that starts at the end of the range is excluded"),
             (3_000, 4_000, 0, "no ack after"),
         ] {
             assert_eq!(longest_pause_us(&acks, from, until), expected, "{why}");

@@ -1,4 +1,4 @@
-//! What is done and measured, in this order.
+//! The steps of the partitions benchmark.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,9 +19,9 @@ use crate::local::{LocalCluster, Setup};
 use crate::progress::Teller;
 
 const REPLICAS: u32 = 3;
-/// How long all partitions may take to have leaders, or a broker to come back.
+/// How long to wait for all partitions to elect leaders, or for a broker to catch up.
 const WITHIN: Duration = Duration::from_secs(900);
-/// Sleeping partitions that are written to.
+/// The maximum number of quiesced partitions to write to.
 const FIRST_WRITES: u32 = 100;
 
 /// Runs the whole measurement below `dir`.
@@ -76,7 +76,7 @@ pub(super) async fn tell(
     })
 }
 
-/// A broker alone: how long until it is ready, in milliseconds, and its memory then, in MiB.
+/// Starts a single empty broker, and returns its startup time in ms and its memory in MiB.
 async fn empty_broker(dir: &Path) -> Result<(f64, f64), Failure> {
     let setup = Setup::new(dir, 1).map_err(nodes::local)?;
     let mut cluster = LocalCluster::create(&setup).map_err(nodes::local)?;
@@ -110,7 +110,7 @@ struct FirstWrites {
 }
 
 impl Writer {
-    /// Has connections to all brokers: it has written to a topic with a partition for each.
+    /// Creates a producer and warms up its connections by writing to one partition per broker.
     async fn new(client: &Client, nodes: u32) -> Result<Self, Failure> {
         let topic = named("awake", nodes);
         let new = NewTopic::new(topic.name.clone()).partitions(nodes).replication_factor(REPLICAS);
@@ -122,7 +122,7 @@ impl Writer {
         Ok(writer)
     }
 
-    /// One record to each of some partitions that nobody has written to, all over the topic.
+    /// Writes one record to each of a sample of unused partitions, spread evenly over the topic.
     async fn first_writes(&self, topic: &Topic) -> Result<FirstWrites, Failure> {
         self.0.warm_up(&topic.name).await.map_err(failed)?;
         let mut latencies = Latencies::new();
@@ -142,7 +142,7 @@ impl Writer {
     }
 }
 
-/// The place of one of `count` in `whole`, evenly spread.
+/// Returns the position of sample `number` when `count` samples are spread evenly over `whole`.
 fn spread(number: u32, count: u32, whole: u32) -> u32 {
     (u64::from(number) * u64::from(whole) / u64::from(count)) as u32
 }
@@ -154,7 +154,8 @@ struct Lost {
     in_sync_ms: f64,
 }
 
-/// Kills the leader of the first partition, and starts it again once others lead all it led.
+/// Kills the leader of the first partition, and restarts it once all its partitions have failed
+/// over.
 async fn lose_broker(
     globals: &Globals,
     cluster: &mut LocalCluster,

@@ -1,4 +1,4 @@
-//! What the brokers of a cluster use.
+//! Measures the resource usage of a cluster's brokers.
 
 use std::io;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::local::{Broker, LocalCluster};
 
 const MIB: f64 = (1 << 20) as f64;
 
-/// What all brokers have open and on disk.
+/// The total open files and disk usage of all brokers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Held {
     pub(super) open_files: u64,
@@ -29,15 +29,15 @@ impl Held {
         Ok(all)
     }
 
-    /// What one of `replicas` holds more than there was without them; memory and logs of the brokers may
-    /// shrink meanwhile, a replica holds nothing less than nothing.
+    /// Returns the growth in disk bytes and open files per replica since `before`. Usage can shrink
+    /// for unrelated reasons, so the results are clamped at zero.
     pub(super) fn per_replica(&self, before: &Self, replicas: u64) -> (f64, f64) {
         let each = |now: u64, before: u64| now.saturating_sub(before) as f64 / replicas as f64;
         (each(self.disk_bytes, before.disk_bytes), each(self.open_files, before.open_files))
     }
 }
 
-/// Looks at all brokers for so long.
+/// Measures the resource usage of each broker over the period `within`.
 pub(super) async fn idle(cluster: &LocalCluster, within: Duration) -> Result<Vec<Idle>, Failure> {
     let cpu = || cluster.brokers().iter().map(|broker| told(broker, cpu_time(pid(broker)?)));
     let (begun, before) = (Instant::now(), cpu().collect::<Result<Vec<_>, _>>()?);
@@ -56,15 +56,15 @@ pub(super) async fn idle(cluster: &LocalCluster, within: Duration) -> Result<Vec
     each.collect()
 }
 
-/// What a broker holds in memory.
+/// Returns a broker's resident memory in MiB.
 pub(super) fn resident_mib(broker: &Broker) -> Result<f64, Failure> {
     let bytes = broker.resident_bytes();
-    let bytes = bytes.ok_or_else(|| untold(broker, "it does not run"))?;
+    let bytes = bytes.ok_or_else(|| untold(broker, "the broker is not running"))?;
     Ok(bytes as f64 / MIB)
 }
 
 fn pid(broker: &Broker) -> Result<u32, Failure> {
-    broker.pid().ok_or_else(|| untold(broker, "it does not run"))
+    broker.pid().ok_or_else(|| untold(broker, "the broker is not running"))
 }
 
 fn told<T>(broker: &Broker, found: io::Result<T>) -> Result<T, Failure> {
@@ -72,7 +72,7 @@ fn told<T>(broker: &Broker, found: io::Result<T>) -> Result<T, Failure> {
 }
 
 fn untold(broker: &Broker, why: impl std::fmt::Display) -> Failure {
-    Failure::new(format!("cannot see what broker {} uses: {why}", broker.id()))
+    Failure::new(format!("cannot measure the resource usage of broker {}: {why}", broker.id()))
 }
 
 #[cfg(test)]

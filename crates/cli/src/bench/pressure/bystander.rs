@@ -1,4 +1,5 @@
-//! A writer that is no broker and shares only the disk with them: what it does to the quiet load, no broker can prevent.
+//! A control workload that writes directly to the brokers' disk. It shows how much latency comes
+//! from disk contention alone, which no broker can prevent.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -15,15 +16,16 @@ use super::super::payload::Payloads;
 use super::super::watched::Counter;
 use super::REPLICAS;
 
-/// Bytes of each write: as many as an entry of a hot partition has.
+/// The size of each write, equal to a log entry of a hot partition.
 const WRITE_BYTES: u32 = 512 * 1024;
 
-/// Appends and syncs, in a file for each replica, as much in a turn as the hot partition did in its last.
+/// Appends to and syncs one file per replica, matching the bytes that the hot partition wrote.
 #[derive(Clone)]
 pub(super) struct Bystander {
-    /// Where its files are. They only grow: a disk that is told of deleted ones may stand still in the next turn.
+    /// The directory for the files. They are never deleted during the benchmark, because discarding
+    /// their blocks could stall the disk in the next run.
     dir: PathBuf,
-    /// What the hot partition has written, in all its turns.
+    /// The total that the hot partition has written in all rounds.
     hot: Arc<Counter>,
     turn: Duration,
     payloads: Payloads,
@@ -34,7 +36,8 @@ impl Bystander {
         Self { dir: dir.to_owned(), hot, turn, payloads: Payloads::random(WRITE_BYTES) }
     }
 
-    /// Spreads what it owes over a turn, and counts the bytes of one file in `written`. Returns only with an error.
+    /// Catches up with the hot partition's total, spreading the writes over one run. Adds the bytes
+    /// written per file to `written`. Returns only on error.
     pub(super) async fn write(&self, written: &Counter) -> io::Result<()> {
         let owed = self.hot.bytes().saturating_sub(written.bytes());
         let writes = u32::try_from(owed / u64::from(WRITE_BYTES)).unwrap_or(u32::MAX).max(1);

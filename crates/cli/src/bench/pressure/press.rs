@@ -1,4 +1,4 @@
-//! The kinds of pressure, and who exerts them.
+//! The competing workloads of the pressure benchmark.
 
 use std::convert::Infallible;
 use std::fs::{self, File};
@@ -28,38 +28,38 @@ use crate::Failure;
 use crate::args::Globals;
 use crate::local::LocalCluster;
 
-/// Partitions of the topic that is there to be read.
+/// The number of partitions in the topic that the competing consumers read.
 const STORED_PARTITIONS: u32 = 4;
 
 /// Pause of a slow consumer after each batch.
 const SLOWNESS: Duration = Duration::from_millis(200);
 
-/// The nice value of who presses: the least urgent there is.
+/// The nice value for competing clients, which is the lowest priority.
 const NICEST: i32 = 19;
 
-/// What a quiet load has to live with.
+/// A workload that competes with the foreground load.
 #[derive(Clone)]
 pub(super) struct Pressure {
     kind: Kind,
     globals: Globals,
     brokers: Vec<String>,
-    /// What it has read or written, in all its turns.
+    /// The total that this workload has read or written in all rounds.
     pub(super) counter: Arc<Counter>,
 }
 
 #[derive(Clone)]
 enum Kind {
-    /// A consumer takes what it is sent far more slowly than it is there.
+    /// A consumer that processes records much more slowly than the broker can send them.
     SlowConsumer(Stored),
-    /// A consumer reads from the start what is in no cache any more.
+    /// A consumer that reads a topic from the start after it is evicted from the page cache.
     ColdReads(Stored),
-    /// One partition of another topic takes records as fast as acks come.
+    /// A producer that writes to one partition of another topic as fast as possible.
     HotPartition(Topic),
-    /// Not the brokers but another program writes as much, to compare with.
+    /// A control that writes as many bytes as the hot partition directly to the disk.
     Bystander(Bystander),
 }
 
-/// A topic that holds something.
+/// A topic that was filled with records in advance.
 #[derive(Clone)]
 struct Stored {
     topic: Topic,
@@ -68,7 +68,7 @@ struct Stored {
 }
 
 impl Stored {
-    /// Creates the topic, and writes so many megabytes to it.
+    /// Creates the topic and writes `megabytes` of records to it.
     async fn fill(
         globals: &Globals,
         cluster: &LocalCluster,
@@ -96,7 +96,7 @@ impl Stored {
 }
 
 impl Pressure {
-    /// One of each kind, in the order of their turns, on the cluster in `dir`.
+    /// Creates one workload of each kind for the cluster in `dir`, in the order they run.
     pub(super) async fn all(
         globals: &Globals,
         args: &PressureArgs,
@@ -131,21 +131,24 @@ impl Pressure {
         }
     }
 
-    /// Presses for as long as `work` takes.
+    /// Runs this workload until `work` completes.
     ///
-    /// Its client stands for one on another machine, so it has a thread of its own that gives way to all others: what
-    /// counts is what the brokers do for it, not what it does itself.
+    /// The competing client represents one on another machine, so it runs on a separate
+    /// low-priority thread. The benchmark should measure the brokers' work, not the client's CPU
+    /// usage.
     pub(super) async fn beside<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let ((stop, stopped), (end, mut ended)) = (oneshot::channel(), oneshot::channel());
         let pressure = self.clone();
-        // Nobody listens after Ctrl-C.
+        // The receiver is gone after Ctrl-C, so ignore a failed send.
         let press = move || drop(end.send(pressure.press_until(stopped)));
-        let cannot = |err| Failure::because("start a thread", &err);
+        let cannot = |err| Failure::because("cannot start a thread", &err);
         thread::Builder::new().name("press".to_owned()).spawn(press).map_err(cannot)?;
-        let gone = || Failure::new(format!("{} has ended", self.name()));
+        let gone = || {
+            Failure::new(format!("the competing workload ({}) stopped unexpectedly", self.name()))
+        };
         let done = tokio::select! {
             biased;
             done = work => done,
@@ -158,15 +161,18 @@ impl Pressure {
     /// Blocks this thread until the sender of `stopped` is dropped.
     fn press_until(&self, stopped: oneshot::Receiver<Infallible>) -> Result<(), Failure> {
         // Linux has a nice value for each thread, see `setpriority(2)`.
-        setpriority_process(None, NICEST).map_err(|err| Failure::because("give way", &err))?;
+        setpriority_process(None, NICEST)
+            .map_err(|err| Failure::because("cannot lower the thread's priority", &err))?;
         let runtime = Builder::new_current_thread().enable_all().build();
-        runtime.map_err(|err| Failure::because("start a runtime", &err))?.block_on(async {
-            tokio::select! {
-                biased;
-                _ = stopped => Ok(()),
-                ended = self.press() => ended,
-            }
-        })
+        runtime.map_err(|err| Failure::because("cannot start an async runtime", &err))?.block_on(
+            async {
+                tokio::select! {
+                    biased;
+                    _ = stopped => Ok(()),
+                    ended = self.press() => ended,
+                }
+            },
+        )
     }
 
     async fn press(&self) -> Result<(), Failure> {
@@ -177,7 +183,9 @@ impl Pressure {
             },
             Kind::ColdReads(stored) => loop {
                 for replica in &stored.replicas {
-                    forget(replica).map_err(|err| Failure::because("drop what is cached", &err))?;
+                    forget(replica).map_err(|err| {
+                        Failure::because("cannot evict files from the page cache", &err)
+                    })?;
                 }
                 self.read(&client, &stored.topic, None).await?;
             },
@@ -189,7 +197,7 @@ impl Pressure {
             }
             Kind::Bystander(bystander) => {
                 let written = bystander.write(&self.counter).await;
-                written.map_err(|err| Failure::because("write beside the brokers", &err))
+                written.map_err(|err| Failure::because("cannot write to the brokers' disk", &err))
             }
         }
     }
@@ -216,13 +224,13 @@ impl Pressure {
     }
 }
 
-/// Has the system drop what it caches of the files in `replica`, and of no others: a segment that is written to
-/// would first have to be read again.
+/// Evicts only this replica's files from the page cache. Evicting other files would force the
+/// brokers to reread segments that they are writing to.
 fn forget(replica: &Path) -> io::Result<()> {
     for entry in fs::read_dir(replica)? {
         let file = File::open(entry?.path());
         match file.and_then(|file| drop_cache(&file)) {
-            // Brokers create and delete files meanwhile.
+            // The broker may have deleted the file since it was listed.
             Err(err) if err.kind() == io::ErrorKind::NotFound => {}
             done => done?,
         }
