@@ -11,16 +11,16 @@
 
 mod args;
 mod contents;
+mod destination;
 mod export;
-mod filling;
 mod format;
 mod groups;
 mod import;
 mod imported;
-mod place;
 mod positions;
 mod progress;
 mod reader;
+mod restore;
 mod source;
 mod stored;
 mod sums;

@@ -15,18 +15,18 @@ mod latency;
 mod measured;
 mod nodes;
 mod options;
-mod pace;
 mod partitions;
 mod payload;
 mod pressure;
 mod process;
 mod produce;
+mod progress;
 mod quantity;
 mod source;
+mod ticker;
 mod topic;
 mod unacked;
 mod verify;
-mod watched;
 
 use std::process::ExitCode;
 

@@ -44,10 +44,10 @@ impl Ledger {
         self.reads.sort_by_key(|r| (r.partition, r.offset));
         self.acks.sort_unstable_by_key(|a| (a.partition, a.offset));
 
-        let mut places = rules::places(&self.reads);
-        rules::uniqueness(&places, &mut verdict);
-        places.dedup_by_key(|place| place.0);
-        rules::durability(&self.acks, &self.reads, &places, &mut verdict);
+        let mut locations = rules::locations(&self.reads);
+        rules::uniqueness(&locations, &mut verdict);
+        locations.dedup_by_key(|location| location.0);
+        rules::durability(&self.acks, &self.reads, &locations, &mut verdict);
         rules::origin(&self.sent, &self.acks, &self.reads, &expected, &mut verdict);
         rules::producer_order(&self.reads, &mut verdict);
         rules::time_order(&self.acks, &mut verdict);

@@ -7,14 +7,14 @@ use tidelog_types::{Offset, PartitionId};
 use super::{Ack, Fault, Read, RecordId, Verdict};
 
 /// The partition and offset at which a record was read.
-pub(super) type Place = (RecordId, PartitionId, Offset);
+pub(super) type Location = (RecordId, PartitionId, Offset);
 
 /// Returns the location of every record that belongs to the run, sorted by record id.
-pub(super) fn places(reads: &[Read]) -> Vec<Place> {
-    let mut places: Vec<Place> =
+pub(super) fn locations(reads: &[Read]) -> Vec<Location> {
+    let mut locations: Vec<Location> =
         reads.iter().filter_map(|r| r.id.map(|id| (id, r.partition, r.offset))).collect();
-    places.sort_unstable();
-    places
+    locations.sort_unstable();
+    locations
 }
 
 /// P3, P6: the final read of each partition starts at 0 and returns every offset once, in order.
@@ -40,7 +40,7 @@ fn follow(next: &mut Offset, read: &Read, verdict: &mut Verdict) {
     if found != expected {
         // A gap counts as one fault per missing offset. Moving backwards counts as one fault.
         let missing = found.0.saturating_sub(expected.0).max(1);
-        verdict.blame(Fault::Gap, missing, || {
+        verdict.add_fault(Fault::Gap, missing, || {
             format!("partition {}: read offset {found}, expected {expected}", read.partition)
         });
     }
@@ -48,11 +48,11 @@ fn follow(next: &mut Offset, read: &Read, verdict: &mut Verdict) {
 }
 
 /// P7: no record is stored twice.
-pub(super) fn uniqueness(places: &[Place], verdict: &mut Verdict) {
-    for pair in places.windows(2) {
+pub(super) fn uniqueness(locations: &[Location], verdict: &mut Verdict) {
+    for pair in locations.windows(2) {
         let ((first, p1, o1), (second, p2, o2)) = (pair[0], pair[1]);
         if first == second {
-            verdict.blame(Fault::Duplicated, 1, || {
+            verdict.add_fault(Fault::Duplicated, 1, || {
                 format!("{} is stored at {p1}@{o1} and at {p2}@{o2}", name(first))
             });
         }
@@ -60,19 +60,25 @@ pub(super) fn uniqueness(places: &[Place], verdict: &mut Verdict) {
 }
 
 /// P1, P2: every acked record is stored unchanged at the acked partition and offset.
-pub(super) fn durability(acks: &[Ack], reads: &[Read], places: &[Place], verdict: &mut Verdict) {
+pub(super) fn durability(
+    acks: &[Ack],
+    reads: &[Read],
+    locations: &[Location],
+    verdict: &mut Verdict,
+) {
     for ack in acks {
         let at = || format!("{} acked at {}@{}", name(ack.id), ack.partition, ack.offset);
         match at_offset(reads, ack.partition, ack.offset) {
             Some(read) if read.id == Some(ack.id) && read.hash == ack.hash => {}
             Some(read) if read.id == Some(ack.id) => {
-                verdict.blame(Fault::Changed, 1, || format!("{} now has different content", at()));
+                verdict
+                    .add_fault(Fault::Changed, 1, || format!("{} now has different content", at()));
             }
-            _ => match place_of(places, ack.id) {
-                Some((partition, offset)) => verdict.blame(Fault::Changed, 1, || {
+            _ => match location_of(locations, ack.id) {
+                Some((partition, offset)) => verdict.add_fault(Fault::Changed, 1, || {
                     format!("{} is now at {partition}@{offset}", at())
                 }),
-                None => verdict.blame(Fault::Lost, 1, || format!("{} is missing", at())),
+                None => verdict.add_fault(Fault::Lost, 1, || format!("{} is missing", at())),
             },
         }
     }
@@ -89,12 +95,13 @@ pub(super) fn origin(
     let was_sent =
         |id: RecordId| sent.get(id.producer as usize).is_some_and(|count| id.sequence < *count);
     for ack in acks.iter().filter(|ack| !was_sent(ack.id)) {
-        verdict.blame(Fault::Invented, 1, || format!("{} was acked but never sent", name(ack.id)));
+        verdict
+            .add_fault(Fault::Invented, 1, || format!("{} was acked but never sent", name(ack.id)));
     }
     for read in reads {
         let (partition, offset) = (read.partition, read.offset);
         let Some(id) = read.id.filter(|id| was_sent(*id)) else {
-            verdict.blame(Fault::Invented, 1, || {
+            verdict.add_fault(Fault::Invented, 1, || {
                 format!("{partition}@{offset} holds a record that was never sent")
             });
             continue;
@@ -105,7 +112,7 @@ pub(super) fn origin(
         }
         verdict.unacked_stored += 1;
         if read.hash != expected(id) {
-            verdict.blame(Fault::Changed, 1, || {
+            verdict.add_fault(Fault::Changed, 1, || {
                 format!(
                     "{} at {partition}@{offset} differs from the record that was sent",
                     name(id)
@@ -124,14 +131,14 @@ pub(super) fn producer_order(reads: &[Read], verdict: &mut Verdict) {
         let newest = newest.entry((id.producer, read.partition)).or_default();
         if id.sequence < *newest {
             let (newest, partition, offset) = (*newest, read.partition, read.offset);
-            verdict.blame(Fault::OutOfOrder, 1, || {
+            verdict.add_fault(Fault::OutOfOrder, 1, || {
                 format!("{} at {partition}@{offset} is stored after sequence {newest}", name(id))
             });
         }
         *newest = id.sequence.max(*newest);
         let home = *homes.entry(read.key).or_insert(read.partition);
         if home != read.partition {
-            verdict.blame(Fault::OutOfOrder, 1, || {
+            verdict.add_fault(Fault::OutOfOrder, 1, || {
                 format!(
                     "{} is in partition {}, but its key was first seen in partition {home}",
                     name(id),
@@ -153,7 +160,7 @@ pub(super) fn time_order(acks: &[Ack], verdict: &mut Verdict) {
         if let Some(before) = before
             && ack.completed_us < before.invoked_us
         {
-            verdict.blame(Fault::OutOfOrder, 1, || {
+            verdict.add_fault(Fault::OutOfOrder, 1, || {
                 format!(
                     "{} was acked before {} was sent, but its offset {} is after {} in partition \
                      {}",
@@ -177,7 +184,7 @@ pub(super) fn permanence(seen: &[Read], reads: &[Read], verdict: &mut Verdict) {
         let (partition, offset) = (sighting.partition, sighting.offset);
         let now = at_offset(reads, partition, offset);
         if now.is_none_or(|now| (now.id, now.hash) != (sighting.id, sighting.hash)) {
-            verdict.blame(Fault::Retracted, 1, || {
+            verdict.add_fault(Fault::Retracted, 1, || {
                 let was = sighting.id.map_or_else(|| "an unknown record".to_owned(), name);
                 let is = match now.map(|now| now.id) {
                     None => "nothing".to_owned(),
@@ -200,9 +207,9 @@ fn ack_at(acks: &[Ack], partition: PartitionId, offset: Offset) -> Option<&Ack> 
     found.ok().map(|at| &acks[at])
 }
 
-fn place_of(places: &[Place], id: RecordId) -> Option<(PartitionId, Offset)> {
-    let found = places.binary_search_by_key(&id, |place| place.0);
-    found.ok().map(|at| (places[at].1, places[at].2))
+fn location_of(locations: &[Location], id: RecordId) -> Option<(PartitionId, Offset)> {
+    let found = locations.binary_search_by_key(&id, |location| location.0);
+    found.ok().map(|at| (locations[at].1, locations[at].2))
 }
 
 fn name(id: RecordId) -> String {

@@ -75,7 +75,12 @@ impl Verdict {
     }
 
     /// Counts `count` faults of one kind, described by `sentence`.
-    pub(super) fn blame(&mut self, fault: Fault, count: u64, sentence: impl FnOnce() -> String) {
+    pub(super) fn add_fault(
+        &mut self,
+        fault: Fault,
+        count: u64,
+        sentence: impl FnOnce() -> String,
+    ) {
         *self.counter(fault) += count;
         if self.examples.len() < EXAMPLES_MAX {
             self.examples.push(sentence());

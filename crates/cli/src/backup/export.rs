@@ -12,7 +12,7 @@ use tidelog_types::{Offset, TopicName, TopicPartition};
 use super::args::ExportArgs;
 use super::format::{End, Head, PartitionEnd, VERSION};
 use super::progress::Progress;
-use super::target::{Draft, files, is_stdio, unwritten};
+use super::target::{Draft, files, is_stdio, write_error};
 use super::writer::Writer;
 use super::{groups, stored};
 use crate::args::Globals;
@@ -125,11 +125,11 @@ impl Export<'_> {
         };
         let starts = offsets::list(self.client, &partitions, OffsetAt::Earliest).await?;
         let mut ends = offsets::list(self.client, &partitions, OffsetAt::Latest).await?;
-        let unwritten = unwritten(self.file);
+        let write_error = write_error(self.file);
 
         let head = head(&facts, &self.client.cluster_id());
-        let mut writer = Writer::begin(out, &head).map_err(&unwritten)?;
-        commits.iter().try_for_each(|commit| writer.commit(commit)).map_err(&unwritten)?;
+        let mut writer = Writer::begin(out, &head).map_err(&write_error)?;
+        commits.iter().try_for_each(|commit| writer.commit(commit)).map_err(&write_error)?;
         let total = ends.iter().zip(&starts).map(|(end, start)| end.0.saturating_sub(start.0));
         let mut progress = Progress::new("exporting", total.sum());
         let bounds = starts.into_iter().zip(ends.clone()).enumerate();
@@ -141,9 +141,11 @@ impl Export<'_> {
             let ranges =
                 passes.iter().map(|pass| (partitions[pass.index].clone(), pass.from, pass.end));
             let mut reader = stored::reader(self.client, ranges).await?;
-            while let Some(record) = reader.recv().await.map_err(|error| unread(error.into()))? {
+            while let Some(record) =
+                reader.recv().await.map_err(|error| explain_read_error(error.into()))?
+            {
                 counts[record.partition.0 as usize] += 1;
-                writer.record(&consumed(record)).map_err(&unwritten)?;
+                writer.record(&consumed(record)).map_err(&write_error)?;
                 if progress.step() {
                     // Records may arrive without a pause, and an interrupt must still be noticed.
                     tokio::task::yield_now().await;
@@ -153,7 +155,7 @@ impl Export<'_> {
             passes = self.follow_up(&partitions, passes).await?;
             passes.iter().for_each(|pass| ends[pass.index] = pass.end);
         }
-        let (_, end, bytes) = writer.finish(&ends).map_err(&unwritten)?;
+        let (_, end, bytes) = writer.finish(&ends).map_err(&write_error)?;
         Ok((end, bytes))
     }
 
@@ -191,7 +193,7 @@ struct Pass {
 }
 
 /// Adds advice to the error if records were deleted before the export could read them.
-fn unread(failure: Failure) -> Failure {
+fn explain_read_error(failure: Failure) -> Failure {
     match failure.is(ErrorCode::OffsetOutOfRange) {
         true => failure.next_step(
             "records were deleted during the export: try again, or raise retention.ms temporarily",

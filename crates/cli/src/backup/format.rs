@@ -44,7 +44,7 @@ pub(super) const LINE_BYTES_MAX: u64 = 512 << 20;
 
 /// The text before and after the checksum on a `block` or `end` line.
 pub(super) const BEFORE_CHECKSUM: &str = ",\"crc32c\":\"";
-pub(super) const BEHIND_CHECKSUM: &str = "\"}\n";
+pub(super) const AFTER_CHECKSUM: &str = "\"}\n";
 /// The number of hex digits in a checksum.
 pub(super) const CHECKSUM_DIGITS: usize = 8;
 

@@ -10,11 +10,11 @@ use tidelog_types::{PartitionId, TopicName};
 
 use super::args::ImportArgs;
 use super::contents::Contents;
-use super::filling::Filling;
+use super::destination::{self, Destination};
 use super::groups::{self, Moved};
 use super::imported::Imported;
-use super::place::{self, Place};
 use super::reader::{Damage, Item, Reader};
+use super::restore::Restore;
 use super::source::Source;
 use super::stored;
 use super::sums::Sums;
@@ -45,17 +45,17 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
         true => BTreeMap::new(),
         false => groups::moved(&contents.commits, &contents.positions),
     };
-    let place = place::find(&client, args, &contents, &topic).await?;
+    let destination = destination::find(&client, args, &contents, &topic).await?;
     groups::check(&client, &topic, &groups, args.overwrite_groups).await?;
     let import = Import { client: &client, args, file: &file, contents: &contents, topic: &topic };
     let mut interrupt = Interrupt::listen()?;
-    let held = match place {
-        Place::Free => {
+    let held = match destination {
+        Destination::Missing => {
             // A failure here is not a partial import: another client may have created the topic.
-            place::create(&client, args, &contents, &topic).await?;
+            destination::create(&client, args, &contents, &topic).await?;
             None
         }
-        Place::Begun(held) => {
+        Destination::Partial(held) => {
             tokio::select! {
                 biased;
                 () = interrupt.asked() => return Err(Failure::new("interrupted, nothing was written")),
@@ -69,7 +69,7 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
         () = interrupt.asked() => Err(Failure::new("interrupted")),
         filled = import.fill(held.as_deref(), &groups) => filled,
     };
-    filled.map_err(|failure| half_made(globals, args, &topic, &failure))?;
+    filled.map_err(|failure| partial_import(globals, args, &topic, &failure))?;
     let imported = Imported::new(&topic, args, &contents, held, groups);
     globals.output().item("topic.import", &imported, |_| imported.page())?;
     Ok(ExitCode::SUCCESS)
@@ -82,7 +82,7 @@ fn damaged(args: &ImportArgs, damage: &Damage) -> Failure {
 }
 
 /// Wraps an error that left the topic partially imported, and says how to resume.
-fn half_made(
+fn partial_import(
     globals: &Globals,
     args: &ImportArgs,
     topic: &TopicName,
@@ -142,11 +142,11 @@ impl Import<'_> {
             .buffer_bytes(largest.max(PRODUCER_BYTES))
             .build()
             .await?;
-        let filling = Filling::new(producer, topic, contents, held.unwrap_or(&nothing));
-        filling.run(self.file.lines().map_err(|error| failed("read", &args.file, &error))?).await?;
+        let restore = Restore::new(producer, topic, contents, held.unwrap_or(&nothing));
+        restore.run(self.file.lines().map_err(|error| failed("read", &args.file, &error))?).await?;
         self.compare().await?;
         groups::commit(client, topic, groups, args.overwrite_groups).await?;
-        place::complete(client, contents, topic).await
+        destination::complete(client, contents, topic).await
     }
 
     /// Reads the topic back and compares its record counts and checksums with the file.
@@ -177,7 +177,7 @@ impl Import<'_> {
         for partition in (0..held.len() as u32).map(PartitionId) {
             if same(&wanted, partition) != same(&stored, partition) {
                 let differ = format!("partition {partition} holds different records");
-                return Err(place::other(self.topic, &differ));
+                return Err(destination::not_resumable(self.topic, &differ));
             }
         }
         Ok(())

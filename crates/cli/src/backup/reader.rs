@@ -8,7 +8,7 @@ use thiserror::Error;
 use tidelog_types::{GroupName, PartitionId, TopicName};
 
 use super::format::{
-    BEFORE_CHECKSUM, BEHIND_CHECKSUM, BLOCK, CHECKSUM_DIGITS, Commit, Crc, END, End, GROUP, Head,
+    AFTER_CHECKSUM, BEFORE_CHECKSUM, BLOCK, CHECKSUM_DIGITS, Commit, Crc, END, End, GROUP, Head,
     LINE_BYTES_MAX, PartitionEnd, VERSION,
 };
 use super::sums::Sums;
@@ -167,7 +167,7 @@ impl<R: BufRead> Reader<R> {
         if self.sums.records() > 0 {
             return Err(self.malformed("committed offsets must come before records"));
         }
-        self.check_place(commit.partition, commit.offset)?;
+        self.check_position(commit.partition, commit.offset)?;
         self.commits += 1;
         Ok(Item::Commit(commit))
     }
@@ -179,7 +179,7 @@ impl<R: BufRead> Reader<R> {
             return Err(self
                 .malformed(format!("the record belongs to a different topic, {}", record.topic)));
         }
-        self.check_place(record.partition.0, record.offset.0)?;
+        self.check_position(record.partition.0, record.offset.0)?;
         self.sums.add(&record).map_err(|expected| {
             let (partition, offset) = (record.partition, record.offset);
             self.malformed(format!(
@@ -189,7 +189,7 @@ impl<R: BufRead> Reader<R> {
         Ok(Item::Record(record))
     }
 
-    fn check_place(&self, partition: u32, offset: u64) -> Result<(), Damage> {
+    fn check_position(&self, partition: u32, offset: u64) -> Result<(), Damage> {
         let partitions = self.head.partitions;
         if partition >= partitions {
             return Err(self.malformed(format!(
@@ -257,11 +257,11 @@ impl<R: BufRead> Reader<R> {
 
     /// Checks that the line ends with the checksum of all preceding bytes.
     fn check_crc(&self) -> Result<(), Damage> {
-        let digits = CHECKSUM_DIGITS + BEHIND_CHECKSUM.len();
+        let digits = CHECKSUM_DIGITS + AFTER_CHECKSUM.len();
         let (before, given) = self.buffer.split_at(self.buffer.len().saturating_sub(digits));
         let crc = Crc(crc32c::crc32c_append(self.crc, before));
         let whole = before.ends_with(BEFORE_CHECKSUM.as_bytes())
-            && given == format!("{crc}{BEHIND_CHECKSUM}").as_bytes();
+            && given == format!("{crc}{AFTER_CHECKSUM}").as_bytes();
         if whole { Ok(()) } else { Err(Damage::Checksum { line: self.line }) }
     }
 

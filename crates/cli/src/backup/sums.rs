@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_shapes_are_the_same() {
+    fn different_records_have_different_checksums() {
         let some = |bytes: &'static str| Some(bytes.into());
         let header = |name: &str, value| (name.to_owned(), value);
         let shapes = [

@@ -67,15 +67,15 @@ fn file_name(topic: &TopicName) -> String {
 #[derive(Debug)]
 pub(super) struct Draft {
     file: NamedTempFile,
-    place: PathBuf,
+    path: PathBuf,
 }
 
 impl Draft {
     /// Creates a temporary file that [`Draft::publish`] will rename to `path`.
-    pub(super) fn create(place: &Path) -> Result<Self, Failure> {
-        let draft = Builder::new().prefix(".tidelog-export-").tempfile_in(directory(place));
-        let file = draft.map_err(|error| failed("write", place, &error))?;
-        Ok(Self { file, place: place.to_owned() })
+    pub(super) fn create(path: &Path) -> Result<Self, Failure> {
+        let draft = Builder::new().prefix(".tidelog-export-").tempfile_in(directory(path));
+        let file = draft.map_err(|error| failed("write", path, &error))?;
+        Ok(Self { file, path: path.to_owned() })
     }
 
     /// The open temporary file.
@@ -85,22 +85,22 @@ impl Draft {
 
     /// Syncs the file, verifies it against `end`, and durably renames it to its final path.
     pub(super) fn publish(self, end: &End) -> Result<(), Failure> {
-        let Self { file, place } = self;
+        let Self { file, path } = self;
         let sync = file.as_file().sync_all();
-        sync.map_err(|error| failed("sync", &place, &error))?;
-        let again = File::open(file.path()).map_err(|error| failed("read", &place, &error))?;
+        sync.map_err(|error| failed("sync", &path, &error))?;
+        let again = File::open(file.path()).map_err(|error| failed("read", &path, &error))?;
         let contents = Contents::check(BufReader::new(again));
-        let contents = contents.map_err(|damage| failed("read", &place, &damage))?;
+        let contents = contents.map_err(|damage| failed("read", &path, &damage))?;
         assert!(contents.end == *end, "the end marker read back differs from the one written");
-        let persisted = file.persist_noclobber(&place);
-        persisted.map_err(|error| failed("rename the temporary file to", &place, &error.error))?;
-        let synced = File::open(directory(&place)).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| failed("sync the directory of", &place, &error))
+        let persisted = file.persist_noclobber(&path);
+        persisted.map_err(|error| failed("rename the temporary file to", &path, &error.error))?;
+        let synced = File::open(directory(&path)).and_then(|directory| directory.sync_all());
+        synced.map_err(|error| failed("sync the directory of", &path, &error))
     }
 }
 
-fn directory(place: &Path) -> &Path {
-    let directory = place.parent().filter(|parent| !parent.as_os_str().is_empty());
+fn directory(path: &Path) -> &Path {
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     directory.unwrap_or(Path::new("."))
 }
 
@@ -114,9 +114,9 @@ pub(super) fn failed(
 }
 
 /// Returns a function that converts write errors for `path`.
-pub(super) fn unwritten(place: &Path) -> impl Fn(io::Error) -> Failure {
-    let place = if is_stdio(place) { Path::new("stdout") } else { place };
-    move |error| failed("write", place, &error)
+pub(super) fn write_error(path: &Path) -> impl Fn(io::Error) -> Failure {
+    let path = if is_stdio(path) { Path::new("stdout") } else { path };
+    move |error| failed("write", path, &error)
 }
 
 #[cfg(test)]

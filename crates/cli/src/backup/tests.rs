@@ -112,15 +112,15 @@ fn every_flipped_bit_is_found() {
     let file = small();
     for at in 0..file.len() {
         for bit in 0..8 {
-            let mut spoilt = file.clone();
-            spoilt[at] ^= 1 << bit;
-            assert!(read(&spoilt).is_err(), "bit {bit} of byte {at}");
+            let mut corrupt = file.clone();
+            corrupt[at] ^= 1 << bit;
+            assert!(read(&corrupt).is_err(), "bit {bit} of byte {at}");
         }
     }
 }
 
 #[test]
-fn every_cut_is_found() {
+fn every_truncation_is_detected() {
     let file = small();
     // A file that lacks only its final line feed is still valid.
     for length in 0..file.len() - 1 {
@@ -158,13 +158,13 @@ fn damage_of_a_long_file_is_found_at_the_next_block() {
     assert_eq!(read(&file).unwrap().1, records);
     let text = String::from_utf8(file).unwrap();
     assert_eq!(text.lines().filter(|line| line.starts_with("{\"block\":")).count(), 2);
-    let spoilt = text.replacen("\"v\"", "\"w\"", 3);
-    let damage = read(spoilt.as_bytes()).unwrap_err();
+    let corrupt = text.replacen("\"v\"", "\"w\"", 3);
+    let damage = read(corrupt.as_bytes()).unwrap_err();
     assert!(matches!(damage, Damage::Checksum { line: 1_001 }), "{damage}");
 }
 
 #[test]
-fn what_is_no_backup_is_told_so() {
+fn invalid_headers_are_reported() {
     for (file, words) in [
         ("", "is truncated at line 1"),
         ("hello\n", "is not a topic backup: expected value"),
@@ -223,7 +223,7 @@ prop_compose! {
 }
 
 #[test]
-fn records_of_any_time_come_back() {
+fn extreme_timestamps_round_trip() {
     // Timestamps outside the years 0 to 9999 are written as numbers, so test those boundaries.
     for time in [-62_167_219_200_000, 253_402_207_200_999, i64::MIN, i64::MAX, 0] {
         for timestamp in [time.saturating_sub(1), time, time.saturating_add(1)].map(Timestamp) {
@@ -238,7 +238,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn everything_comes_back(
+    fn any_backup_round_trips(
         contents in proptest::collection::vec((0..3_u32, contents(), any::<i64>()), 0..20),
         starts in [0..1_000_u64, 0..1_000_u64, 0..1_000_u64],
     ) {

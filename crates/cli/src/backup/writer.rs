@@ -6,7 +6,7 @@ use serde::Serialize;
 use tidelog_types::{Offset, PartitionId};
 
 use super::format::{
-    BEHIND_CHECKSUM, BLOCK_BYTES_MAX, BLOCK_LINES_MAX, Commit, Crc, End, Head, PartitionEnd, open,
+    AFTER_CHECKSUM, BLOCK_BYTES_MAX, BLOCK_LINES_MAX, Commit, Crc, End, Head, PartitionEnd, open,
 };
 use super::sums::Sums;
 use crate::moment::Zone;
@@ -107,7 +107,7 @@ impl<W: Write> Writer<W> {
     fn checked(&mut self, name: &str, value: &impl Serialize) -> io::Result<()> {
         self.line = open(name, value)?;
         let crc = Crc(crc32c::crc32c_append(self.crc, &self.line));
-        write!(self.line, "{crc}{BEHIND_CHECKSUM}")?;
+        write!(self.line, "{crc}{AFTER_CHECKSUM}")?;
         self.put()
     }
 

@@ -17,10 +17,10 @@ use super::latency::Latencies;
 use super::measured::{Measured, Rate};
 use super::options::LoadArgs;
 use super::payload::Payloads;
-use super::source::{Cargo, Plan};
+use super::progress::{Counter, with_progress};
+use super::source::{Plan, Workload};
 use super::topic::{Topic, with_topic};
 use super::verify::{bytes_of, next_batch};
-use super::watched::{Counter, watched};
 use crate::Failure;
 use crate::args::Globals;
 use crate::connect::connect;
@@ -43,10 +43,10 @@ pub(crate) struct ConsumeArgs {
 pub(crate) async fn run(globals: &Globals, args: ConsumeArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let measured = with_topic(&client, &args.load, async |topic| {
-        refuse_idle_clients(topic, args.load.clients)?;
+        reject_idle_clients(topic, args.load.clients)?;
         match &args.load.topic {
-            Some(_) => read_what_is_there(globals, &client, topic, &args).await,
-            None => read_what_is_new(globals, topic, &args).await,
+            Some(_) => read_existing_topic(globals, &client, topic, &args).await,
+            None => read_new_topic(globals, topic, &args).await,
         }
     });
     let measured = measured.await?;
@@ -54,7 +54,7 @@ pub(crate) async fn run(globals: &Globals, args: ConsumeArgs) -> Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-fn refuse_idle_clients(topic: &Topic, clients: u32) -> Result<(), Failure> {
+fn reject_idle_clients(topic: &Topic, clients: u32) -> Result<(), Failure> {
     if clients <= topic.partitions {
         return Ok(());
     }
@@ -64,7 +64,7 @@ fn refuse_idle_clients(topic: &Topic, clients: u32) -> Result<(), Failure> {
     )))
 }
 
-async fn read_what_is_there(
+async fn read_existing_topic(
     globals: &Globals,
     client: &Client,
     topic: &Topic,
@@ -80,7 +80,7 @@ async fn read_what_is_there(
     measure(globals, topic, args, there.min(wanted), wanted).await
 }
 
-async fn read_what_is_new(
+async fn read_new_topic(
     globals: &Globals,
     topic: &Topic,
     args: &ConsumeArgs,
@@ -104,15 +104,15 @@ async fn fill(
     let clients = load.connect(globals).await?;
     let payloads = Payloads::random(load.size);
     let plan = Plan { records: Some(records), ..Plan::new(topic) };
-    let sources = plan.start(&clients, |_, _| Filling(payloads.clone())).await?;
-    watched("filling", records, &plan.counter, sources.join()).await?;
+    let sources = plan.start(&clients, |_, _| Prefill(payloads.clone())).await?;
+    with_progress("filling", records, &plan.counter, sources.join()).await?;
     Ok(())
 }
 
 /// The workload that fills the topic before the measurement.
-struct Filling(Payloads);
+struct Prefill(Payloads);
 
-impl Cargo for Filling {
+impl Workload for Prefill {
     fn value(&mut self, number: u64) -> Bytes {
         self.0.of(number)
     }
@@ -144,7 +144,7 @@ async fn measure(
         }
         Ok::<_, Failure>(waits)
     };
-    let waits = watched("reading", total, &counter, all).await?;
+    let waits = with_progress("reading", total, &counter, all).await?;
     Ok(Measured {
         topic: topic.name.to_string(),
         partitions: topic.partitions,

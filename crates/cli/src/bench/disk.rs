@@ -74,17 +74,17 @@ pub(crate) async fn run(globals: &Globals, args: DiskArgs) -> Result<ExitCode, F
     let failed = |err: &std::io::Error| {
         Failure::because(format!("cannot use directory {}", dir.display()), err)
     };
-    refuse_full_disk(&dir, args.mib).map_err(|err| failed(&err))??;
-    let place = tempfile::Builder::new().prefix("tidelog-disk-").tempdir_in(&dir);
-    let place = place.map_err(|err| failed(&err))?;
+    check_free_space(&dir, args.mib).map_err(|err| failed(&err))??;
+    let work_dir = tempfile::Builder::new().prefix("tidelog-disk-").tempdir_in(&dir);
+    let work_dir = work_dir.map_err(|err| failed(&err))?;
     let mut interrupt = Interrupt::listen()?;
     let rows = tokio::select! {
         biased;
         // Dropping the future kills the writers before their directory is removed.
         () = interrupt.asked() => return Err(Failure::new("interrupted, nothing was measured")),
-        rows = measure(place.path(), args.mib) => rows?,
+        rows = measure(work_dir.path(), args.mib) => rows?,
     };
-    place.close().map_err(|err| failed(&err))?;
+    work_dir.close().map_err(|err| failed(&err))?;
     let best = rows.iter().max_by(|a, b| a.mb_per_s.total_cmp(&b.mb_per_s)).cloned();
     let best = best.expect("there are rows");
     let report = Report { dir, processes: WRITERS, mb_per_s: best.mb_per_s, best, rows };
@@ -94,7 +94,7 @@ pub(crate) async fn run(globals: &Globals, args: DiskArgs) -> Result<ExitCode, F
 
 /// Fails if there is too little free space. Filling the disk would skew the results and affect
 /// other programs.
-fn refuse_full_disk(dir: &Path, mib: u32) -> std::io::Result<Result<(), Failure>> {
+fn check_free_space(dir: &Path, mib: u32) -> std::io::Result<Result<(), Failure>> {
     let stat = rustix::fs::statvfs(dir)?;
     let (needed, free) = (u64::from(mib) * u64::from(WRITERS), stat.f_bavail * stat.f_frsize / MIB);
     if free > needed {

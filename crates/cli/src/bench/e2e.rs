@@ -19,10 +19,10 @@ use super::latency::Latencies;
 use super::measured::{Measured, Rate};
 use super::options::{LoadArgs, share};
 use super::payload::{Payloads, Stamp};
-use super::source::{Cargo, Plan, Schedule};
+use super::progress::with_progress;
+use super::source::{Plan, Schedule, Workload};
 use super::topic::{Topic, with_topic};
 use super::verify::next_batch;
-use super::watched::watched;
 use crate::args::Globals;
 use crate::connect::connect;
 use crate::{Failure, parse_duration};
@@ -85,7 +85,7 @@ async fn measure(
         let (_, took) = sources.join().await?;
         Ok::<_, Failure>((topic.offsets(client, OffsetAt::Latest).await?, took))
     };
-    let mut sent = pin!(watched("sending", args.records, &plan.counter, sent));
+    let mut sent = pin!(with_progress("sending", args.records, &plan.counter, sent));
     let (ends, took) = loop {
         tokio::select! {
             biased;
@@ -132,7 +132,7 @@ struct Stamped {
     payloads: Payloads,
 }
 
-impl Cargo for Stamped {
+impl Workload for Stamped {
     fn value(&mut self, number: u64) -> Bytes {
         let Self { run, client, ref payloads } = *self;
         Stamp { run, client, number }.on(payloads)

@@ -6,8 +6,8 @@
 //! broker is then brought back, and the next round starts once all replicas are in sync. A final
 //! audit checks that every acked record is stored exactly once.
 
+mod ack_times;
 mod audited;
-mod pulse;
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -23,11 +23,11 @@ use tidelog_client::admin::NewTopic;
 use tidelog_client::{Client, TopicName};
 use tokio::time::Instant;
 
+use self::ack_times::AckTimes;
 use self::audited::Run;
-use self::pulse::Pulse;
 use super::latency::{Latencies, Percentiles};
 use super::measured::Rate;
-use super::nodes::{self, READY_WITHIN};
+use super::nodes::{self, READY_TIMEOUT};
 use super::payload::Payloads;
 use super::quantity::{self, Unit};
 use super::source::Plan;
@@ -42,9 +42,9 @@ use crate::progress::Teller;
 /// The number of producers, each with its own connections.
 const CLIENTS: u32 = 2;
 /// How long to wait for a new leader, and for acks to resume.
-const LEADER_WITHIN: Duration = Duration::from_secs(120);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for a restarted broker to catch up.
-const BACK_WITHIN: Duration = Duration::from_secs(300);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 /// The number of new acks that show that the partition is available again.
 const ACKS: usize = 3;
 /// The maximum lag, in log entries, at which a follower under load counts as in sync.
@@ -112,7 +112,7 @@ struct Report {
 
 /// Runs the benchmark on a new local cluster.
 pub(crate) async fn run(globals: &Globals, args: FailoverArgs) -> Result<ExitCode, Failure> {
-    nodes::in_place(args.dir.as_deref(), "tidelog-failover-", async |dir| {
+    nodes::in_work_dir(args.dir.as_deref(), "tidelog-failover-", async |dir| {
         let report = measure(globals, &args, dir).await?;
         globals.output().item("bench", &report, |_| report.page())?;
         match report.holds {
@@ -136,19 +136,19 @@ async fn measure(globals: &Globals, args: &FailoverArgs, dir: &Path) -> Result<R
     }
 
     let run = Run { id: rand::rng().next_u64(), payloads: Payloads::random(args.size) };
-    let pulse = Arc::new(Pulse::new());
+    let ack_times = Arc::new(AckTimes::new());
     let plan = Plan { rate: Some(args.rate), ..Plan::new(&topic) };
-    let sources = plan.start(&clients, |client, _| run.cargo(client, &pulse)).await?;
+    let sources = plan.start(&clients, |client, _| run.workload(client, &ack_times)).await?;
     let mut sources = pin!(sources.join());
     let rounds = tokio::select! {
         biased;
         // The producers run until they are stopped, so finishing early is an error.
         ended = &mut sources => return Err(ended.err().unwrap_or_else(|| Failure::new("the producers stopped unexpectedly"))),
-        rounds = lose_leaders(&mut cluster, &client, &topic, &pulse, args) => rounds?,
+        rounds = lose_leaders(&mut cluster, &client, &topic, &ack_times, args) => rounds?,
     };
     plan.stop.store(true, Ordering::Relaxed);
-    let (cargo, took) = sources.await?;
-    let verdict = run.audit(&client, &topic, cargo).await?;
+    let (workload, took) = sources.await?;
+    let verdict = run.audit(&client, &topic, workload).await?;
     let pauses = rounds.iter().map(|round| Duration::from_secs_f64(round.pause_ms / 1e3));
     Ok(Report {
         nodes: args.nodes,
@@ -176,12 +176,12 @@ async fn lose_leaders(
     cluster: &mut LocalCluster,
     client: &Client,
     topic: &Topic,
-    pulse: &Pulse,
+    ack_times: &AckTimes,
     args: &FailoverArgs,
 ) -> Result<Vec<Round>, Failure> {
     let mut rounds = Vec::new();
     for number in 1..=args.rounds {
-        let round = lose_leader(cluster, client, topic, pulse, args.freeze).await?;
+        let round = lose_leader(cluster, client, topic, ack_times, args.freeze).await?;
         Teller::new().say(&round.line(number, args));
         rounds.push(round);
     }
@@ -193,12 +193,12 @@ async fn lose_leader(
     cluster: &mut LocalCluster,
     client: &Client,
     topic: &Topic,
-    pulse: &Pulse,
+    ack_times: &AckTimes,
     freeze: bool,
 ) -> Result<Round, Failure> {
-    goes_on(pulse).await?;
-    let leader = nodes::leader(client, topic, 0, LEADER_WITHIN, |_| true).await?;
-    let lost_us = pulse.now_us();
+    wait_for_acks(ack_times).await?;
+    let leader = nodes::leader(client, topic, 0, LEADER_TIMEOUT, |_| true).await?;
+    let lost_us = ack_times.now_us();
     let broker = cluster.broker_mut(leader);
     match freeze {
         true => broker.pause(),
@@ -206,36 +206,36 @@ async fn lose_leader(
     }
     .map_err(nodes::local)?;
     let new_leader =
-        nodes::leader(client, topic, 0, LEADER_WITHIN, |other| other != leader).await?;
-    goes_on(pulse).await?;
+        nodes::leader(client, topic, 0, LEADER_TIMEOUT, |other| other != leader).await?;
+    wait_for_acks(ack_times).await?;
 
-    let (back, back_us) = (Instant::now(), pulse.now_us());
+    let (back, back_us) = (Instant::now(), ack_times.now_us());
     let broker = cluster.broker_mut(leader);
     match freeze {
         true => broker.resume(),
         false => broker.start(),
     }
     .map_err(nodes::local)?;
-    broker.ready(READY_WITHIN).await.map_err(nodes::local)?;
-    nodes::caught_up(client, topic, broker, BACK_WITHIN).await?;
-    nodes::in_sync(client, topic, LAG_ENTRIES_MAX, BACK_WITHIN).await?;
+    broker.ready(READY_TIMEOUT).await.map_err(nodes::local)?;
+    nodes::caught_up(client, topic, broker, CATCH_UP_TIMEOUT).await?;
+    nodes::in_sync(client, topic, LAG_ENTRIES_MAX, CATCH_UP_TIMEOUT).await?;
     let in_sync_ms = back.elapsed().as_secs_f64() * 1e3;
-    let in_sync_us = pulse.now_us();
-    goes_on(pulse).await?;
+    let in_sync_us = ack_times.now_us();
+    wait_for_acks(ack_times).await?;
     Ok(Round {
         broker: leader,
         new_leader,
-        pause_ms: pulse.longest_pause_ms(lost_us, back_us),
-        return_pause_ms: pulse.longest_pause_ms(back_us, in_sync_us),
+        pause_ms: ack_times.longest_pause_ms(lost_us, back_us),
+        return_pause_ms: ack_times.longest_pause_ms(back_us, in_sync_us),
         in_sync_ms,
     })
 }
 
 /// Waits until the partition has acked a few more records.
-async fn goes_on(pulse: &Pulse) -> Result<(), Failure> {
-    let goal = pulse.count() + ACKS;
+async fn wait_for_acks(ack_times: &AckTimes) -> Result<(), Failure> {
+    let goal = ack_times.count() + ACKS;
     let missed = "partition 0 did not ack new records";
-    nodes::until(missed, LEADER_WITHIN, async || Ok(pulse.count() >= goal)).await
+    nodes::until(missed, LEADER_TIMEOUT, async || Ok(ack_times.count() >= goal)).await
 }
 
 impl Round {
@@ -290,7 +290,7 @@ mod tests {
     use crate::bench::payload::Stamp;
 
     #[test]
-    fn the_least_size_has_room_for_a_stamp() {
+    fn the_minimum_size_fits_a_stamp() {
         use clap::Parser;
         #[derive(Debug, Parser)]
         struct Line {

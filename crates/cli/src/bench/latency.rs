@@ -72,16 +72,20 @@ mod tests {
 
     #[test]
     fn percentiles_are_within_three_digits() {
-        let told = (1..=1_000).map(Duration::from_millis).collect::<Latencies>().percentiles();
-        for (found, expected) in
-            [(told.p50_ms, 500.0), (told.p99_ms, 990.0), (told.p999_ms, 999.0), (told.max_ms, 1e3)]
-        {
+        let percentiles =
+            (1..=1_000).map(Duration::from_millis).collect::<Latencies>().percentiles();
+        for (found, expected) in [
+            (percentiles.p50_ms, 500.0),
+            (percentiles.p99_ms, 990.0),
+            (percentiles.p999_ms, 999.0),
+            (percentiles.max_ms, 1e3),
+        ] {
             assert!((found / expected - 1.0).abs() < 0.002, "{found} {expected}");
         }
     }
 
     #[test]
-    fn nothing_took_no_time() {
+    fn an_empty_histogram_reports_zero() {
         assert_eq!(Latencies::new().percentiles().max_ms, 0.0);
     }
 }

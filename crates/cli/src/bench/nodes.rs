@@ -12,37 +12,37 @@ use super::topic::Topic;
 use crate::Failure;
 use crate::args::Globals;
 use crate::interrupt::Interrupt;
-use crate::local::{Broker, Error, LocalCluster, Place, Setup};
+use crate::local::{Broker, Error, LocalCluster, Setup, WorkDir};
 
 /// How long to wait for brokers to become ready.
-pub(super) const READY_WITHIN: Duration = Duration::from_secs(120);
+pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The default request timeout. It is long because creating a thousand partitions is slow.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The minimum poll interval, which limits the precision of times measured by polling.
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of partitions per request, chosen to stay within the broker's limit.
-const PARTITIONS_A_CALL: usize = 500;
+const PARTITIONS_PER_REQUEST: usize = 500;
 
 /// A partition and its Raft group.
 type Leader = (TopicPartition, RaftFacts);
 
 /// Runs `work` in an empty directory until it finishes or Ctrl-C is pressed. A temporary directory
 /// is kept only if `work` fails.
-pub(super) async fn in_place<T>(
+pub(super) async fn in_work_dir<T>(
     dir: Option<&Path>,
     prefix: &str,
     work: impl AsyncFnOnce(&Path) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let place = Place::new(dir, prefix).map_err(local)?;
+    let work_dir = WorkDir::new(dir, prefix).map_err(local)?;
     let mut interrupt = Interrupt::listen()?;
     let done = tokio::select! {
         biased;
         // Returning drops the cluster, which kills the brokers, and removes temporary data.
         () = interrupt.asked() => return Err(Failure::new("interrupted, nothing was measured")),
-        done = work(place.path()) => done,
+        done = work(work_dir.path()) => done,
     };
     done.map_err(|failure| {
-        failure.next_step(format!("data and logs are kept in {}", place.keep().display()))
+        failure.next_step(format!("data and logs are kept in {}", work_dir.keep().display()))
     })
 }
 
@@ -60,7 +60,7 @@ pub(super) async fn start_with(
     let setup = Setup { settings, ..Setup::new(dir, nodes).map_err(local)? };
     let mut cluster = LocalCluster::create(&setup).map_err(local)?;
     cluster.start_all().map_err(local)?;
-    cluster.ready(READY_WITHIN).await.map_err(local)?;
+    cluster.ready(READY_TIMEOUT).await.map_err(local)?;
     Ok(cluster)
 }
 
@@ -131,7 +131,7 @@ pub(super) async fn caught_up(
     .await?;
     goals.retain(|(_, raft)| raft.replicas.iter().any(|replica| replica.broker == id));
     until(&format!("broker {id} did not catch up"), within, async || {
-        for part in goals.chunks(PARTITIONS_A_CALL) {
+        for part in goals.chunks(PARTITIONS_PER_REQUEST) {
             let names = part.iter().map(|(name, _)| name.clone());
             let own = client.admin().describe_rafts_at(&address, names).await?;
             for ((_, leader), (_, own)) in part.iter().zip(own) {
@@ -161,7 +161,7 @@ async fn leaders(client: &Client, topic: &Topic) -> Result<Vec<Leader>, Failure>
     }
     let mut all = Vec::new();
     for (address, names) in by_address {
-        for part in names.chunks(PARTITIONS_A_CALL) {
+        for part in names.chunks(PARTITIONS_PER_REQUEST) {
             let rafts = client.admin().describe_rafts_at(&address, part.to_vec()).await?;
             for (name, raft) in rafts {
                 let raft = raft?;
@@ -209,26 +209,26 @@ pub(super) async fn serving(
 /// Polls `holds` until it returns true. Errors are retried until the deadline, because a broker
 /// that is being killed may fail requests.
 pub(super) async fn until(
-    missed: &str,
+    message: &str,
     within: Duration,
     mut holds: impl AsyncFnMut() -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + within;
     loop {
         let asked = Instant::now();
-        let answer = holds().await;
-        if matches!(answer, Ok(true)) {
+        let result = holds().await;
+        if matches!(result, Ok(true)) {
             return Ok(());
         }
         if Instant::now() >= deadline {
-            let missed = format!("{missed} within {} s", within.as_secs());
-            return Err(match answer {
-                Ok(_) => Failure::new(missed),
-                Err(failure) => failure.at(|why| format!("{missed}: {why}")),
+            let message = format!("{message} within {} s", within.as_secs());
+            return Err(match result {
+                Ok(_) => Failure::new(message),
+                Err(failure) => failure.at(|why| format!("{message}: {why}")),
             });
         }
         // Spend at most half of the time polling, so that polling does not slow down the cluster.
-        sleep(POLL.max(asked.elapsed())).await;
+        sleep(POLL_INTERVAL.max(asked.elapsed())).await;
     }
 }
 
@@ -242,16 +242,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_never_holds_ends_with_the_last_reason() {
+    async fn a_timeout_reports_the_last_error() {
         let within = Duration::ZERO;
-        let missed = until("it is not there", within, async || Ok(false)).await.unwrap_err();
-        assert_eq!(missed.to_string(), "it is not there within 0 s");
-        let missed = until("it is not there", within, async || Err(Failure::new("refused"))).await;
-        assert_eq!(missed.unwrap_err().to_string(), "it is not there within 0 s: refused");
+        let message = until("it is not there", within, async || Ok(false)).await.unwrap_err();
+        assert_eq!(message.to_string(), "it is not there within 0 s");
+        let message = until("it is not there", within, async || Err(Failure::new("refused"))).await;
+        assert_eq!(message.unwrap_err().to_string(), "it is not there within 0 s: refused");
     }
 
     #[tokio::test]
-    async fn errors_on_the_way_are_passed_over() {
+    async fn transient_errors_are_retried() {
         let mut asked = 0;
         let holds = async || {
             asked += 1;

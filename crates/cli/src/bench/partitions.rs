@@ -4,7 +4,7 @@
 //! broker's idle CPU and memory; disk space and open files per replica; the latency of the first
 //! write to a quiesced partition; and the recovery time when a broker is killed and restarted.
 
-mod story;
+mod scenario;
 mod usage;
 
 use std::path::{Path, PathBuf};
@@ -97,8 +97,8 @@ pub(crate) async fn run(globals: &Globals, args: PartitionsArgs) -> Result<ExitC
              have it",
         ));
     }
-    nodes::in_place(args.dir.as_deref(), "tidelog-partitions-", async |dir| {
-        let report = story::tell(globals, &args, dir).await?;
+    nodes::in_work_dir(args.dir.as_deref(), "tidelog-partitions-", async |dir| {
+        let report = scenario::measure(globals, &args, dir).await?;
         globals.output().item("bench", &report, |_| report.page())?;
         Ok(ExitCode::SUCCESS)
     })

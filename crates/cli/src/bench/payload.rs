@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn payloads_come_round_and_differ() {
+    fn payloads_differ_and_repeat_cyclically() {
         let payloads = Payloads::random(16);
         assert_eq!(payloads.of(3), payloads.of(3 + PAYLOADS as u64));
         assert_ne!(payloads.of(3), payloads.of(4));

@@ -6,7 +6,7 @@
 //! share one machine, so they also compete for its CPU.
 
 mod bystander;
-mod press;
+mod competitor;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -17,7 +17,7 @@ use serde::Serialize;
 use tidelog_client::admin::NewTopic;
 use tidelog_client::{Client, TopicName};
 
-use self::press::Pressure;
+use self::competitor::Pressure;
 use super::latency::{Latencies, Percentiles};
 use super::nodes;
 use super::payload::Payloads;
@@ -143,7 +143,7 @@ pub(crate) async fn run(globals: &Globals, args: PressureArgs) -> Result<ExitCod
             "bench pressure needs Linux, to drop files from the page cache and set thread priorities",
         ));
     }
-    nodes::in_place(args.dir.as_deref(), "tidelog-pressure-", async |dir| {
+    nodes::in_work_dir(args.dir.as_deref(), "tidelog-pressure-", async |dir| {
         let report = measure(globals, &args, dir).await?;
         globals.output().item("bench", &report, |_| report.page())?;
         Ok(ExitCode::SUCCESS)

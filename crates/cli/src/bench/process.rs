@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
-    fn own_process_is_told() {
+    fn usage_of_this_process_is_readable() {
         let pid = std::process::id();
         assert!(cpu_time(pid).is_ok() && open_files(pid).unwrap() >= 3);
     }

@@ -15,10 +15,10 @@ use super::latency::Latencies;
 use super::measured::{Measured, Rate};
 use super::options::LoadArgs;
 use super::payload::Payloads;
-use super::source::{Cargo, Plan};
+use super::progress::with_progress;
+use super::source::{Plan, Workload};
 use super::topic::{Topic, with_topic};
 use super::verify::{Start, Sums};
-use super::watched::watched;
 use crate::args::Globals;
 use crate::connect::connect;
 use crate::produce::Codec;
@@ -88,7 +88,7 @@ async fn measure(
         ..Acks::new(payloads.clone())
     });
     let sources = sources.await?;
-    let sources = watched("producing", args.records, &plan.counter, sources.join());
+    let sources = with_progress("producing", args.records, &plan.counter, sources.join());
     let (acks, took) = sources.await?;
     let rate = Rate::new(plan.counter.records(), plan.counter.bytes(), took);
     let mut latencies = Latencies::new();
@@ -134,7 +134,7 @@ impl Acks {
     }
 }
 
-impl Cargo for Acks {
+impl Workload for Acks {
     fn value(&mut self, number: u64) -> Bytes {
         self.payloads.of(number)
     }

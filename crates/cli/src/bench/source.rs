@@ -17,14 +17,14 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::options::share;
-use super::pace::{Pace, TICK};
+use super::progress::Counter;
+use super::ticker::{TICK, Ticker};
 use super::topic::Topic;
 use super::unacked::{Outcome, Unacked};
-use super::watched::Counter;
 use crate::{Failure, chain};
 
 /// Supplies the values that a client sends, and receives their acks.
-pub(super) trait Cargo: Send + 'static {
+pub(super) trait Workload: Send + 'static {
     /// Returns the value of record `number`. Records are numbered from zero in send order.
     fn value(&mut self, number: u64) -> Bytes;
 
@@ -38,20 +38,20 @@ pub(super) trait Cargo: Send + 'static {
 pub(super) struct Schedule {
     begun: Instant,
     /// The number of records to send per tick, or `None` for no rate limit.
-    per_heap: Option<f64>,
+    per_tick: Option<f64>,
 }
 
 impl Schedule {
     /// Creates the schedule for one of `clients` that together send `rate` records per second.
     pub(super) fn new(begun: Instant, rate: Option<u64>, clients: u32) -> Self {
-        let per_heap = |rate| rate as f64 * TICK.as_secs_f64() / f64::from(clients);
-        Self { begun, per_heap: rate.map(per_heap) }
+        let per_tick = |rate| rate as f64 * TICK.as_secs_f64() / f64::from(clients);
+        Self { begun, per_tick: rate.map(per_tick) }
     }
 
     /// Returns a record's scheduled send time, or `None` if there is no rate limit.
     pub(super) fn due(&self, number: u64) -> Option<Instant> {
-        let heaps = (number as f64 / self.per_heap?).floor();
-        Some(self.begun + TICK.mul_f64(heaps))
+        let ticks = (number as f64 / self.per_tick?).floor();
+        Some(self.begun + TICK.mul_f64(ticks))
     }
 }
 
@@ -86,10 +86,10 @@ impl Plan {
     }
 
     /// Starts one producer task per client, each with its own workload.
-    pub(super) async fn start<C: Cargo>(
+    pub(super) async fn start<C: Workload>(
         &self,
         clients: &[Client],
-        mut cargo: impl FnMut(u32, Schedule) -> C,
+        mut workload: impl FnMut(u32, Schedule) -> C,
     ) -> Result<Sources<C>, Failure> {
         let mut producers = Vec::new();
         for client in clients {
@@ -104,7 +104,7 @@ impl Plan {
         }
         let of = producers.len() as u32;
         let schedule = Schedule::new(Instant::now(), self.rate, of);
-        let pace = self.rate.map(|_| Pace::start(schedule.begun)).transpose()?;
+        let ticker = self.rate.map(|_| Ticker::start(schedule.begun)).transpose()?;
         let mut sources = JoinSet::new();
         for (number, producer) in (0..).zip(producers) {
             let source = Source {
@@ -113,8 +113,8 @@ impl Plan {
                 plan: self.clone(),
                 records: self.records.map_or(u64::MAX, |records| share(records, of, number)),
                 schedule,
-                pace: pace.clone(),
-                cargo: cargo(number, schedule),
+                ticker: ticker.clone(),
+                workload: workload(number, schedule),
             };
             sources.spawn(source.run());
         }
@@ -129,7 +129,7 @@ pub(super) struct Sources<C> {
     schedule: Schedule,
 }
 
-impl<C: Cargo> Sources<C> {
+impl<C: Workload> Sources<C> {
     /// The send schedule, which is the same for all clients.
     pub(super) fn schedule(&self) -> Schedule {
         self.schedule
@@ -153,8 +153,8 @@ struct Source<C> {
     records: u64,
     schedule: Schedule,
     /// The ticker, present only if there is a rate limit.
-    pace: Option<Pace>,
-    cargo: C,
+    ticker: Option<Ticker>,
+    workload: C,
 }
 
 /// The bookkeeping for a record in flight.
@@ -164,20 +164,20 @@ struct Sent {
     bytes: u64,
 }
 
-impl<C: Cargo> Source<C> {
+impl<C: Workload> Source<C> {
     async fn run(mut self) -> Result<C, Failure> {
         let (producer, mut unacked) = (self.producer.clone(), Unacked::default());
         let mut number = 0;
         while number < self.records && !self.plan.stop.load(Ordering::Relaxed) {
             let due = self.schedule.due(number);
             // Process acks while waiting to send. Delaying them would inflate their latency.
-            while let Some((due, pace)) = due.zip(self.pace.as_mut())
+            while let Some((due, ticker)) = due.zip(self.ticker.as_mut())
                 && due > Instant::now()
             {
                 tokio::select! {
                     biased;
                     Some(acked) = unacked.next() => self.note(acked)?,
-                    () = pace.until(due) => {}
+                    () = ticker.until(due) => {}
                 }
             }
             let (record, bytes) = self.record(number);
@@ -196,14 +196,14 @@ impl<C: Cargo> Source<C> {
         while let Some(acked) = unacked.next().await {
             self.note(acked)?;
         }
-        Ok(self.cargo)
+        Ok(self.workload)
     }
 
     /// Builds a record. Clients send on the same ticks, so each starts at a different partition.
     fn record(&mut self, number: u64) -> (Record, u64) {
         let Topic { name, partitions } = &self.plan.topic;
         let partition = (number + u64::from(self.number)) % u64::from(*partitions);
-        let value = self.cargo.value(number);
+        let value = self.workload.value(number);
         let bytes = value.len() as u64;
         let record = Record::to(name.clone()).value(value).partition(PartitionId(partition as u32));
         (record, bytes)
@@ -213,7 +213,7 @@ impl<C: Cargo> Source<C> {
         for (sent, outcome) in acked {
             let at = outcome.map_err(failed)?;
             self.plan.counter.add(1, sent.bytes);
-            self.cargo.acked(sent.number, sent.from, &at);
+            self.workload.acked(sent.number, sent.from, &at);
         }
         Ok(())
     }
@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_due_in_heaps_of_a_millisecond_and_at_the_rate() {
+    fn records_are_scheduled_per_tick_at_the_rate() {
         let begun = Instant::now();
         let schedule = Schedule::new(begun, Some(4_000), 2);
         let due = |number| schedule.due(number).unwrap() - begun;

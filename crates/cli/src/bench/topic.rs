@@ -12,7 +12,7 @@ use crate::topic::partition_count;
 use crate::{Failure, offsets};
 
 /// How long to wait for a new topic to elect its leaders.
-pub(super) const LEADERS_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const LEADERS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A topic and its number of partitions.
 #[derive(Clone, Debug)]
@@ -83,7 +83,7 @@ pub(super) async fn create(client: &Client, topic: NewTopic) -> Result<u32, Fail
     for (_, created) in client.admin().create_topics([topic]).await? {
         partitions = created?.partitions;
     }
-    client.admin().wait_for_leaders(&name, LEADERS_WITHIN).await?;
+    client.admin().wait_for_leaders(&name, LEADERS_TIMEOUT).await?;
     Ok(partitions)
 }
 

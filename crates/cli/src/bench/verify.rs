@@ -6,13 +6,13 @@ use crc32c::crc32c;
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Offset, PartitionId, Position, RecordMetadata, Until};
 
+use super::progress::{Counter, with_progress};
 use super::topic::Topic;
-use super::watched::{Counter, watched};
 use crate::audit::mix;
 use crate::{Failure, chain};
 
 /// How long to wait for the next batch before failing.
-const READ_WITHIN: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The record count and checksum of one partition. The checksum is a sum of hashes of each record's
 /// offset and CRC-32C, so records can be added in any order.
@@ -89,7 +89,7 @@ impl Start {
         let counter = Counter::default();
         let total = written.0.iter().map(|sum| sum.records).sum();
         let read = self.read(client, topic, &counter);
-        let read = watched("verifying", total, &counter, read).await?;
+        let read = with_progress("verifying", total, &counter, read).await?;
         Ok(written.difference(&read))
     }
 
@@ -120,12 +120,12 @@ impl Start {
 pub(super) async fn next_batch(
     reader: &mut tidelog_client::Reader,
 ) -> Result<Option<Vec<tidelog_client::ReadRecord>>, Failure> {
-    let batch = reader.recv_batch(usize::MAX, READ_WITHIN).await;
+    let batch = reader.recv_batch(usize::MAX, READ_TIMEOUT).await;
     let batch = batch.map_err(|err| Failure::new(format!("cannot read: {}", chain(&err))))?;
     if batch.as_ref().is_some_and(Vec::is_empty) {
         return Err(Failure::new(format!(
             "no records were received for {} s",
-            READ_WITHIN.as_secs()
+            READ_TIMEOUT.as_secs()
         )));
     }
     Ok(batch)

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_there_is_never_replaced_and_one_given_up_leaves_nothing() {
+    fn existing_files_are_kept_and_dropped_archives_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("b.tar.gz");
         drop(Archive::create(&path).unwrap());

@@ -90,8 +90,8 @@ async fn ask_broker(
 ) -> Result<(), Failure> {
     let name = |part: &str| format!("brokers/{}/{part}", broker.id);
     let configuration = async {
-        let told = client.admin().configuration_at(&broker.address).await?;
-        Ok(told.into_bytes())
+        let text = client.admin().configuration_at(&broker.address).await?;
+        Ok(text.into_bytes())
     };
     bundle.take(name("configuration.toml"), configuration).await?;
     bundle.take(name("metrics.txt"), metrics(&broker.listeners)).await

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_segment_is_a_problem_and_no_failure() {
+    fn an_invalid_segment_is_reported_without_failing() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("x.log"), "key and value").unwrap();
         let segment = head(dir.path(), "x.log");

@@ -9,49 +9,49 @@ use std::time::Duration;
 use tidelog_client::admin::NewTopic;
 use tidelog_client::{Client, ErrorCode, TopicName};
 
-use super::fresh::{Fresh, in_fresh_process};
 use super::load::{Load, LoadSetup, in_flight_max};
 use super::report::{Report, Shape};
-use super::{Args, Error, PARTITIONS, broken, failed, kept, print};
+use super::verifier::{Verifier, run_verifier};
+use super::{Args, Error, PARTITIONS, audit_failed, failed, kept, print};
 use crate::Failure;
 use crate::args::Globals;
 use crate::connect::connect;
 use crate::interrupt::Interrupt;
-use crate::local::Place;
+use crate::local::WorkDir;
 use crate::progress::Teller;
 use crate::target::Target;
 
 /// How long to wait for the new topic to elect its leaders.
-const LEADERS_WITHIN: Duration = Duration::from_secs(60);
+const LEADERS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the demo on the cluster given on the command line.
 pub(super) async fn run(globals: &Globals, args: &Args) -> Result<ExitCode, Failure> {
-    let place =
-        Place::new(args.dir.as_deref(), "tidelog-demo-").map_err(|err| failed(err.into()))?;
+    let work_dir =
+        WorkDir::new(args.dir.as_deref(), "tidelog-demo-").map_err(|err| failed(err.into()))?;
     let mut interrupt = Interrupt::listen()?;
     let bootstrap = Target::find(globals)?.bootstrap;
     let client = connect(globals).await?;
     let name = create(&client, args).await?;
-    let told = tokio::select! {
+    let result = tokio::select! {
         biased;
         () = interrupt.asked() => None,
-        told = tell(&client, bootstrap, &name, args, place.path()) => Some(told.map_err(failed)),
+        result = run_scenario(&client, bootstrap, &name, args, work_dir.path()) => Some(result.map_err(failed)),
     };
-    if let Some(Ok(report)) = &told {
+    if let Some(Ok(report)) = &result {
         print(globals, report);
     }
     // Keep the topic if the audit failed, so that the user can investigate.
-    let keep = args.keep || matches!(&told, Some(Ok(report)) if !report.holds);
+    let keep = args.keep || matches!(&result, Some(Ok(report)) if !report.holds);
     let left = if keep || !delete(&client, &name).await {
         format!("; topic {name} still exists, remove it with: tidelog topic delete {name}")
     } else {
         String::new()
     };
-    match told {
+    match result {
         Some(Ok(report)) if report.holds && (left.is_empty() || args.keep) => Ok(ExitCode::SUCCESS),
         Some(Ok(report)) if report.holds => Err(Failure::new(format!("the audit passed{left}"))),
-        Some(Ok(_)) => Err(broken(place, &left)),
-        Some(Err(failure)) => Err(failure.next_step(kept(place) + &left)),
+        Some(Ok(_)) => Err(audit_failed(work_dir, &left)),
+        Some(Err(failure)) => Err(failure.next_step(kept(work_dir) + &left)),
         // The ack files of an interrupted run are useless, so they are not kept.
         None => Err(Failure::new(format!("interrupted before the audit{left}"))),
     }
@@ -91,7 +91,7 @@ fn new_name() -> TopicName {
 }
 
 /// Produces the orders, reads them back and audits them.
-async fn tell(
+async fn run_scenario(
     client: &Client,
     bootstrap: Vec<String>,
     name: &TopicName,
@@ -101,7 +101,7 @@ async fn tell(
     let teller = Teller::new();
     let seed = args.seed.unwrap_or_else(rand::random);
     teller.say(&format!("recording the acks for topic {name} in {} (seed {seed})", dir.display()));
-    client.admin().wait_for_leaders(name, LEADERS_WITHIN).await?;
+    client.admin().wait_for_leaders(name, LEADERS_TIMEOUT).await?;
     let partitions = client.admin().describe_topic(name).await?.partitions;
     let shape = Shape {
         brokers: client.admin().cluster().await?.brokers.len() as u32,
@@ -123,13 +123,13 @@ async fn tell(
     };
     let step = teller.step("producing", args.records);
     let mut load = Load::start(load).await?;
-    let tide = Arc::clone(load.tide());
-    (0..shape.partitions).for_each(|partition| tide.watch(partition));
-    load.join_telling(step).await?;
+    let stats = Arc::clone(load.stats());
+    (0..shape.partitions).for_each(|partition| stats.watch(partition));
+    load.join_with_progress(step).await?;
     let binary = std::env::current_exe().map_err(Error::at("find", Path::new("this binary")))?;
-    let fresh = Fresh { binary, bootstrap, topic: name.to_string() };
-    let verdict = in_fresh_process(args, &fresh, dir).await?;
-    let pauses = (0..shape.partitions).map(|partition| tide.longest_pause(partition));
+    let verifier = Verifier { binary, bootstrap, topic: name.to_string() };
+    let verdict = run_verifier(args, &verifier, dir).await?;
+    let pauses = (0..shape.partitions).map(|partition| stats.longest_pause(partition));
     let pause = pauses.max().unwrap_or_default();
-    Ok(Report::new(verdict, &tide, pause, seed, shape))
+    Ok(Report::new(verdict, &stats, pause, seed, shape))
 }

@@ -11,7 +11,7 @@ use tidelog_client::{Client, PartitionId, ProduceError, Producer, Record, Record
 use tokio::task::JoinSet;
 
 use super::order::Orders;
-use super::tide::Tide;
+use super::stats::LoadStats;
 use super::{Args, Error};
 use crate::audit::file::AckWriter;
 use crate::audit::{Ack, RecordId};
@@ -22,7 +22,7 @@ use crate::progress::Step;
 const IN_FLIGHT_MAX: u64 = 8_192;
 
 /// The interval between progress updates.
-pub(super) const REDRAW: Duration = Duration::from_millis(50);
+pub(super) const REDRAW_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The configuration of a load.
 #[derive(Clone, Debug)]
@@ -59,7 +59,7 @@ impl LoadSetup {
 /// A set of running producers.
 #[derive(Debug)]
 pub struct Load {
-    tide: Arc<Tide>,
+    stats: Arc<LoadStats>,
     stop: Arc<AtomicBool>,
     tasks: JoinSet<Result<(), Error>>,
 }
@@ -76,7 +76,7 @@ impl Load {
             connected.push((number, client.producer().build().await?));
         }
         // Start the clock only once all producers are connected, so that they start together.
-        let tide = Arc::new(Tide::new(setup.partitions));
+        let stats = Arc::new(LoadStats::new(setup.partitions));
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
         for (number, producer) in connected {
@@ -90,24 +90,31 @@ impl Load {
                 records: setup.records_of(number),
                 in_flight_max: setup.in_flight_max,
                 pause: setup.pause,
-                tide: Arc::clone(&tide),
+                stats: Arc::clone(&stats),
                 stop: Arc::clone(&stop),
             };
             tasks.spawn(source.run());
         }
-        Ok(Self { tide, stop, tasks })
+        Ok(Self { stats, stop, tasks })
     }
 
     /// The load's progress counters.
     #[must_use]
-    pub fn tide(&self) -> &Arc<Tide> {
-        &self.tide
+    pub fn stats(&self) -> &Arc<LoadStats> {
+        &self.stats
+    }
+
+    /// The former name of [`Load::stats`].
+    #[deprecated(note = "renamed to `stats`")]
+    #[must_use]
+    pub fn tide(&self) -> &Arc<LoadStats> {
+        self.stats()
     }
 
     /// Whether every producer has finished.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.tide.ended_producers() == self.tasks.len() as u64
+        self.stats.ended_producers() == self.tasks.len() as u64
     }
 
     /// Stops sending and waits for the outstanding acks.
@@ -131,19 +138,19 @@ impl Load {
     }
 
     /// Like [`Load::join`], and reports progress to `step`.
-    pub(super) async fn join_telling(&mut self, mut step: Step) -> Result<(), Error> {
-        let tide = Arc::clone(&self.tide);
-        let tell = async {
+    pub(super) async fn join_with_progress(&mut self, mut step: Step) -> Result<(), Error> {
+        let stats = Arc::clone(&self.stats);
+        let report_progress = async {
             loop {
-                step.reach(tide.acked());
-                tokio::time::sleep(REDRAW).await;
+                step.reach(stats.acked());
+                tokio::time::sleep(REDRAW_INTERVAL).await;
             }
         };
         tokio::select! {
             joined = self.join() => joined?,
-            () = tell => unreachable!("the progress loop never ends"),
+            () = report_progress => unreachable!("the progress loop never ends"),
         }
-        step.end(tide.acked());
+        step.end(stats.acked());
         Ok(())
     }
 }
@@ -174,7 +181,7 @@ struct Source {
     records: u64,
     in_flight_max: usize,
     pause: Duration,
-    tide: Arc<Tide>,
+    stats: Arc<LoadStats>,
     stop: Arc<AtomicBool>,
 }
 
@@ -193,7 +200,7 @@ struct Sent {
 impl Source {
     async fn run(mut self) -> Result<(), Error> {
         let produced = self.produce().await;
-        self.tide.end_producer();
+        self.stats.end_producer();
         let sent = produced?;
         self.acks.finish(sent).map_err(Error::acks)
     }
@@ -201,34 +208,34 @@ impl Source {
     /// Sends records and handles acks in one task. Acks are handled in completion order, so a slow
     /// partition does not delay the others.
     async fn produce(&mut self) -> Result<u64, Error> {
-        let mut due = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         let mut sequence = 0;
         loop {
-            while let Some(Some(ended)) = due.next().now_or_never() {
+            while let Some(Some(ended)) = in_flight.next().now_or_never() {
                 self.collect(ended)?;
             }
             if sequence == self.records || self.stop.load(Ordering::Relaxed) {
                 break;
             }
-            if due.len() >= self.in_flight_max {
-                let ended = due.next().await.expect("something is in flight");
+            if in_flight.len() >= self.in_flight_max {
+                let ended = in_flight.next().await.expect("something is in flight");
                 self.collect(ended)?;
                 continue;
             }
             let (record, sent) = self.next(RecordId { producer: self.number, sequence });
             sequence += 1;
-            self.tide.send(sent.counted);
+            self.stats.send(sent.counted);
             match self.producer.enqueue(record).await {
-                Ok(delivery) => due.push(async move { (sent, delivery.await) }),
+                Ok(delivery) => in_flight.push(async move { (sent, delivery.await) }),
                 // The producer rejected the record. It counts as sent but is never acked.
-                Err(err) if !err.is_fatal() => self.tide.fail(sent.counted, &err),
+                Err(err) if !err.is_fatal() => self.stats.fail(sent.counted, &err),
                 Err(err) => return Err(err.into()),
             }
             if !self.pause.is_zero() {
                 tokio::time::sleep(self.pause).await;
             }
         }
-        while let Some(ended) = due.next().await {
+        while let Some(ended) = in_flight.next().await {
             self.collect(ended)?;
         }
         Ok(sequence)
@@ -241,8 +248,8 @@ impl Source {
             user: order.user,
             hash: order.fingerprint(),
             bytes: (order.key.len() + order.value.len()) as u64,
-            invoked_us: self.tide.now_us(),
-            counted: self.tide.home(order.user),
+            invoked_us: self.stats.now_us(),
+            counted: self.stats.user_partition(order.user),
         };
         (Record::to(self.topic.as_str()).key(order.key).value(order.value), sent)
     }
@@ -254,7 +261,7 @@ impl Source {
         let md = match ended {
             Ok(md) => md,
             Err(err) => {
-                self.tide.fail(sent.counted, &err);
+                self.stats.fail(sent.counted, &err);
                 return Ok(());
             }
         };
@@ -264,9 +271,9 @@ impl Source {
             offset: md.offset,
             hash: sent.hash,
             invoked_us: sent.invoked_us,
-            completed_us: self.tide.now_us(),
+            completed_us: self.stats.now_us(),
         };
-        self.tide.ack(sent.user, md.partition, sent.counted, sent.bytes);
+        self.stats.ack(sent.user, md.partition, sent.counted, sent.bytes);
         // No fsync is needed: the file only has to survive broker crashes, not a machine crash.
         self.acks.append(&ack).map_err(Error::acks)
     }

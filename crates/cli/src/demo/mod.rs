@@ -7,14 +7,14 @@
 
 mod error;
 mod existing;
-mod fresh;
 mod load;
 pub mod order;
 mod read_back;
 mod report;
-mod story;
+mod scenario;
+mod stats;
 mod syncs;
-mod tide;
+mod verifier;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,15 +23,19 @@ pub use error::Error;
 pub use load::{Load, LoadSetup, connect};
 pub use read_back::{ledger_of, read_all, reduce};
 pub use report::{BrokerReport, Kill, Report, Shape};
-pub use story::leader_now;
-pub use tide::Tide;
+pub use scenario::leader_now;
+pub use stats::LoadStats;
 use tidelog_types::TopicName;
 
 use crate::args::Globals;
 use crate::interrupt::Interrupt;
-use crate::local::Place;
+use crate::local::WorkDir;
 use crate::target::Target;
 use crate::{Failure, runtime};
+
+/// The former name of [`LoadStats`].
+#[deprecated(note = "renamed to `LoadStats`")]
+pub type Tide = LoadStats;
 
 /// The topic of the orders.
 pub const TOPIC: &str = "orders";
@@ -81,12 +85,12 @@ pub struct Args {
 pub fn run(globals: &Globals, args: Args) -> Result<ExitCode, Failure> {
     let runtime = runtime::server(None)?;
     if let Some(dir) = &args.read_back {
-        return runtime.block_on(second_process(globals, &args, dir));
+        return runtime.block_on(run_read_back(globals, &args, dir));
     }
     args.check(globals)?;
     match args.existing {
         true => runtime.block_on(existing::run(globals, &args)),
-        false => runtime.block_on(first_process(globals, &args)),
+        false => runtime.block_on(run_local(globals, &args)),
     }
 }
 
@@ -121,22 +125,22 @@ impl Args {
     }
 }
 
-async fn first_process(globals: &Globals, args: &Args) -> Result<ExitCode, Failure> {
-    let place = Place::new(args.dir.as_deref(), "tidelog-demo-");
-    let place = place.map_err(|err| failed(err.into()))?;
+async fn run_local(globals: &Globals, args: &Args) -> Result<ExitCode, Failure> {
+    let work_dir = WorkDir::new(args.dir.as_deref(), "tidelog-demo-");
+    let work_dir = work_dir.map_err(|err| failed(err.into()))?;
     let mut interrupt = Interrupt::listen()?;
-    let told = tokio::select! {
+    let result = tokio::select! {
         biased;
         // Returning drops the cluster, which kills the brokers, and removes temporary data.
         () = interrupt.asked() => return Err(Failure::new("interrupted before the audit")),
-        told = story::tell(args, place.path()) => told,
+        result = scenario::run_scenario(args, work_dir.path()) => result,
     };
-    let report = match told {
+    let report = match result {
         Ok(report) => report,
-        Err(err) => return Err(failed(err).next_step(kept(place))),
+        Err(err) => return Err(failed(err).next_step(kept(work_dir))),
     };
     print(globals, &report);
-    if report.holds { Ok(ExitCode::SUCCESS) } else { Err(broken(place, "")) }
+    if report.holds { Ok(ExitCode::SUCCESS) } else { Err(audit_failed(work_dir, "")) }
 }
 
 #[expect(clippy::print_stdout, reason = "the report is the result of the command")]
@@ -149,27 +153,27 @@ fn print(globals: &Globals, report: &Report) {
 }
 
 /// The error for a failed audit. `more` is appended to the note about the files that were kept.
-fn broken(place: Place, more: &str) -> Failure {
+fn audit_failed(work_dir: WorkDir, more: &str) -> Failure {
     let failure =
         Failure::new("the audit failed: the cluster violated a durability or ordering guarantee");
-    failure.next_step(kept(place) + more)
+    failure.next_step(kept(work_dir) + more)
 }
 
 #[expect(clippy::print_stdout, reason = "the verdict is the result of the command")]
-async fn second_process(
+async fn run_read_back(
     globals: &Globals,
     args: &Args,
     dir: &std::path::Path,
 ) -> Result<ExitCode, Failure> {
     let verdict =
-        fresh::read_back(&Target::find(globals)?.bootstrap, args, dir).await.map_err(failed)?;
+        verifier::read_back(&Target::find(globals)?.bootstrap, args, dir).await.map_err(failed)?;
     println!("{}", serde_json::to_string(&verdict).expect("a verdict serializes to JSON"));
     Ok(ExitCode::SUCCESS)
 }
 
 /// Keeps the working directory, and returns a message with its path.
-fn kept(place: Place) -> String {
-    format!("data, logs and acks are kept in {}", place.keep().display())
+fn kept(work_dir: WorkDir) -> String {
+    format!("data, logs and acks are kept in {}", work_dir.keep().display())
 }
 
 fn failed(err: Error) -> Failure {

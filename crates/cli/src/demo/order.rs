@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn order_is_json_and_says_who_it_is() {
+    fn an_order_is_json_and_carries_its_id() {
         let id = RecordId { producer: 3, sequence: 17 };
         let order = Orders::new(42).order(id);
         let event: serde_json::Value = serde_json::from_str(&order.value).unwrap();

@@ -37,10 +37,10 @@ pub fn ledger_of(dir: &Path, producers: u32) -> Result<(Ledger, Orders), Error> 
     let mut ledger = Ledger::default();
     let mut seed = 0;
     for producer in 0..producers {
-        let told = file::read(dir, producer).map_err(Error::at("read the acks in", dir))?;
-        seed = told.seed;
-        ledger.sent.push(told.sent);
-        ledger.acks.extend(told.acks);
+        let ack_file = file::read(dir, producer).map_err(Error::at("read the acks in", dir))?;
+        seed = ack_file.seed;
+        ledger.sent.push(ack_file.sent);
+        ledger.acks.extend(ack_file.acks);
     }
     Ok((ledger, Orders::new(seed)))
 }

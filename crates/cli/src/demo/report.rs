@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::tide::Tide;
+use super::stats::LoadStats;
 use crate::audit::Verdict;
 use crate::progress::thousands;
 
@@ -91,21 +91,21 @@ impl Report {
     /// Creates a report without failover or fsync statistics.
     pub(super) fn new(
         verdict: Verdict,
-        tide: &Tide,
+        stats: &LoadStats,
         pause: Duration,
         seed: u64,
         shape: Shape,
     ) -> Self {
-        let produce_s = tide.last_ack().as_secs_f64();
+        let produce_s = stats.last_ack().as_secs_f64();
         Self {
-            holds: verdict.holds() && tide.acked() == verdict.acked,
+            holds: verdict.holds() && stats.acked() == verdict.acked,
             verdict,
-            failed: tide.failed(),
-            failures: tide.failures(),
+            failed: stats.failed(),
+            failures: stats.failures(),
             kill: None,
             gap_ms_max: pause.as_secs_f64() * 1e3,
-            records_per_s: tide.acked() as f64 / produce_s,
-            mb_per_s: tide.acked_bytes() as f64 / 1e6 / produce_s,
+            records_per_s: stats.acked() as f64 / produce_s,
+            mb_per_s: stats.acked_bytes() as f64 / 1e6 / produce_s,
             produce_s,
             brokers: Vec::new(),
             seed,
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_was_killed_nothing_is_said_of_it() {
+    fn report_omits_failover_if_no_broker_was_killed() {
         let report = Report { kill: None, brokers: Vec::new(), ..report(0) };
         let text = report.to_string();
         assert!(

@@ -11,7 +11,7 @@ use super::report::BrokerReport;
 use crate::local::{Broker, LocalCluster, Scraper};
 
 /// The scrape interval. Syncs between the last scrape and a kill are not counted.
-const EVERY: Duration = Duration::from_millis(200);
+const SCRAPE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Watches the counters of every broker of a cluster.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl SyncWatch {
 
 async fn watch(scrapers: Vec<Scraper>, stop: Arc<Notify>) -> Vec<Count> {
     let mut counts = vec![Count::default(); scrapers.len()];
-    let mut ticks = interval(EVERY);
+    let mut ticks = interval(SCRAPE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let last = tokio::select! {

@@ -7,11 +7,11 @@ use tidelog_broker::{Config, ListenerName};
 
 use super::finding::Finding;
 use super::listeners;
-use super::others::{self, resolve};
+use super::peers::{self, resolve};
 
 /// An advertised address and the context needed to evaluate it.
 #[derive(Clone, Debug)]
-struct Told {
+struct Advertised {
     name: ListenerName,
     check: &'static str,
     address: HostPort,
@@ -20,26 +20,33 @@ struct Told {
     /// The result of resolving the host name on this machine.
     ips: Result<Vec<IpAddr>, String>,
     /// Whether any peer is on another machine.
-    others_elsewhere: bool,
+    peers_are_remote: bool,
 }
 
 /// Checks the advertised address of each of the three listeners.
-pub(super) async fn look(config: &Config) -> Vec<Finding> {
-    let others_elsewhere = are_elsewhere(&others::addresses(config)).await;
+pub(super) async fn inspect(config: &Config) -> Vec<Finding> {
+    let peers_are_remote = any_is_remote(&peers::addresses(config)).await;
     let mut findings = Vec::new();
     for (name, _, check) in listeners::ALL {
         let bind = &config.listener(name).bind;
         let address = config.advertised(name).unwrap_or(bind).clone();
         let ips = resolve(&address).await.map(|found| found.iter().map(|at| at.ip()).collect());
         let bound_port = (bind.port != 0).then_some(bind.port);
-        findings.push(judge(&Told { name, check, address, bound_port, ips, others_elsewhere }));
+        findings.push(judge(&Advertised {
+            name,
+            check,
+            address,
+            bound_port,
+            ips,
+            peers_are_remote,
+        }));
     }
     findings
 }
 
 /// Whether any peer resolves to a non-loopback address.
-async fn are_elsewhere(others: &[HostPort]) -> bool {
-    for other in others {
+async fn any_is_remote(peers: &[HostPort]) -> bool {
+    for other in peers {
         if let Ok(found) = resolve(other).await
             && found.iter().any(|at| !at.ip().is_loopback())
         {
@@ -49,8 +56,8 @@ async fn are_elsewhere(others: &[HostPort]) -> bool {
     false
 }
 
-fn judge(told: &Told) -> Finding {
-    let (check, name, address) = (told.check, told.name, &told.address);
+fn judge(advertised: &Advertised) -> Finding {
+    let (check, name, address) = (advertised.check, advertised.name, &advertised.address);
     let change = match name {
         ListenerName::Internal => {
             "set listener.internal.advertised, or this broker's address in initial_brokers, to \
@@ -59,7 +66,7 @@ fn judge(told: &Told) -> Finding {
         }
         _ => format!("set listener.{name}.advertised to an address that clients can reach"),
     };
-    let ips = match &told.ips {
+    let ips = match &advertised.ips {
         Ok(ips) => ips,
         Err(error) => {
             let seen =
@@ -82,7 +89,7 @@ fn judge(told: &Told) -> Finding {
             change,
         );
     }
-    if ips.iter().all(IpAddr::is_loopback) && told.others_elsewhere {
+    if ips.iter().all(IpAddr::is_loopback) && advertised.peers_are_remote {
         let seen = format!(
             "advertised address {address} is a loopback address, but other brokers are on other \
              machines"
@@ -92,7 +99,7 @@ fn judge(told: &Told) -> Finding {
             _ => Finding::fail(check, seen, change),
         };
     }
-    match told.bound_port {
+    match advertised.bound_port {
         Some(bound) if bound != address.port && address.port != 0 => Finding::note(
             check,
             format!("advertised as {address}, but listening on port {bound}"),
@@ -107,44 +114,48 @@ mod tests {
     use super::super::finding::Level;
     use super::*;
 
-    fn told(address: &str, ips: &[&str], others_elsewhere: bool) -> Told {
+    fn advertised(address: &str, ips: &[&str], peers_are_remote: bool) -> Advertised {
         let address: HostPort = address.parse().unwrap();
-        Told {
+        Advertised {
             name: ListenerName::Client,
             check: "address client",
             bound_port: Some(address.port),
             address,
             ips: Ok(ips.iter().map(|ip| ip.parse().unwrap()).collect()),
-            others_elsewhere,
+            peers_are_remote,
         }
     }
 
     #[test]
-    fn what_leads_nowhere_from_elsewhere_fails() {
-        let level = |address, ips: &[&str], elsewhere| judge(&told(address, ips, elsewhere)).level;
+    fn addresses_that_peers_cannot_reach_fail() {
+        let level =
+            |address, ips: &[&str], elsewhere| judge(&advertised(address, ips, elsewhere)).level;
         assert_eq!(level("b1:7071", &["10.0.0.1"], true), Level::Ok);
         assert_eq!(level("127.0.0.1:7071", &["127.0.0.1"], false), Level::Ok);
         assert_eq!(level("127.0.0.1:7071", &["127.0.0.1"], true), Level::Fail);
         assert_eq!(level("localhost:7071", &["::1", "127.0.0.1"], true), Level::Fail);
         assert_eq!(level("b1:7071", &["127.0.1.1", "10.0.0.1"], true), Level::Ok);
         assert_eq!(level("0.0.0.0:7071", &["0.0.0.0"], false), Level::Fail);
-        let http = Told { name: ListenerName::Http, ..told("h:1", &["127.0.0.1"], true) };
+        let http =
+            Advertised { name: ListenerName::Http, ..advertised("h:1", &["127.0.0.1"], true) };
         assert_eq!(judge(&http).level, Level::Warn);
     }
 
     #[test]
-    fn names_that_mean_nothing_and_other_ports_are_told() {
-        let unknown = Told { ips: Err("no such host".to_owned()), ..told("b1:7071", &[], true) };
+    fn unresolvable_names_and_mapped_ports_are_reported() {
+        let unknown =
+            Advertised { ips: Err("no such host".to_owned()), ..advertised("b1:7071", &[], true) };
         let found = judge(&unknown);
         assert_eq!(found.level, Level::Warn);
         assert!(
             found.seen.contains("b1:7071") && found.seen.ends_with("no such host"),
             "{found:?}"
         );
-        let mapped = Told { bound_port: Some(9), ..told("b1:7071", &["10.0.0.1"], true) };
+        let mapped =
+            Advertised { bound_port: Some(9), ..advertised("b1:7071", &["10.0.0.1"], true) };
         assert_eq!(judge(&mapped).level, Level::Note);
         // The operating system chooses the port, so there is nothing to compare.
-        let chosen = Told { bound_port: None, ..told("b1:7071", &["10.0.0.1"], true) };
+        let chosen = Advertised { bound_port: None, ..advertised("b1:7071", &["10.0.0.1"], true) };
         assert_eq!(judge(&chosen).level, Level::Ok);
     }
 
@@ -152,10 +163,11 @@ mod tests {
     async fn a_broker_alone_on_loopback_is_fine_and_one_of_several_machines_is_not() {
         let mut config = Config { broker_id: Some(1), ..Config::default() };
         config.initial_brokers = vec!["1@127.0.0.1:7171".parse().unwrap()];
-        let found = look(&config).await;
+        let found = inspect(&config).await;
         assert!(found.iter().all(|finding| finding.level == Level::Ok), "{found:?}");
         config.initial_brokers.push("2@192.0.2.1:7171".parse().unwrap());
-        let levels: Vec<Level> = look(&config).await.iter().map(|finding| finding.level).collect();
+        let levels: Vec<Level> =
+            inspect(&config).await.iter().map(|finding| finding.level).collect();
         assert_eq!(levels, [Level::Fail, Level::Fail, Level::Warn]);
     }
 }

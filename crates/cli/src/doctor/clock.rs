@@ -14,7 +14,7 @@ const TIME: &str = "clock";
 const SYNC: &str = "clock sync";
 
 /// Checks that the time is plausible and that the clock is synchronized.
-pub(super) fn look() -> [Finding; 2] {
+pub(super) fn inspect() -> [Finding; 2] {
     let binary = std::env::current_exe().and_then(fs::metadata).and_then(|file| file.modified());
     let timesyncd = Path::new("/run/systemd/timesync/synchronized").exists();
     let synchronized = if timesyncd { Some(true) } else { by_timedatectl() };

@@ -17,26 +17,26 @@ const IDENTITY: &str = "identity";
 
 /// A data directory under inspection. Directories created for the checks are removed on drop.
 #[derive(Debug)]
-pub(super) struct Visit {
+pub(super) struct Probe {
     path: PathBuf,
     /// The directories that were created, outermost first.
     made: Vec<PathBuf>,
 }
 
-impl Visit {
+impl Probe {
     /// Creates the directory and any missing parents, as a broker would.
     pub(super) fn begin(path: &Path) -> io::Result<Self> {
         let missing =
             path.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists());
-        let mut visit = Self { path: path.to_owned(), made: Vec::new() };
+        let mut probe = Self { path: path.to_owned(), made: Vec::new() };
         let missing: Vec<PathBuf> = missing.map(Path::to_owned).collect();
         for dir in missing.into_iter().rev() {
             fs::create_dir(&dir)?;
-            visit.made.push(dir);
+            probe.made.push(dir);
         }
         // `exists` is also true for a regular file, so check that the path is a directory.
         fs::read_dir(path)?;
-        Ok(visit)
+        Ok(probe)
     }
 
     /// The directory.
@@ -54,7 +54,7 @@ impl Visit {
     }
 }
 
-impl Drop for Visit {
+impl Drop for Probe {
     fn drop(&mut self) {
         for dir in self.made.iter().rev() {
             // This fails if the directory is not empty, which means that a broker has started using
@@ -65,17 +65,17 @@ impl Drop for Visit {
 }
 
 /// Checks the data directory, and returns a handle to it if it is writable.
-pub(super) fn look(path: &Path, broker: Option<BrokerId>) -> (Vec<Finding>, Option<Visit>) {
-    let visit = match Visit::begin(path).and_then(|visit| visit.file().map(|_| visit)) {
-        Ok(visit) => visit,
+pub(super) fn inspect(path: &Path, broker: Option<BrokerId>) -> (Vec<Finding>, Option<Probe>) {
+    let probe = match Probe::begin(path).and_then(|probe| probe.file().map(|_| probe)) {
+        Ok(probe) => probe,
         Err(error) => return (vec![judge(path, Err(&error))], None),
     };
     let findings = vec![
-        judge(path, Ok(visit.is_new())),
+        judge(path, Ok(probe.is_new())),
         judge_lock(DataLock::look(path)),
         judge_identity(Identity::read(&OsDisk, path, broker)),
     ];
-    (findings, Some(visit))
+    (findings, Some(probe))
 }
 
 /// Reports whether the directory is writable. `Ok(true)` means that it had to be created.
@@ -134,29 +134,29 @@ mod tests {
     }
 
     #[test]
-    fn a_visit_leaves_nothing_behind() {
+    fn a_probe_leaves_nothing_behind() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("a/b/data");
-        let (findings, visit) = look(&data, Some(BrokerId(1)));
+        let (findings, probe) = inspect(&data, Some(BrokerId(1)));
         assert!(findings.iter().all(|finding| finding.level == Level::Ok), "{findings:?}");
         assert!(findings[0].seen.ends_with("can be created") && data.exists());
-        drop(visit);
+        drop(probe);
         assert_eq!(names(dir.path()), Vec::<String>::new());
 
         fs::create_dir_all(&data).unwrap();
-        let (findings, visit) = look(&data, Some(BrokerId(1)));
+        let (findings, probe) = inspect(&data, Some(BrokerId(1)));
         assert!(findings[0].seen.ends_with("is writable"), "{findings:?}");
-        drop(visit);
+        drop(probe);
         assert_eq!(names(&data), Vec::<String>::new());
     }
 
     #[test]
-    fn what_a_broker_has_begun_meanwhile_stays() {
+    fn files_of_a_broker_that_started_meanwhile_are_kept() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
-        let visit = Visit::begin(&data).unwrap();
+        let probe = Probe::begin(&data).unwrap();
         fs::write(data.join("node.toml"), "").unwrap();
-        drop(visit);
+        drop(probe);
         assert_eq!(names(&data), ["node.toml"]);
     }
 
@@ -166,8 +166,8 @@ mod tests {
         let file = dir.path().join("file");
         fs::write(&file, "").unwrap();
         for path in [file.clone(), file.join("below"), "/proc/nowhere/data".into()] {
-            let (findings, visit) = look(&path, None);
-            assert!(visit.is_none(), "{path:?}");
+            let (findings, probe) = inspect(&path, None);
+            assert!(probe.is_none(), "{path:?}");
             let [Finding { level: Level::Fail, seen, .. }] = &findings[..] else {
                 panic!("{findings:?}")
             };
@@ -183,14 +183,14 @@ mod tests {
         let held = DataLock::acquire(path).unwrap();
         let identity = Identity::new("c-1".to_owned(), NodeId::new(2, 1), false);
         identity.write(&OsDisk, path).unwrap();
-        let (findings, _) = look(path, Some(BrokerId(1)));
+        let (findings, _) = inspect(path, Some(BrokerId(1)));
         let levels: Vec<Level> = findings.iter().map(|finding| finding.level).collect();
         assert_eq!(levels, [Level::Ok, Level::Fail, Level::Fail], "{findings:?}");
         let pid = std::process::id();
         assert!(findings[1].seen.ends_with(&format!("in use by pid {pid}")), "{findings:?}");
         assert!(findings[2].seen.contains("belongs to broker 2"), "{findings:?}");
         drop(held);
-        let (findings, _) = look(path, Some(BrokerId(2)));
+        let (findings, _) = inspect(path, Some(BrokerId(2)));
         assert_eq!(findings[1].level, Level::Ok);
         assert_eq!(findings[2], Finding::ok(IDENTITY, "broker 2 of cluster c-1"));
     }

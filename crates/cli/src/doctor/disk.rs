@@ -28,7 +28,7 @@ struct Syncs {
 }
 
 /// Measures sync latency using the given temporary file.
-pub(super) fn look(file: io::Result<File>) -> Finding {
+pub(super) fn inspect(file: io::Result<File>) -> Finding {
     judge(file.and_then(measure).map_err(|error| error.to_string()))
 }
 
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_is_judged_and_the_worst_is_told() {
+    fn the_median_sets_the_level_and_the_worst_is_reported() {
         let judge = |median_us, worst_us| {
             let time = Duration::from_micros;
             judge(Ok(Syncs { median: time(median_us), worst: time(worst_us) }))
@@ -98,8 +98,8 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_takes_nothing_fails() {
+    fn a_write_error_fails_the_check() {
         assert_eq!(judge(Err("no space".to_owned())).level, Level::Fail);
-        assert_ne!(look(tempfile::tempfile()).level, Level::Fail);
+        assert_ne!(inspect(tempfile::tempfile()).level, Level::Fail);
     }
 }

@@ -34,7 +34,7 @@ const NETWORK: &[&str] = &[
 ];
 
 /// Checks the file system that holds `dir`, which must exist.
-pub(super) fn look(dir: &Path, free_min: u64) -> [Finding; 2] {
+pub(super) fn inspect(dir: &Path, free_min: u64) -> [Finding; 2] {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let dir = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
     let free = OsDisk.free_bytes(&dir);
@@ -144,7 +144,7 @@ no mount at all
     }
 
     #[test]
-    fn memory_networks_and_programs_are_no_disks() {
+    fn memory_network_and_fuse_file_systems_warn() {
         let level = |kind: &str| judge_kind(Some(kind.to_owned())).level;
         for kind in ["ext4", "xfs", "btrfs", "zfs", "f2fs"] {
             assert_eq!(level(kind), Level::Ok, "{kind}");
@@ -167,8 +167,8 @@ no mount at all
     }
 
     #[test]
-    fn this_machine_says_something() {
-        let [_, space] = look(Path::new("."), 0);
+    fn free_space_is_reported_on_this_machine() {
+        let [_, space] = inspect(Path::new("."), 0);
         assert!(space.seen.contains("free"), "{space:?}");
     }
 }

@@ -15,7 +15,7 @@ pub(super) const ALL: [(ListenerName, &str, &str); 3] = [
 ];
 
 /// Binds each listener's address and releases it again.
-pub(super) fn look(config: &Config) -> Vec<Finding> {
+pub(super) fn inspect(config: &Config) -> Vec<Finding> {
     // Hold all sockets at once, to detect two listeners that are configured with the same port.
     let bound = ALL.map(|(name, check, _)| {
         let bind = &config.listener(name).bind;
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn free_addresses_are_bound_and_let_go() {
-        let found = look(&config());
+        let found = inspect(&config());
         assert!(found.iter().all(|finding| finding.level == Level::Ok), "{found:?}");
     }
 
@@ -72,7 +72,7 @@ mod tests {
         config.listener.http.bind.port = taken.local_addr().unwrap().port();
         // This address is reserved for documentation (RFC 5737), so no machine has it.
         config.listener.internal.bind.host = "192.0.2.1".to_owned();
-        let found = look(&config);
+        let found = inspect(&config);
         let levels: Vec<Level> = found.iter().map(|finding| finding.level).collect();
         assert_eq!(levels, [Level::Ok, Level::Fail, Level::Fail], "{found:?}");
         assert!(found[1].advice.as_ref().unwrap().ends_with("change listener.internal.bind"));

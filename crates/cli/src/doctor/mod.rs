@@ -11,7 +11,7 @@ mod disk;
 mod file_system;
 mod finding;
 mod listeners;
-mod others;
+mod peers;
 mod resources;
 
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ pub(crate) struct DoctorArgs {
 /// Runs all checks and prints the findings.
 pub(crate) fn run(globals: &Globals, args: &DoctorArgs) -> Result<ExitCode, Failure> {
     let findings = match server::load(args.config.as_deref()) {
-        Ok(config) => block_on(async { Ok(look(&config).await) })?,
+        Ok(config) => block_on(async { Ok(inspect(&config).await) })?,
         Err(error) => {
             let advice = match args.config {
                 Some(_) => "see docs/config.md for the valid keys; the other checks were skipped",
@@ -55,23 +55,23 @@ pub(crate) fn run(globals: &Globals, args: &DoctorArgs) -> Result<ExitCode, Fail
 }
 
 /// Runs the checks in the order in which a starting broker would hit the problems.
-async fn look(config: &Config) -> Vec<Finding> {
+async fn inspect(config: &Config) -> Vec<Finding> {
     let who = match config.broker_id {
         Some(id) => format!("valid for broker {id}"),
         None => "valid; the cluster will assign the broker id".to_owned(),
     };
     let mut findings = vec![Finding::ok(CONFIGURATION, who)];
-    let (found, visit) = data_dir::look(&config.data_dir, config.broker_id.map(BrokerId));
+    let (found, probe) = data_dir::inspect(&config.data_dir, config.broker_id.map(BrokerId));
     findings.extend(found);
-    if let Some(visit) = &visit {
-        findings.extend(file_system::look(visit.path(), config.storage.free_min.0));
-        findings.push(disk::look(visit.file()));
+    if let Some(probe) = &probe {
+        findings.extend(file_system::inspect(probe.path(), config.storage.free_min.0));
+        findings.push(disk::inspect(probe.file()));
     }
-    drop(visit);
-    findings.extend(listeners::look(config));
-    findings.extend(addresses::look(config).await);
-    findings.push(others::look(config).await);
-    findings.extend(resources::look(config));
-    findings.extend(clock::look());
+    drop(probe);
+    findings.extend(listeners::inspect(config));
+    findings.extend(addresses::inspect(config).await);
+    findings.push(peers::inspect(config).await);
+    findings.extend(resources::inspect(config));
+    findings.extend(clock::inspect());
     findings
 }

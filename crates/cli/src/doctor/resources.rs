@@ -16,12 +16,12 @@ const MEMORY: &str = "memory";
 const REPLICAS: u64 = 1_000;
 
 /// Checks the open file limit and the available memory.
-pub(super) fn look(config: &Config) -> [Finding; 2] {
+pub(super) fn inspect(config: &Config) -> [Finding; 2] {
     // The broker raises its soft limit to the hard limit at startup.
     let files = getrlimit(Resource::Nofile).maximum;
     let memory = memory_of(
         &fs::read_to_string("/proc/meminfo").unwrap_or_default(),
-        &limits_of_groups(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default()),
+        &cgroup_limits(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default()),
     );
     let memory_max = memory_bytes_max(config) + REPLICAS * MEMORY_PER_REPLICA;
     [
@@ -60,7 +60,7 @@ fn memory_of(meminfo: &str, limits: &[String]) -> Option<u64> {
 }
 
 /// Reads the memory limits of this process's cgroup (v2) and its ancestors.
-fn limits_of_groups(groups: &str) -> Vec<String> {
+fn cgroup_limits(groups: &str) -> Vec<String> {
     let Some(group) = groups.lines().find_map(|line| line.strip_prefix("0::/")) else {
         return Vec::new();
     };
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn larger_limits_want_more() {
         let mut config = Config::default();
-        let wanted = |config: &Config| look(config).map(|finding| finding.seen);
+        let wanted = |config: &Config| inspect(config).map(|finding| finding.seen);
         let before = wanted(&config);
         config.limits.connections *= 2;
         let after = wanted(&config);

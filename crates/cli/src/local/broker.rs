@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Error, Scraper, Setup, http_get};
 
 /// The poll interval when waiting for a broker.
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The timeout for one HTTP request.
-const HTTP_WAIT: Duration = Duration::from_secs(2);
+const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many bytes from the end of the log to include in an error.
 const TAIL_BYTES: u64 = 2048;
 
@@ -179,14 +179,14 @@ impl Broker {
         let deadline = Instant::now() + within;
         loop {
             self.still_running()?;
-            let answer = http_get(self.ports.http_address(), "/readyz", HTTP_WAIT).await;
-            if matches!(answer, Ok((200, _))) {
+            let response = http_get(self.ports.http_address(), "/readyz", HTTP_TIMEOUT).await;
+            if matches!(response, Ok((200, _))) {
                 return Ok(());
             }
             if Instant::now() >= deadline {
                 return Err(self.timed_out("was not ready", within));
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -225,7 +225,7 @@ impl Broker {
             loop {
                 let process = self.process.as_mut().expect("only a started broker exits");
                 match process.try_wait() {
-                    Ok(None) => sleep(POLL).await,
+                    Ok(None) => sleep(POLL_INTERVAL).await,
                     Ok(Some(status)) => return Ok(status),
                     Err(source) => return Err(source),
                 }

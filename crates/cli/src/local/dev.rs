@@ -12,10 +12,10 @@ use super::ports::listen_once;
 use super::{Broker, BrokerPorts, Error, LocalCluster, Setup};
 use crate::{Failure, runtime};
 
-const READY_WITHIN: Duration = Duration::from_secs(30);
-const STOP_WITHIN: Duration = Duration::from_secs(15);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between checks for brokers that have exited.
-const WATCH: Duration = Duration::from_millis(200);
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `tidelog dev`.
 #[derive(Clone, Debug, clap::Args)]
@@ -41,7 +41,7 @@ pub struct DevArgs {
 /// Fails if the cluster cannot be started or stopped, or if all brokers exit.
 pub fn dev(args: DevArgs) -> Result<ExitCode, Failure> {
     if !args.free_ports {
-        refuse_taken_ports(&default_ports(args.nodes))?;
+        reject_taken_ports(&default_ports(args.nodes))?;
     }
     runtime::block_on(async move {
         let ended = run(args).await;
@@ -67,7 +67,7 @@ async fn run(args: DevArgs) -> Result<(), Error> {
         (None, Some(temporary)) => temporary.path().to_owned(),
         (None, None) => unreachable!("without a directory a temporary one was made"),
     };
-    refuse_other_size(&dir, args.nodes)?;
+    reject_other_size(&dir, args.nodes)?;
 
     let mut setup = Setup::new(&dir, args.nodes)?;
     if !args.free_ports {
@@ -77,9 +77,9 @@ async fn run(args: DevArgs) -> Result<(), Error> {
     cluster.start_all()?;
     tokio::select! {
         biased;
-        _ = interrupts.recv() => return cluster.stop_all(STOP_WITHIN).await,
-        _ = terminations.recv() => return cluster.stop_all(STOP_WITHIN).await,
-        ready = cluster.ready(READY_WITHIN) => ready?,
+        _ = interrupts.recv() => return cluster.stop_all(STOP_TIMEOUT).await,
+        _ = terminations.recv() => return cluster.stop_all(STOP_TIMEOUT).await,
+        ready = cluster.ready(READY_TIMEOUT) => ready?,
     }
     println!("{}", welcome(&cluster, &dir));
     let ended = tokio::select! {
@@ -92,7 +92,7 @@ async fn run(args: DevArgs) -> Result<(), Error> {
         Some(error) => Err(error),
         None => {
             eprintln!("stopping");
-            cluster.stop_all(STOP_WITHIN).await
+            cluster.stop_all(STOP_TIMEOUT).await
         }
     }
 }
@@ -101,7 +101,7 @@ async fn run(args: DevArgs) -> Result<(), Error> {
 ///
 /// The cluster keeps running after losing a broker, so that users can try out failover.
 async fn watch(cluster: &mut LocalCluster) -> Error {
-    let mut ticks = interval(WATCH);
+    let mut ticks = interval(WATCH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -129,7 +129,7 @@ fn default_ports(nodes: u32) -> Vec<BrokerPorts> {
 
 /// Fails if a port is in use. The process on it could receive the new brokers' requests or form a
 /// cluster with them.
-fn refuse_taken_ports(ports: &[BrokerPorts]) -> Result<(), Failure> {
+fn reject_taken_ports(ports: &[BrokerPorts]) -> Result<(), Failure> {
     for address in ports.iter().flat_map(BrokerPorts::addresses) {
         if let Err(error) = listen_once(address) {
             let failure = Failure::because(format!("cannot listen on {address}"), &error);
@@ -143,7 +143,7 @@ fn refuse_taken_ports(ports: &[BrokerPorts]) -> Result<(), Failure> {
 
 /// Rejects a directory created for a different number of brokers, whose stored membership would not
 /// match the configuration.
-fn refuse_other_size(dir: &Path, nodes: u32) -> Result<(), Error> {
+fn reject_other_size(dir: &Path, nodes: u32) -> Result<(), Error> {
     let has = (1..=9).filter(|id| dir.join(format!("node{id}")).exists()).count();
     if has == 0 || has == nodes as usize {
         return Ok(());
@@ -187,24 +187,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_that_are_taken_are_refused_with_the_way_out() {
+    fn ports_in_use_are_rejected() {
         let mut ports = Setup::new(Path::new("/nowhere"), 1).unwrap().ports;
-        refuse_taken_ports(&ports).unwrap();
+        reject_taken_ports(&ports).unwrap();
         let other = TcpListener::bind("127.0.0.1:0").unwrap();
         ports[0].http = other.local_addr().unwrap().port();
-        let refused = refuse_taken_ports(&ports).unwrap_err().to_string();
+        let refused = reject_taken_ports(&ports).unwrap_err().to_string();
         assert!(refused.contains(&ports[0].http_address().to_string()), "{refused}");
     }
 
     #[test]
-    fn directory_of_another_size_is_refused_with_the_way_out() {
+    fn a_directory_for_another_broker_count_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        refuse_other_size(dir.path(), 3).unwrap();
+        reject_other_size(dir.path(), 3).unwrap();
         for id in 1..=3 {
             std::fs::create_dir(dir.path().join(format!("node{id}"))).unwrap();
         }
-        refuse_other_size(dir.path(), 3).unwrap();
-        let error = refuse_other_size(dir.path(), 5).unwrap_err().to_string();
+        reject_other_size(dir.path(), 3).unwrap();
+        let error = reject_other_size(dir.path(), 5).unwrap_err().to_string();
         assert!(error.ends_with("holds a cluster of 3 brokers, not 5: use --nodes 3"), "{error}");
     }
 }

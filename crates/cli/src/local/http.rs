@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The maximum response size. The metrics of a small cluster are far smaller.
-const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Sends a GET request for `path` to `at`, and returns the status code and body.
 ///
@@ -17,10 +17,10 @@ const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// # Errors
 /// Fails if the connection fails, the request times out, or the response is not HTTP.
 pub async fn http_get(at: SocketAddr, path: &str, within: Duration) -> io::Result<(u16, String)> {
-    let answer = tokio::time::timeout(within, exchange(at, path));
-    let answer = answer.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-    let answer = String::from_utf8_lossy(&answer);
-    parse(&answer)
+    let response = tokio::time::timeout(within, exchange(at, path));
+    let response = response.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    let response = String::from_utf8_lossy(&response);
+    parse(&response)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid HTTP response"))
 }
 
@@ -28,13 +28,13 @@ async fn exchange(at: SocketAddr, path: &str) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(at).await?;
     let request = format!("GET {path} HTTP/1.0\r\nHost: {at}\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
-    Ok(answer)
+    let mut response = Vec::new();
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
+    Ok(response)
 }
 
-fn parse(answer: &str) -> Option<(u16, String)> {
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+fn parse(response: &str) -> Option<(u16, String)> {
+    let (head, body) = response.split_once("\r\n\r\n")?;
     let status = head.strip_prefix("HTTP/1.")?.split(' ').nth(1)?.parse().ok()?;
     Some((status, body.to_owned()))
 }
@@ -45,8 +45,8 @@ mod tests {
 
     #[test]
     fn status_and_body_are_taken_apart() {
-        let answer = "HTTP/1.1 503 Service Unavailable\r\nx: y\r\n\r\nwaiting for broker 2\n";
-        assert_eq!(parse(answer), Some((503, "waiting for broker 2\n".to_owned())));
+        let response = "HTTP/1.1 503 Service Unavailable\r\nx: y\r\n\r\nwaiting for broker 2\n";
+        assert_eq!(parse(response), Some((503, "waiting for broker 2\n".to_owned())));
         for bad in ["", "HTTP/1.1 200", "HTTP/2 200 OK\r\n\r\n", "SSH-2.0\r\n\r\n"] {
             assert_eq!(parse(bad), None, "{bad:?}");
         }

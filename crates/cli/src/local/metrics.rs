@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{Error, http_get};
 
-const WITHIN: Duration = Duration::from_secs(2);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fetches one broker's metrics. It remains valid across broker restarts.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +23,8 @@ impl Scraper {
     /// Fails if the broker does not respond or returns an HTTP error.
     pub async fn metrics(&self) -> Result<BTreeMap<String, f64>, Error> {
         let failed = |source| Error::Metrics { broker: self.broker, source };
-        let (status, text) = http_get(self.http, "/metrics", WITHIN).await.map_err(failed)?;
+        let (status, text) =
+            http_get(self.http, "/metrics", SCRAPE_TIMEOUT).await.map_err(failed)?;
         if status != 200 {
             return Err(failed(io::Error::other(format!("HTTP status {status}"))));
         }

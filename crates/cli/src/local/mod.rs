@@ -10,10 +10,10 @@ mod error;
 mod http;
 mod metrics;
 mod parent;
-mod place;
 mod ports;
 #[cfg(test)]
 mod tests;
+mod work_dir;
 
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
@@ -26,8 +26,12 @@ pub use error::Error;
 pub use http::http_get;
 pub use metrics::Scraper;
 pub use parent::parent_watch;
-pub use place::Place;
 pub use ports::free_ports;
+pub use work_dir::WorkDir;
+
+/// The former name of [`WorkDir`].
+#[deprecated(note = "renamed to `WorkDir`")]
+pub type Place = WorkDir;
 
 /// The configuration of a local cluster.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{Error, LocalCluster, Setup};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates a single-broker cluster whose binary is a shell script.
 ///
@@ -25,11 +25,11 @@ fn cluster(dir: &Path, script: &str) -> LocalCluster {
 }
 
 #[tokio::test]
-async fn broker_that_ends_by_itself_is_reported_with_its_last_words() {
+async fn an_unexpected_exit_is_reported_with_the_log_tail() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = cluster(dir.path(), "echo port in use; exit 7");
     cluster.start_all().unwrap();
-    let error = cluster.ready(PATIENCE).await.unwrap_err();
+    let error = cluster.ready(TIMEOUT).await.unwrap_err();
     let Error::Exited { broker: 1, status, tail, .. } = &error else { panic!("{error}") };
     assert_eq!((status.code(), tail.as_str()), (Some(7), "port in use"));
 }
@@ -59,16 +59,16 @@ async fn broker_is_killed_stopped_and_started_again() {
     assert!(!broker.is_running() && broker.pid().is_none());
     // Killing a broker that is not running does nothing, but stopping it is an error.
     broker.kill().unwrap();
-    assert!(broker.stop(PATIENCE).await.is_err());
+    assert!(broker.stop(TIMEOUT).await.is_err());
 
-    let lives = || fs::read_to_string(dir.path().join("node1.log")).unwrap();
+    let read_log = || fs::read_to_string(dir.path().join("node1.log")).unwrap();
     fs::write(dir.path().join("node1.log"), "").unwrap();
     broker.start().unwrap();
-    while !lives().contains("started") {
+    while !read_log().contains("started") {
         tokio::task::yield_now().await;
     }
-    broker.stop(PATIENCE).await.unwrap();
-    assert_eq!(lives(), "started\nstopped\n");
+    broker.stop(TIMEOUT).await.unwrap();
+    assert_eq!(read_log(), "started\nstopped\n");
 }
 
 #[tokio::test]
@@ -83,12 +83,12 @@ async fn brokers_see_their_input_close_and_end_when_the_cluster_is_dropped() {
 }
 
 #[tokio::test]
-async fn servers_are_told_their_file_and_whom_to_follow() {
+async fn brokers_start_with_their_config_and_exit_with_parent() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = cluster(dir.path(), "echo \"$*\"; exit 0");
     cluster.start_all().unwrap();
     let broker = cluster.broker_mut(1);
-    assert!(broker.exited(PATIENCE).await.unwrap().success());
+    assert!(broker.exited(TIMEOUT).await.unwrap().success());
     let config = dir.path().join("node1.toml");
     assert_eq!(broker.log_tail(), format!("server -c {} --exit-with-parent", config.display()));
 }

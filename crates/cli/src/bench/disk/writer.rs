@@ -68,7 +68,7 @@ pub(crate) fn run(args: &WriterArgs) -> Result<ExitCode, Failure> {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(err) => {
             // If stdout is closed, the parent is gone and the error cannot be reported.
-            let _ = say(&format!("cannot write in {}: {err}", args.dir.display()));
+            let _ = print_line(&format!("cannot write in {}: {err}", args.dir.display()));
             Ok(ExitCode::FAILURE)
         }
     }
@@ -78,11 +78,11 @@ fn serve(args: &WriterArgs) -> io::Result<()> {
     std::fs::create_dir(&args.dir)?;
     let mut random = vec![0; RANDOM_BYTES];
     StdRng::seed_from_u64(SEED).fill_bytes(&mut random);
-    say("ready")?;
-    for told in io::stdin().lock().lines() {
-        told?;
+    print_line("ready")?;
+    for line in io::stdin().lock().lines() {
+        line?;
         write(&args.dir, &args.shape, &random)?;
-        say("done")?;
+        print_line("done")?;
     }
     Ok(())
 }
@@ -109,7 +109,7 @@ fn write_file(dir: &Path, number: u32, shape: &Shape, random: &[u8]) -> io::Resu
     Ok(())
 }
 
-fn say(line: &str) -> io::Result<()> {
+fn print_line(line: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(out, "{line}")?;
     out.flush()

@@ -24,15 +24,15 @@ impl Writers {
         for number in 0..WRITERS {
             writers.0.push(Writer::start(&dir.join(format!("writer{number}")), shape)?);
         }
-        writers.hear("ready").await?;
+        writers.expect_line("ready").await?;
         Ok(writers)
     }
 
     /// Runs one write pass in all processes, and returns the time until the last one finished.
     pub(super) async fn write(&mut self) -> Result<Duration, Failure> {
         let begun = Instant::now();
-        self.0.iter_mut().try_for_each(Writer::tell)?;
-        self.hear("done").await?;
+        self.0.iter_mut().try_for_each(Writer::start_pass)?;
+        self.expect_line("done").await?;
         Ok(begun.elapsed())
     }
 
@@ -42,12 +42,12 @@ impl Writers {
             writer.input = None;
         }
         // An empty line means that stdout was closed, so the process has exited.
-        self.hear("").await
+        self.expect_line("").await
     }
 
-    async fn hear(&mut self, word: &str) -> Result<(), Failure> {
+    async fn expect_line(&mut self, word: &str) -> Result<(), Failure> {
         for writer in &mut self.0 {
-            writer.hear(word).await?;
+            writer.expect_line(word).await?;
         }
         Ok(())
     }
@@ -58,7 +58,7 @@ struct Writer {
     process: Child,
     input: Option<ChildStdin>,
     /// The process's stdout. It is `None` while a blocking task reads from it.
-    answers: Option<BufReader<ChildStdout>>,
+    output: Option<BufReader<ChildStdout>>,
 }
 
 impl Writer {
@@ -76,11 +76,11 @@ impl Writer {
         let process = command.spawn();
         let mut process =
             process.map_err(|err| Failure::because("cannot start a writer process", &err))?;
-        let (input, answers) = (process.stdin.take(), process.stdout.take().map(BufReader::new));
-        Ok(Self { process, input, answers })
+        let (input, output) = (process.stdin.take(), process.stdout.take().map(BufReader::new));
+        Ok(Self { process, input, output })
     }
 
-    fn tell(&mut self) -> Result<(), Failure> {
+    fn start_pass(&mut self) -> Result<(), Failure> {
         let input = self.input.as_mut().expect("stdin is open until the writer is stopped");
         input
             .write_all(b"go\n")
@@ -88,15 +88,15 @@ impl Writer {
     }
 
     /// Waits for the next line of output. Any line other than `word` is an error message.
-    async fn hear(&mut self, word: &str) -> Result<(), Failure> {
-        let mut answers = self.answers.take().expect("only one read is in progress at a time");
-        let heard = spawn_blocking(move || {
+    async fn expect_line(&mut self, word: &str) -> Result<(), Failure> {
+        let mut output = self.output.take().expect("only one read is in progress at a time");
+        let reading = spawn_blocking(move || {
             let mut line = String::new();
-            let read = answers.read_line(&mut line);
-            (answers, read.map(|_| line))
+            let read = output.read_line(&mut line);
+            (output, read.map(|_| line))
         });
-        let (answers, line) = heard.await.expect("reading a line does not panic");
-        self.answers = Some(answers);
+        let (output, line) = reading.await.expect("reading a line does not panic");
+        self.output = Some(output);
         let line =
             line.map_err(|err| Failure::because("cannot read from a writer process", &err))?;
         match line.trim_end() {

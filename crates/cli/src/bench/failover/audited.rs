@@ -6,11 +6,11 @@ use bytes::Bytes;
 use tidelog_client::{Client, PartitionId, Position, ReadRecord, RecordMetadata, Until};
 use tokio::time::Instant;
 
-use super::pulse::Pulse;
+use super::ack_times::AckTimes;
 use crate::Failure;
 use crate::audit::{Ack, Ledger, Read, RecordId, Verdict, fingerprint};
 use crate::bench::payload::{Payloads, Stamp};
-use crate::bench::source::Cargo;
+use crate::bench::source::Workload;
 use crate::bench::topic::Topic;
 use crate::bench::verify::next_batch;
 
@@ -26,9 +26,9 @@ pub(super) struct Run {
 
 impl Run {
     /// Creates the workload for one client.
-    pub(super) fn cargo(&self, client: u32, pulse: &Arc<Pulse>) -> Audited {
-        let pulse = Arc::clone(pulse);
-        Audited { client, run: self.clone(), pulse, sent: 0, acks: Vec::new() }
+    pub(super) fn workload(&self, client: u32, ack_times: &Arc<AckTimes>) -> Audited {
+        let ack_times = Arc::clone(ack_times);
+        Audited { client, run: self.clone(), ack_times, sent: 0, acks: Vec::new() }
     }
 
     /// Reads the whole topic and compares it with the acks.
@@ -36,13 +36,13 @@ impl Run {
         &self,
         client: &Client,
         topic: &Topic,
-        mut cargo: Vec<Audited>,
+        mut workload: Vec<Audited>,
     ) -> Result<Verdict, Failure> {
-        cargo.sort_by_key(|cargo| cargo.client);
+        workload.sort_by_key(|workload| workload.client);
         let mut ledger = Ledger::default();
-        for cargo in cargo {
-            ledger.sent.push(cargo.sent);
-            ledger.acks.extend(cargo.acks);
+        for workload in workload {
+            ledger.sent.push(workload.sent);
+            ledger.acks.extend(workload.acks);
         }
         let reader = client.reader().topic(topic.name.clone(), Position::Earliest);
         let mut reader = reader.until(Until::End).build().await?;
@@ -77,12 +77,12 @@ fn hash(value: &[u8]) -> u64 {
 pub(super) struct Audited {
     client: u32,
     run: Run,
-    pulse: Arc<Pulse>,
+    ack_times: Arc<AckTimes>,
     sent: u64,
     acks: Vec<Ack>,
 }
 
-impl Cargo for Audited {
+impl Workload for Audited {
     fn value(&mut self, number: u64) -> Bytes {
         self.sent = number + 1;
         self.run.value(RecordId { producer: self.client, sequence: number })
@@ -90,16 +90,16 @@ impl Cargo for Audited {
 
     fn acked(&mut self, number: u64, from: Instant, at: &RecordMetadata) {
         let id = RecordId { producer: self.client, sequence: number };
-        let completed_us = self.pulse.now_us();
+        let completed_us = self.ack_times.now_us();
         if at.partition == VICTIM {
-            self.pulse.ack(completed_us);
+            self.ack_times.ack(completed_us);
         }
         self.acks.push(Ack {
             id,
             partition: at.partition,
             offset: at.offset,
             hash: hash(&self.run.value(id)),
-            invoked_us: self.pulse.us_of(from.into_std()),
+            invoked_us: self.ack_times.us_of(from.into_std()),
             completed_us,
         });
     }
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_known_again_and_foreign_ones_are_not() {
+    fn values_are_deterministic_and_carry_their_id() {
         let run = Run { id: 9, payloads: Payloads::random(64) };
         let id = RecordId { producer: 1, sequence: 70 };
         let stamp = Stamp::read(&run.value(id)).unwrap();

@@ -14,17 +14,17 @@ const MIB: f64 = (1 << 20) as f64;
 
 /// The total open files and disk usage of all brokers.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Held {
+pub(super) struct Usage {
     pub(super) open_files: u64,
     pub(super) disk_bytes: u64,
 }
 
-impl Held {
+impl Usage {
     pub(super) fn of(cluster: &LocalCluster) -> Result<Self, Failure> {
         let mut all = Self::default();
         for broker in cluster.brokers() {
-            all.open_files += told(broker, open_files(pid(broker)?))?;
-            all.disk_bytes += told(broker, disk_bytes(broker.data_dir()))?;
+            all.open_files += with_context(broker, open_files(pid(broker)?))?;
+            all.disk_bytes += with_context(broker, disk_bytes(broker.data_dir()))?;
         }
         Ok(all)
     }
@@ -39,7 +39,8 @@ impl Held {
 
 /// Measures the resource usage of each broker over the period `within`.
 pub(super) async fn idle(cluster: &LocalCluster, within: Duration) -> Result<Vec<Idle>, Failure> {
-    let cpu = || cluster.brokers().iter().map(|broker| told(broker, cpu_time(pid(broker)?)));
+    let cpu =
+        || cluster.brokers().iter().map(|broker| with_context(broker, cpu_time(pid(broker)?)));
     let (begun, before) = (Instant::now(), cpu().collect::<Result<Vec<_>, _>>()?);
     sleep(within).await;
     let (took, after) = (begun.elapsed(), cpu().collect::<Result<Vec<_>, _>>()?);
@@ -49,8 +50,8 @@ pub(super) async fn idle(cluster: &LocalCluster, within: Duration) -> Result<Vec
             broker: broker.id(),
             cpu_percent: used.as_secs_f64() / took.as_secs_f64() * 100.0,
             rss_mib: resident_mib(broker)?,
-            open_files: told(broker, open_files(pid(broker)?))?,
-            disk_bytes: told(broker, disk_bytes(broker.data_dir()))?,
+            open_files: with_context(broker, open_files(pid(broker)?))?,
+            disk_bytes: with_context(broker, disk_bytes(broker.data_dir()))?,
         })
     });
     each.collect()
@@ -59,19 +60,19 @@ pub(super) async fn idle(cluster: &LocalCluster, within: Duration) -> Result<Vec
 /// Returns a broker's resident memory in MiB.
 pub(super) fn resident_mib(broker: &Broker) -> Result<f64, Failure> {
     let bytes = broker.resident_bytes();
-    let bytes = bytes.ok_or_else(|| untold(broker, "the broker is not running"))?;
+    let bytes = bytes.ok_or_else(|| usage_error(broker, "the broker is not running"))?;
     Ok(bytes as f64 / MIB)
 }
 
 fn pid(broker: &Broker) -> Result<u32, Failure> {
-    broker.pid().ok_or_else(|| untold(broker, "the broker is not running"))
+    broker.pid().ok_or_else(|| usage_error(broker, "the broker is not running"))
 }
 
-fn told<T>(broker: &Broker, found: io::Result<T>) -> Result<T, Failure> {
-    found.map_err(|err| untold(broker, err))
+fn with_context<T>(broker: &Broker, found: io::Result<T>) -> Result<T, Failure> {
+    found.map_err(|err| usage_error(broker, err))
 }
 
-fn untold(broker: &Broker, why: impl std::fmt::Display) -> Failure {
+fn usage_error(broker: &Broker, why: impl std::fmt::Display) -> Failure {
     Failure::new(format!("cannot measure the resource usage of broker {}: {why}", broker.id()))
 }
 
@@ -80,9 +81,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_hold_what_came_with_them() {
-        let before = Held { open_files: 40, disk_bytes: 1_000 };
-        let now = Held { open_files: 64, disk_bytes: 25_000 };
+    fn usage_per_replica_is_the_growth_since_the_baseline() {
+        let before = Usage { open_files: 40, disk_bytes: 1_000 };
+        let now = Usage { open_files: 64, disk_bytes: 25_000 };
         assert_eq!(now.per_replica(&before, 24), (1_000.0, 1.0));
         assert_eq!(before.per_replica(&now, 24), (0.0, 0.0));
     }

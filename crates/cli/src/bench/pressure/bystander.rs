@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::interval;
 
 use super::super::payload::Payloads;
-use super::super::watched::Counter;
+use super::super::progress::Counter;
 use super::REPLICAS;
 
 /// The size of each write, equal to a log entry of a hot partition.
@@ -39,8 +39,8 @@ impl Bystander {
     /// Catches up with the hot partition's total, spreading the writes over one run. Adds the bytes
     /// written per file to `written`. Returns only on error.
     pub(super) async fn write(&self, written: &Counter) -> io::Result<()> {
-        let owed = self.hot.bytes().saturating_sub(written.bytes());
-        let writes = u32::try_from(owed / u64::from(WRITE_BYTES)).unwrap_or(u32::MAX).max(1);
+        let remaining = self.hot.bytes().saturating_sub(written.bytes());
+        let writes = u32::try_from(remaining / u64::from(WRITE_BYTES)).unwrap_or(u32::MAX).max(1);
         let mut ticks = interval(self.turn / writes);
         for number in 0..writes {
             ticks.tick().await;

@@ -10,7 +10,7 @@ use crate::audit::Verdict;
 use crate::progress::Teller;
 
 /// The parameters of the verification process, in addition to the demo's arguments.
-pub(super) struct Fresh {
+pub(super) struct Verifier {
     /// The binary to run.
     pub(super) binary: PathBuf,
     /// The bootstrap addresses.
@@ -20,22 +20,22 @@ pub(super) struct Fresh {
 }
 
 /// Runs this binary again to read the topic and compare it with the acks in `dir`.
-pub(super) async fn in_fresh_process(
+pub(super) async fn run_verifier(
     args: &Args,
-    fresh: &Fresh,
+    verifier: &Verifier,
     dir: &Path,
 ) -> Result<Verdict, Error> {
-    let mut command = Command::new(&fresh.binary);
+    let mut command = Command::new(&verifier.binary);
     command
-        .args(["demo", "--bootstrap", &fresh.bootstrap.join(",")])
-        .args(["--topic", &fresh.topic])
+        .args(["demo", "--bootstrap", &verifier.bootstrap.join(",")])
+        .args(["--topic", &verifier.topic])
         .args(["--records", &args.records.to_string()])
         .args(["--producers", &args.producers.to_string()])
         .arg("--read-back")
         .arg(dir)
         .stdin(Stdio::null())
         .stderr(Stdio::inherit());
-    let binary = fresh.binary.clone();
+    let binary = verifier.binary.clone();
     let ended = tokio::task::spawn_blocking(move || command.output());
     let output = ended.await.expect("a wait for a process does not panic");
     let output = output.map_err(Error::at("run", &binary))?;

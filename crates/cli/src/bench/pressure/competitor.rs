@@ -18,10 +18,10 @@ use tokio::time::sleep;
 use super::super::nodes;
 use super::super::payload::Payloads;
 use super::super::produce::Acks;
+use super::super::progress::Counter;
 use super::super::source::Plan;
 use super::super::topic::Topic;
 use super::super::verify::{bytes_of, next_batch};
-use super::super::watched::Counter;
 use super::bystander::Bystander;
 use super::{PressureArgs, VALUE_BYTES, create};
 use crate::Failure;
@@ -32,10 +32,10 @@ use crate::local::LocalCluster;
 const STORED_PARTITIONS: u32 = 4;
 
 /// Pause of a slow consumer after each batch.
-const SLOWNESS: Duration = Duration::from_millis(200);
+const SLOW_CONSUMER_DELAY: Duration = Duration::from_millis(200);
 
 /// The nice value for competing clients, which is the lowest priority.
-const NICEST: i32 = 19;
+const LOWEST_PRIORITY: i32 = 19;
 
 /// A workload that competes with the foreground load.
 #[derive(Clone)]
@@ -143,9 +143,9 @@ impl Pressure {
         let ((stop, stopped), (end, mut ended)) = (oneshot::channel(), oneshot::channel());
         let pressure = self.clone();
         // The receiver is gone after Ctrl-C, so ignore a failed send.
-        let press = move || drop(end.send(pressure.press_until(stopped)));
+        let run_load = move || drop(end.send(pressure.run_until(stopped)));
         let cannot = |err| Failure::because("cannot start a thread", &err);
-        thread::Builder::new().name("press".to_owned()).spawn(press).map_err(cannot)?;
+        thread::Builder::new().name("competitor".to_owned()).spawn(run_load).map_err(cannot)?;
         let gone = || {
             Failure::new(format!("the competing workload ({}) stopped unexpectedly", self.name()))
         };
@@ -159,9 +159,9 @@ impl Pressure {
     }
 
     /// Blocks this thread until the sender of `stopped` is dropped.
-    fn press_until(&self, stopped: oneshot::Receiver<Infallible>) -> Result<(), Failure> {
+    fn run_until(&self, stopped: oneshot::Receiver<Infallible>) -> Result<(), Failure> {
         // Linux has a nice value for each thread, see `setpriority(2)`.
-        setpriority_process(None, NICEST)
+        setpriority_process(None, LOWEST_PRIORITY)
             .map_err(|err| Failure::because("cannot lower the thread's priority", &err))?;
         let runtime = Builder::new_current_thread().enable_all().build();
         runtime.map_err(|err| Failure::because("cannot start an async runtime", &err))?.block_on(
@@ -169,21 +169,21 @@ impl Pressure {
                 tokio::select! {
                     biased;
                     _ = stopped => Ok(()),
-                    ended = self.press() => ended,
+                    ended = self.run_load() => ended,
                 }
             },
         )
     }
 
-    async fn press(&self) -> Result<(), Failure> {
+    async fn run_load(&self) -> Result<(), Failure> {
         let client = nodes::connect_to(&self.globals, self.brokers.clone()).await?;
         match &self.kind {
             Kind::SlowConsumer(stored) => loop {
-                self.read(&client, &stored.topic, Some(SLOWNESS)).await?;
+                self.read(&client, &stored.topic, Some(SLOW_CONSUMER_DELAY)).await?;
             },
             Kind::ColdReads(stored) => loop {
                 for replica in &stored.replicas {
-                    forget(replica).map_err(|err| {
+                    evict_from_cache(replica).map_err(|err| {
                         Failure::because("cannot evict files from the page cache", &err)
                     })?;
                 }
@@ -226,7 +226,7 @@ impl Pressure {
 
 /// Evicts only this replica's files from the page cache. Evicting other files would force the
 /// brokers to reread segments that they are writing to.
-fn forget(replica: &Path) -> io::Result<()> {
+fn evict_from_cache(replica: &Path) -> io::Result<()> {
     for entry in fs::read_dir(replica)? {
         let file = File::open(entry?.path());
         match file.and_then(|file| drop_cache(&file)) {

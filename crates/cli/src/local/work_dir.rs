@@ -8,14 +8,14 @@ use super::Error;
 
 /// The directory for data and logs. A temporary directory is removed on drop.
 #[derive(Debug)]
-pub enum Place {
+pub enum WorkDir {
     /// A directory chosen by the user, which was initially empty.
     Given(PathBuf),
     /// A temporary directory.
     Temporary(TempDir),
 }
 
-impl Place {
+impl WorkDir {
     /// Uses the given directory, creating it if needed, or else creates a temporary directory whose
     /// name starts with `prefix`.
     ///
@@ -24,8 +24,10 @@ impl Place {
     /// mistaken for this run's.
     pub fn new(given: Option<&Path>, prefix: &str) -> Result<Self, Error> {
         let Some(given) = given else {
-            let place = tempfile::Builder::new().prefix(prefix).tempdir();
-            return place.map(Self::Temporary).map_err(Error::at("create", &std::env::temp_dir()));
+            let work_dir = tempfile::Builder::new().prefix(prefix).tempdir();
+            return work_dir
+                .map(Self::Temporary)
+                .map_err(Error::at("create", &std::env::temp_dir()));
         };
         let given = std::path::absolute(given).map_err(Error::at("find", given))?;
         std::fs::create_dir_all(&given).map_err(Error::at("create", &given))?;
@@ -42,7 +44,7 @@ impl Place {
     pub fn path(&self) -> &Path {
         match self {
             Self::Given(path) => path,
-            Self::Temporary(place) => place.path(),
+            Self::Temporary(work_dir) => work_dir.path(),
         }
     }
 
@@ -51,7 +53,7 @@ impl Place {
     pub fn keep(self) -> PathBuf {
         match self {
             Self::Given(path) => path,
-            Self::Temporary(place) => place.keep(),
+            Self::Temporary(work_dir) => work_dir.keep(),
         }
     }
 }
@@ -61,23 +63,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn given_place_must_be_empty_and_is_made() {
+    fn a_given_directory_is_created_and_must_be_empty() {
         let dir = tempfile::tempdir().unwrap();
         let new = dir.path().join("new");
-        let place = Place::new(Some(&new), "x").unwrap();
-        assert_eq!(place.path(), new);
-        drop(place);
+        let work_dir = WorkDir::new(Some(&new), "x").unwrap();
+        assert_eq!(work_dir.path(), new);
+        drop(work_dir);
         assert!(new.exists());
-        let error = Place::new(Some(dir.path()), "x").unwrap_err().to_string();
+        let error = WorkDir::new(Some(dir.path()), "x").unwrap_err().to_string();
         assert!(error.contains("is not empty"), "{error}");
     }
 
     #[test]
-    fn temporary_place_goes_unless_it_is_kept() {
-        let place = || Place::new(None, "tidelog-place-").unwrap();
-        let gone = place().path().to_owned();
+    fn a_temporary_directory_is_removed_unless_kept() {
+        let work_dir = || WorkDir::new(None, "tidelog-place-").unwrap();
+        let gone = work_dir().path().to_owned();
         assert!(!gone.exists());
-        let kept = place().keep();
+        let kept = work_dir().keep();
         assert!(kept.exists());
         std::fs::remove_dir(kept).unwrap();
     }

@@ -8,10 +8,10 @@ use tidelog_client::admin::NewTopic;
 use tidelog_client::{Client, TopicName};
 use tokio::time::{Instant, sleep};
 
-use super::fresh::{Fresh, in_fresh_process};
-use super::load::{Load, LoadSetup, REDRAW, connect, in_flight_max};
+use super::load::{Load, LoadSetup, REDRAW_INTERVAL, connect, in_flight_max};
 use super::report::{Kill, Report, Shape};
 use super::syncs::SyncWatch;
+use super::verifier::{Verifier, run_verifier};
 use super::{Args, BROKERS, Error, PARTITIONS, TOPIC};
 use crate::local::{LocalCluster, Setup};
 use crate::progress::{Step, Teller, thousands};
@@ -20,19 +20,19 @@ use crate::progress::{Step, Teller, thousands};
 const VICTIM: u32 = 1;
 /// The number of records that must be in flight on that partition when its leader is killed.
 const IN_FLIGHT_AT_KILL: u64 = 1_000;
-const READY_WITHIN: Duration = Duration::from_secs(60);
-const LEADER_WITHIN: Duration = Duration::from_secs(30);
-const POLL: Duration = Duration::from_millis(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs the whole demo below `dir`.
-pub(super) async fn tell(args: &Args, dir: &Path) -> Result<Report, Error> {
+pub(super) async fn run_scenario(args: &Args, dir: &Path) -> Result<Report, Error> {
     let teller = Teller::new();
     let seed = args.seed.unwrap_or_else(rand::random);
     teller.say(&format!("starting {BROKERS} brokers in {} (seed {seed})", dir.display()));
     let setup = Setup::new(dir, BROKERS)?;
     let mut cluster = LocalCluster::create(&setup)?;
     cluster.start_all()?;
-    cluster.ready(READY_WITHIN).await?;
+    cluster.ready(READY_TIMEOUT).await?;
     let client = connect(&cluster.bootstrap(), "demo").await?;
     create_topic(&client).await?;
     let syncs = SyncWatch::start(&cluster);
@@ -51,22 +51,22 @@ pub(super) async fn tell(args: &Args, dir: &Path) -> Result<Report, Error> {
     let mut step = teller.step("producing", args.records);
     let mut load = Load::start(load).await?;
     let kill = kill_under_load(&mut cluster, &client, &load, &mut step, args.records).await?;
-    let tide = Arc::clone(load.tide());
-    load.join_telling(step).await?;
-    cluster.ready(READY_WITHIN).await?;
+    let stats = Arc::clone(load.stats());
+    load.join_with_progress(step).await?;
+    cluster.ready(READY_TIMEOUT).await?;
     drop(client);
     let brokers = syncs.end().await;
 
     teller.say(&format!("killing and restarting all {BROKERS} brokers"));
     cluster.kill_all()?;
     cluster.start_all()?;
-    cluster.ready(READY_WITHIN).await?;
-    let fresh = Fresh {
+    cluster.ready(READY_TIMEOUT).await?;
+    let verifier = Verifier {
         binary: setup.binary.clone(),
         bootstrap: cluster.bootstrap(),
         topic: TOPIC.to_owned(),
     };
-    let verdict = in_fresh_process(args, &fresh, dir).await?;
+    let verdict = run_verifier(args, &verifier, dir).await?;
 
     let shape = Shape {
         brokers: BROKERS,
@@ -75,8 +75,8 @@ pub(super) async fn tell(args: &Args, dir: &Path) -> Result<Report, Error> {
         replicas: BROKERS,
         producers: args.producers,
     };
-    let pause = tide.longest_pause(VICTIM);
-    Ok(Report { kill: Some(kill), brokers, ..Report::new(verdict, &tide, pause, seed, shape) })
+    let pause = stats.longest_pause(VICTIM);
+    Ok(Report { kill: Some(kill), brokers, ..Report::new(verdict, &stats, pause, seed, shape) })
 }
 
 /// Kills a partition's leader with SIGKILL once half of the records are acked and enough are in
@@ -88,29 +88,30 @@ async fn kill_under_load(
     step: &mut Step,
     records: u64,
 ) -> Result<Kill, Error> {
-    let tide = load.tide();
+    let stats = load.stats();
     let broker = leader(client, VICTIM).await?;
     // A small run never has that many records in flight on one partition, so scale the threshold.
     let in_flight_min = IN_FLIGHT_AT_KILL.min(records / 40);
-    let mut told = Instant::now();
-    tide.until(|tide| {
-        if told.elapsed() >= REDRAW {
-            told = Instant::now();
-            step.reach(tide.acked());
-        }
-        // If the load finishes first, kill the leader anyway. The report shows the actual count.
-        let due = tide.acked() >= records / 2 && tide.in_flight(VICTIM) >= in_flight_min;
-        due || load.is_done()
-    })
-    .await;
-    let in_flight = tide.in_flight(VICTIM);
-    tide.watch(VICTIM);
+    let mut last_update = Instant::now();
+    stats
+        .until(|stats| {
+            if last_update.elapsed() >= REDRAW_INTERVAL {
+                last_update = Instant::now();
+                step.reach(stats.acked());
+            }
+            // If the load finishes first, kill the leader anyway. The report shows the actual count.
+            let due = stats.acked() >= records / 2 && stats.in_flight(VICTIM) >= in_flight_min;
+            due || load.is_done()
+        })
+        .await;
+    let in_flight = stats.in_flight(VICTIM);
+    stats.watch(VICTIM);
     cluster.broker_mut(broker).kill()?;
     step.say(&format!(
         "killed broker {broker}, leader of {TOPIC}/{VICTIM}, with {} records in flight",
         thousands(in_flight)
     ));
-    let new_leader = until_another_leads(client, broker).await?;
+    let new_leader = wait_for_new_leader(client, broker).await?;
     cluster.broker_mut(broker).start()?;
     step.say(&format!("broker {new_leader} now leads {TOPIC}/{VICTIM}; restarted broker {broker}"));
     Ok(Kill { partition: VICTIM, broker, new_leader: Some(new_leader), in_flight })
@@ -129,19 +130,19 @@ async fn create_topic(client: &Client) -> Result<(), Error> {
 
 /// Waits until a partition has a leader.
 async fn leader(client: &Client, partition: u32) -> Result<u32, Error> {
-    leader_that(client, partition, |_| true).await
+    wait_for_leader(client, partition, |_| true).await
 }
 
-async fn until_another_leads(client: &Client, dead: u32) -> Result<u32, Error> {
-    leader_that(client, VICTIM, |leader| leader != dead).await
+async fn wait_for_new_leader(client: &Client, dead: u32) -> Result<u32, Error> {
+    wait_for_leader(client, VICTIM, |leader| leader != dead).await
 }
 
-async fn leader_that(
+async fn wait_for_leader(
     client: &Client,
     partition: u32,
     wanted: impl Fn(u32) -> bool,
 ) -> Result<u32, Error> {
-    let deadline = Instant::now() + LEADER_WITHIN;
+    let deadline = Instant::now() + LEADER_TIMEOUT;
     loop {
         // Retry errors until the deadline, because a broker that is being killed may fail requests.
         let found = leader_now(client, TOPIC, partition).await;
@@ -150,9 +151,9 @@ async fn leader_that(
             Err(err) if Instant::now() >= deadline => return Err(err),
             Ok(_) if Instant::now() >= deadline => {
                 let what = format!("{TOPIC}/{partition} did not elect a leader");
-                return Err(Error::TimedOut { what, seconds: LEADER_WITHIN.as_secs() });
+                return Err(Error::TimedOut { what, seconds: LEADER_TIMEOUT.as_secs() });
             }
-            Ok(_) | Err(_) => sleep(POLL).await,
+            Ok(_) | Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
 }

@@ -5,12 +5,12 @@ use std::time::Instant;
 
 /// Ack times in microseconds since the start of the run, shared by all clients.
 #[derive(Debug)]
-pub(super) struct Pulse {
+pub(super) struct AckTimes {
     began: Instant,
     acks_us: Mutex<Vec<u64>>,
 }
 
-impl Pulse {
+impl AckTimes {
     pub(super) fn new() -> Self {
         Self { began: Instant::now(), acks_us: Mutex::default() }
     }
@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn acks_in_the_wrong_order_are_put_right() {
-        let pulse = Pulse::new();
-        [5_000, 1_000, 2_000].into_iter().for_each(|at| pulse.ack(at));
-        assert_eq!((pulse.count(), pulse.longest_pause_ms(0, 9_000)), (3, 3.0));
+        let ack_times = AckTimes::new();
+        [5_000, 1_000, 2_000].into_iter().for_each(|at| ack_times.ack(at));
+        assert_eq!((ack_times.count(), ack_times.longest_pause_ms(0, 9_000)), (3, 3.0));
     }
 }

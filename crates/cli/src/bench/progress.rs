@@ -8,7 +8,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::progress::Live;
 
 /// The redraw interval. A rate measured over a shorter interval would flicker.
-const REDRAW: Duration = Duration::from_millis(500);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The records and bytes processed so far.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl Counter {
 }
 
 /// Runs `work` while showing its progress and current rate, if stderr is a terminal.
-pub(super) async fn watched<T>(
+pub(super) async fn with_progress<T>(
     what: &'static str,
     total: u64,
     counter: &Counter,
@@ -41,7 +41,7 @@ pub(super) async fn watched<T>(
 ) -> T {
     let Some(mut live) = Live::new(what, total) else { return work.await };
     let redraw = async {
-        let mut ticks = interval(REDRAW);
+        let mut ticks = interval(REDRAW_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;

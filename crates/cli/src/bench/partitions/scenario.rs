@@ -7,12 +7,12 @@ use tidelog_client::admin::NewTopic;
 use tidelog_client::{Client, PartitionId, Producer, Record, TopicName};
 use tokio::time::{Instant, sleep};
 
-use super::usage::{Held, idle, resident_mib};
+use super::usage::{Usage, idle, resident_mib};
 use super::{PartitionsArgs, Report};
 use crate::Failure;
 use crate::args::Globals;
 use crate::bench::latency::Latencies;
-use crate::bench::nodes::{self, READY_WITHIN};
+use crate::bench::nodes::{self, READY_TIMEOUT};
 use crate::bench::source::failed;
 use crate::bench::topic::{self, Topic};
 use crate::local::{LocalCluster, Setup};
@@ -20,12 +20,12 @@ use crate::progress::Teller;
 
 const REPLICAS: u32 = 3;
 /// How long to wait for all partitions to elect leaders, or for a broker to catch up.
-const WITHIN: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(900);
 /// The maximum number of quiesced partitions to write to.
 const FIRST_WRITES: u32 = 100;
 
 /// Runs the whole measurement below `dir`.
-pub(super) async fn tell(
+pub(super) async fn measure(
     globals: &Globals,
     args: &PartitionsArgs,
     dir: &Path,
@@ -36,20 +36,20 @@ pub(super) async fn tell(
     let mut cluster = nodes::start(&dir.join("cluster"), args.nodes).await?;
     let client = nodes::connect(globals, &cluster).await?;
     let writer = Writer::new(&client, args.nodes).await?;
-    let before = Held::of(&cluster)?;
+    let before = Usage::of(&cluster)?;
 
     let topic = named("many", args.count);
     let begun = Instant::now();
     create(&client, &topic).await?;
     let create_ms = ms(begun);
-    nodes::serving(globals, &cluster, &topic, None, WITHIN).await?;
+    nodes::serving(globals, &cluster, &topic, None, TIMEOUT).await?;
     let ready_ms = ms(begun);
     teller.say(&format!("{} partitions are ready after {ready_ms:.0} ms", args.count));
     sleep(Duration::from_secs(args.settle.into())).await;
     let brokers = idle(&cluster, Duration::from_secs(args.idle.into())).await?;
     let replicas = u64::from(args.count) * u64::from(REPLICAS);
     let (disk_bytes_per_replica, open_files_per_replica) =
-        Held::of(&cluster)?.per_replica(&before, replicas);
+        Usage::of(&cluster)?.per_replica(&before, replicas);
 
     let first = writer.first_writes(&topic).await?;
     teller.say(&format!("first writes to {} partitions are done", first.count));
@@ -82,10 +82,10 @@ async fn empty_broker(dir: &Path) -> Result<(f64, f64), Failure> {
     let mut cluster = LocalCluster::create(&setup).map_err(nodes::local)?;
     let begun = Instant::now();
     cluster.start_all().map_err(nodes::local)?;
-    cluster.ready(READY_WITHIN).await.map_err(nodes::local)?;
+    cluster.ready(READY_TIMEOUT).await.map_err(nodes::local)?;
     let ready_ms = ms(begun);
     let rss_mib = resident_mib(cluster.broker(1))?;
-    cluster.stop_all(READY_WITHIN).await.map_err(nodes::local)?;
+    cluster.stop_all(READY_TIMEOUT).await.map_err(nodes::local)?;
     Ok((ready_ms, rss_mib))
 }
 
@@ -162,20 +162,20 @@ async fn lose_broker(
     client: &Client,
     topic: &Topic,
 ) -> Result<Lost, Failure> {
-    let broker = nodes::leader(client, topic, 0, WITHIN, |_| true).await?;
+    let broker = nodes::leader(client, topic, 0, TIMEOUT, |_| true).await?;
     let facts = client.admin().describe_topic(&topic.name).await?;
     let leaders = facts.partitions.iter().filter_map(|partition| partition.leader.as_ref());
     let leaders = leaders.filter(|leader| leader.broker.0 == broker).count() as u32;
     let begun = Instant::now();
     cluster.broker_mut(broker).kill().map_err(nodes::local)?;
-    nodes::serving(globals, cluster, topic, Some(broker), WITHIN).await?;
+    nodes::serving(globals, cluster, topic, Some(broker), TIMEOUT).await?;
     let leaders_again_ms = ms(begun);
     let begun = Instant::now();
     let back = cluster.broker_mut(broker);
     back.start().map_err(nodes::local)?;
-    back.ready(READY_WITHIN).await.map_err(nodes::local)?;
-    nodes::caught_up(client, topic, back, WITHIN).await?;
-    nodes::in_sync(client, topic, 0, WITHIN).await?;
+    back.ready(READY_TIMEOUT).await.map_err(nodes::local)?;
+    nodes::caught_up(client, topic, back, TIMEOUT).await?;
+    nodes::in_sync(client, topic, 0, TIMEOUT).await?;
     Ok(Lost { broker, leaders, leaders_again_ms, in_sync_ms: ms(begun) })
 }
 

@@ -14,20 +14,20 @@ pub(super) const TICK: Duration = Duration::from_millis(1);
 
 /// A handle to the ticker. The ticker thread runs until all handles are dropped.
 #[derive(Clone, Debug)]
-pub(super) struct Pace(watch::Receiver<Instant>);
+pub(super) struct Ticker(watch::Receiver<Instant>);
 
-impl Pace {
+impl Ticker {
     /// Starts the ticker thread, with the first tick at `begun`.
     pub(super) fn start(begun: Instant) -> io::Result<Self> {
-        let (ticks, pace) = watch::channel(begun);
-        thread::Builder::new().name("pace".to_owned()).spawn(move || {
+        let (ticks, ticker) = watch::channel(begun);
+        thread::Builder::new().name("ticker".to_owned()).spawn(move || {
             let mut next = begun;
             while ticks.send(next).is_ok() {
                 next += TICK;
                 thread::sleep(next.saturating_duration_since(Instant::now()));
             }
         })?;
-        Ok(Self(pace))
+        Ok(Self(ticker))
     }
 
     /// Completes with the tick at `due`, or the first one after it. Cancel safe.
@@ -44,9 +44,9 @@ mod tests {
     #[tokio::test]
     async fn nothing_is_early() {
         let begun = Instant::now();
-        let mut pace = Pace::start(begun).unwrap();
+        let mut ticker = Ticker::start(begun).unwrap();
         for due in [begun, begun + TICK * 5, begun + TICK * 3, begun + TICK * 20] {
-            pace.until(due).await;
+            ticker.until(due).await;
             assert!(Instant::now() >= due);
         }
     }

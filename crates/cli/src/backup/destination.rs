@@ -15,7 +15,7 @@ use crate::{Failure, offsets};
 /// records before verification. They also admit records that were compressed or written under a
 /// higher size limit, and keyless records from before the topic was compacted. The topic's real
 /// configs are applied at the end.
-const FILLING: [(&str, &str); 4] = [
+const IMPORT_OVERRIDES: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
@@ -24,11 +24,11 @@ const FILLING: [(&str, &str); 4] = [
 
 /// The state of the destination topic before the import.
 #[derive(Debug)]
-pub(super) enum Place {
+pub(super) enum Destination {
     /// The topic does not exist.
-    Free,
+    Missing,
     /// The topic exists, with this many records in each partition, starting at offset 0.
-    Begun(Vec<u64>),
+    Partial(Vec<u64>),
 }
 
 /// Inspects the destination topic and checks that the import can proceed.
@@ -40,12 +40,12 @@ pub(super) async fn find(
     args: &ImportArgs,
     contents: &Contents,
     name: &TopicName,
-) -> Result<Place, Failure> {
+) -> Result<Destination, Failure> {
     let described = client.admin().describe_topics([name.clone()]).await?;
     let facts = match described.into_iter().next() {
         Some((_, Err(Error::UnknownTopic { .. }))) | None => {
             check(client, args, contents, name).await?;
-            return Ok(Place::Free);
+            return Ok(Destination::Missing);
         }
         Some((_, facts)) => facts?,
     };
@@ -55,7 +55,7 @@ pub(super) async fn find(
              an interrupted import of this file",
         ));
     }
-    begun(client, contents, name, facts.partitions.len()).await.map(Place::Begun)
+    count_imported(client, contents, name, facts.partitions.len()).await.map(Destination::Partial)
 }
 
 /// Asks the cluster to validate the topic with its final configs, without creating it.
@@ -81,7 +81,7 @@ async fn check(
 }
 
 /// Returns each partition's record count, if the topic could be a partial import of the file.
-async fn begun(
+async fn count_imported(
     client: &Client,
     contents: &Contents,
     name: &TopicName,
@@ -89,7 +89,10 @@ async fn begun(
 ) -> Result<Vec<u64>, Failure> {
     let wanted = contents.end.partitions.len();
     if count != wanted {
-        return Err(other(name, &format!("it has {count} partitions, but the file has {wanted}")));
+        return Err(not_resumable(
+            name,
+            &format!("it has {count} partitions, but the file has {wanted}"),
+        ));
     }
     let partitions = stored::partitions(name, count);
     let starts = offsets::list(client, &partitions, OffsetAt::Earliest).await?;
@@ -98,19 +101,22 @@ async fn begun(
     for ((start, end), partition) in bounds {
         let (number, records) = (partition.partition, partition.records());
         if start.0 > 0 {
-            return Err(other(name, &format!("partition {number} begins at offset {start}")));
+            return Err(not_resumable(
+                name,
+                &format!("partition {number} begins at offset {start}"),
+            ));
         }
         if end.0 > records {
             let holds =
                 format!("partition {number} holds {end} records, but the file has {records}");
-            return Err(other(name, &holds));
+            return Err(not_resumable(name, &holds));
         }
     }
     Ok(ends.into_iter().map(|end| end.0).collect())
 }
 
 /// The error for an existing topic that is not a partial import of this file.
-pub(super) fn other(name: &TopicName, why: &str) -> Failure {
+pub(super) fn not_resumable(name: &TopicName, why: &str) -> Failure {
     Failure::new(format!("topic {name} is not a partial import of this file: {why}"))
         .next_step("nothing was written: choose another name with --into")
 }
@@ -123,12 +129,12 @@ pub(super) async fn create(
     name: &TopicName,
 ) -> Result<(), Failure> {
     let new = new_topic(args, contents, name);
-    let new = FILLING.iter().fold(new, |new, (key, value)| new.config(*key, *value));
+    let new = IMPORT_OVERRIDES.iter().fold(new, |new, (key, value)| new.config(*key, *value));
     for (_, created) in client.admin().create_topics([new]).await? {
-        let look = format!(
+        let advice = format!(
             "check whether the topic exists before retrying: tidelog topic describe {name}"
         );
-        created.map_err(|error| Failure::from(error).next_step(look))?;
+        created.map_err(|error| Failure::from(error).next_step(advice))?;
     }
     Ok(())
 }
@@ -141,7 +147,7 @@ pub(super) async fn complete(
 ) -> Result<(), Failure> {
     let configs = accepted(&contents.head.configs);
     let own = |key: &str| configs.get(key).cloned();
-    let changes = FILLING.map(|(key, _)| (key.to_owned(), own(key)));
+    let changes = IMPORT_OVERRIDES.map(|(key, _)| (key.to_owned(), own(key)));
     Ok(client.admin().alter_configs(name, changes).await?)
 }
 

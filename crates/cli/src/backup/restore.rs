@@ -16,11 +16,11 @@ use crate::{Failure, chain};
 
 /// The maximum number of records in flight. The producer's buffer limits their bytes, and this
 /// limits the memory used to track them.
-const DUE_MAX: usize = 64 * 1024;
+const IN_FLIGHT_MAX: usize = 64 * 1024;
 
 /// Writes the records of a backup to a topic, preserving the order within each partition.
 #[derive(Debug)]
-pub(super) struct Filling<'a> {
+pub(super) struct Restore<'a> {
     producer: Producer,
     topic: &'a TopicName,
     contents: &'a Contents,
@@ -29,17 +29,24 @@ pub(super) struct Filling<'a> {
     /// The offset that the next record of each partition gets.
     next: Vec<u64>,
     /// The records in flight, in file order, each with its line number and expected offset.
-    due: VecDeque<(u64, Offset, Delivery)>,
+    in_flight: VecDeque<(u64, Offset, Delivery)>,
 }
 
-impl<'a> Filling<'a> {
+impl<'a> Restore<'a> {
     pub(super) fn new(
         producer: Producer,
         topic: &'a TopicName,
         contents: &'a Contents,
         held: &'a [u64],
     ) -> Self {
-        Self { producer, topic, contents, held, next: vec![0; held.len()], due: VecDeque::new() }
+        Self {
+            producer,
+            topic,
+            contents,
+            held,
+            next: vec![0; held.len()],
+            in_flight: VecDeque::new(),
+        }
     }
 
     /// Writes the records that the topic does not have yet, and waits for their acks.
@@ -60,8 +67,8 @@ impl<'a> Filling<'a> {
                 yield_now().await;
             }
         }
-        while let Some(due) = self.due.pop_front() {
-            wait(due).await?;
+        while let Some(in_flight) = self.in_flight.pop_front() {
+            wait(in_flight).await?;
         }
         Ok(())
     }
@@ -81,12 +88,12 @@ impl<'a> Filling<'a> {
         };
         let delivery = self.producer.enqueue(to_record(self.topic, input)).await;
         let delivery = delivery.map_err(|error| failure(line, &error))?;
-        self.due.push_back((line, Offset(offset), delivery));
-        while let Some((_, _, first)) = self.due.front()
-            && (self.due.len() > DUE_MAX || first.outcome().is_some())
-            && let Some(due) = self.due.pop_front()
+        self.in_flight.push_back((line, Offset(offset), delivery));
+        while let Some((_, _, first)) = self.in_flight.front()
+            && (self.in_flight.len() > IN_FLIGHT_MAX || first.outcome().is_some())
+            && let Some(in_flight) = self.in_flight.pop_front()
         {
-            wait(due).await?;
+            wait(in_flight).await?;
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ const FAILURES_MAX: usize = 5;
 
 /// The progress of a load. All counters are monotonic except the in-flight counts.
 #[derive(Debug)]
-pub struct Tide {
+pub struct LoadStats {
     began: Instant,
     sent: AtomicU64,
     acked: AtomicU64,
@@ -26,8 +26,8 @@ pub struct Tide {
     partitions: Box<[Partition]>,
     /// Each user's partition, learned from acks. This allows counting in-flight records per
     /// partition without depending on the client's partitioner.
-    homes: Box<[AtomicU32]>,
-    moved: Notify,
+    user_partitions: Box<[AtomicU32]>,
+    changed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ struct Partition {
     watched_us: AtomicU64,
 }
 
-impl Tide {
+impl LoadStats {
     /// Creates the counters for a topic with `partitions` partitions, and starts the clock.
     #[must_use]
     pub fn new(partitions: u32) -> Self {
@@ -54,8 +54,8 @@ impl Tide {
             failures: Mutex::default(),
             ended_producers: AtomicU64::new(0),
             partitions: (0..partitions).map(|_| Partition::default()).collect(),
-            homes: (0..USERS).map(|_| AtomicU32::new(UNKNOWN)).collect(),
-            moved: Notify::new(),
+            user_partitions: (0..USERS).map(|_| AtomicU32::new(UNKNOWN)).collect(),
+            changed: Notify::new(),
         }
     }
 
@@ -135,11 +135,11 @@ impl Tide {
     /// producer exit.
     pub async fn until(&self, mut reached: impl FnMut(&Self) -> bool) {
         loop {
-            let moved = self.moved.notified();
+            let changed = self.changed.notified();
             if reached(self) {
                 return;
             }
-            moved.await;
+            changed.await;
         }
     }
 
@@ -149,13 +149,13 @@ impl Tide {
 
     pub(super) fn end_producer(&self) {
         self.ended_producers.fetch_add(1, Ordering::Relaxed);
-        self.moved.notify_waiters();
+        self.changed.notify_waiters();
     }
 
     /// Returns a user's partition, which is known once one of the user's records has been acked.
-    pub(super) fn home(&self, user: u32) -> Option<PartitionId> {
-        let home = self.homes[user as usize].load(Ordering::Relaxed);
-        (home != UNKNOWN).then_some(PartitionId(home))
+    pub(super) fn user_partition(&self, user: u32) -> Option<PartitionId> {
+        let user_partition = self.user_partitions[user as usize].load(Ordering::Relaxed);
+        (user_partition != UNKNOWN).then_some(PartitionId(user_partition))
     }
 
     pub(super) fn send(&self, counted: Option<PartitionId>) {
@@ -163,7 +163,7 @@ impl Tide {
         if let Some(partition) = counted {
             self.partitions[partition.0 as usize].in_flight.fetch_add(1, Ordering::Relaxed);
         }
-        self.moved.notify_waiters();
+        self.changed.notify_waiters();
     }
 
     pub(super) fn ack(
@@ -173,25 +173,25 @@ impl Tide {
         counted: Option<PartitionId>,
         bytes: u64,
     ) {
-        self.homes[user as usize].store(partition.0, Ordering::Relaxed);
-        self.land(counted);
+        self.user_partitions[user as usize].store(partition.0, Ordering::Relaxed);
+        self.end_in_flight(counted);
         self.acked.fetch_add(1, Ordering::Relaxed);
         self.acked_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.partitions[partition.0 as usize].ack(self.now_us());
-        self.moved.notify_waiters();
+        self.changed.notify_waiters();
     }
 
     pub(super) fn fail(&self, counted: Option<PartitionId>, err: &dyn std::fmt::Display) {
-        self.land(counted);
+        self.end_in_flight(counted);
         self.failed.fetch_add(1, Ordering::Relaxed);
         let mut failures = self.failures.lock().expect("no holder of this lock panics");
         if failures.len() < FAILURES_MAX {
             failures.push(err.to_string());
         }
-        self.moved.notify_waiters();
+        self.changed.notify_waiters();
     }
 
-    fn land(&self, counted: Option<PartitionId>) {
+    fn end_in_flight(&self, counted: Option<PartitionId>) {
         if let Some(partition) = counted {
             self.partitions[partition.0 as usize].in_flight.fetch_sub(1, Ordering::Relaxed);
         }
@@ -216,19 +216,19 @@ mod tests {
 
     #[test]
     fn in_flight_counts_what_was_counted_and_not_acked() {
-        let tide = Tide::new(2);
-        let home = PartitionId(1);
-        assert_eq!(tide.home(7), None);
-        tide.send(None);
-        tide.ack(7, home, None, 10);
-        assert_eq!(tide.home(7), Some(home));
-        (0..3).for_each(|_| tide.send(Some(home)));
-        tide.ack(7, home, Some(home), 10);
-        tide.fail(Some(home), &"timed out");
-        assert_eq!((tide.in_flight(0), tide.in_flight(1)), (0, 1));
-        assert_eq!((tide.sent(), tide.acked(), tide.failed()), (4, 2, 1));
-        assert_eq!((tide.acked_of(1), tide.acked_bytes()), (2, 20));
-        assert_eq!(tide.failures(), ["timed out"]);
+        let stats = LoadStats::new(2);
+        let user_partition = PartitionId(1);
+        assert_eq!(stats.user_partition(7), None);
+        stats.send(None);
+        stats.ack(7, user_partition, None, 10);
+        assert_eq!(stats.user_partition(7), Some(user_partition));
+        (0..3).for_each(|_| stats.send(Some(user_partition)));
+        stats.ack(7, user_partition, Some(user_partition), 10);
+        stats.fail(Some(user_partition), &"timed out");
+        assert_eq!((stats.in_flight(0), stats.in_flight(1)), (0, 1));
+        assert_eq!((stats.sent(), stats.acked(), stats.failed()), (4, 2, 1));
+        assert_eq!((stats.acked_of(1), stats.acked_bytes()), (2, 20));
+        assert_eq!(stats.failures(), ["timed out"]);
     }
 
     #[test]

@@ -13,16 +13,16 @@ use super::finding::Finding;
 
 const CHECK: &str = "other brokers";
 /// The timeout for lookups and connections. A firewall may drop packets without responding.
-const WITHIN: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the internal addresses of the other brokers.
 pub(super) fn addresses(config: &Config) -> Vec<HostPort> {
-    let others = config.initial_brokers.iter().filter(|one| one.id != config.broker());
-    others.map(|one| one.address.clone()).chain(config.seeds.iter().cloned()).collect()
+    let peers = config.initial_brokers.iter().filter(|one| one.id != config.broker());
+    peers.map(|one| one.address.clone()).chain(config.seeds.iter().cloned()).collect()
 }
 
 /// Connects to all peers concurrently.
-pub(super) async fn look(config: &Config) -> Finding {
+pub(super) async fn inspect(config: &Config) -> Finding {
     let mut tries = JoinSet::new();
     for address in addresses(config) {
         tries.spawn(
@@ -38,16 +38,16 @@ pub(super) async fn look(config: &Config) -> Finding {
 
 async fn reach(address: &HostPort) -> Result<(), String> {
     let found = resolve(address).await?;
-    let connected = timeout(WITHIN, TcpStream::connect(&found[..])).await;
+    let connected = timeout(TIMEOUT, TcpStream::connect(&found[..])).await;
     let connected =
-        connected.map_err(|_| format!("connection timed out after {} s", WITHIN.as_secs()))?;
+        connected.map_err(|_| format!("connection timed out after {} s", TIMEOUT.as_secs()))?;
     connected.map(drop).map_err(|error| error.to_string())
 }
 
 /// Resolves an address on this machine. A successful result is never empty.
 pub(super) async fn resolve(address: &HostPort) -> Result<Vec<SocketAddr>, String> {
-    let found = timeout(WITHIN, lookup_host((address.host.as_str(), address.port))).await;
-    let found = found.map_err(|_| format!("DNS lookup timed out after {} s", WITHIN.as_secs()))?;
+    let found = timeout(TIMEOUT, lookup_host((address.host.as_str(), address.port))).await;
+    let found = found.map_err(|_| format!("DNS lookup timed out after {} s", TIMEOUT.as_secs()))?;
     let found: Vec<SocketAddr> = found.map_err(|error| error.to_string())?.collect();
     if found.is_empty() {
         Err("the name did not resolve to any address".to_owned())
@@ -58,16 +58,16 @@ pub(super) async fn resolve(address: &HostPort) -> Result<Vec<SocketAddr>, Strin
 
 fn judge(tried: Vec<Result<(), String>>, joins: bool) -> Finding {
     let count = tried.len();
-    let mut missed: Vec<String> = tried.into_iter().filter_map(Result::err).collect();
-    missed.sort();
-    let answered = count - missed.len();
-    if missed.is_empty() {
+    let mut failures: Vec<String> = tried.into_iter().filter_map(Result::err).collect();
+    failures.sort();
+    let answered = count - failures.len();
+    if failures.is_empty() {
         return match count {
             0 => Finding::ok(CHECK, "none configured: this is a single-broker cluster"),
             count => Finding::ok(CHECK, format!("{answered} of {count} reachable")),
         };
     }
-    let seen = format!("{answered} of {count} reachable; cannot reach {}", missed.join(", "));
+    let seen = format!("{answered} of {count} reachable; cannot reach {}", failures.join(", "));
     match joins && answered == 0 {
         true => Finding::warn(
             CHECK,
@@ -88,15 +88,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_that_do_not_answer_are_named_and_no_failure() {
-        let missed = |who: &str| Err(who.to_owned());
+    fn unreachable_peers_are_listed_without_failing() {
+        let failures = |who: &str| Err(who.to_owned());
         assert_eq!(judge(vec![], false).level, Level::Ok);
         assert_eq!(judge(vec![Ok(()), Ok(())], false).seen, "2 of 2 reachable");
-        let some = judge(vec![missed("b:1 (refused)"), Ok(()), missed("a:1 (refused)")], true);
+        let some = judge(vec![failures("b:1 (refused)"), Ok(()), failures("a:1 (refused)")], true);
         assert_eq!(some.seen, "1 of 3 reachable; cannot reach a:1 (refused), b:1 (refused)");
         assert_eq!(some.level, Level::Note);
-        assert_eq!(judge(vec![missed("a:1")], false).level, Level::Note);
-        assert_eq!(judge(vec![missed("a:1")], true).level, Level::Warn);
+        assert_eq!(judge(vec![failures("a:1")], false).level, Level::Note);
+        assert_eq!(judge(vec![failures("a:1")], true).level, Level::Warn);
     }
 
     #[tokio::test]
@@ -110,7 +110,7 @@ mod tests {
             format!("2@{up}").parse().unwrap(),
             format!("3@127.0.0.1:{down}").parse().unwrap(),
         ];
-        let found = look(&config).await;
+        let found = inspect(&config).await;
         assert!(found.seen.starts_with("1 of 2 reachable"), "{found:?}");
         assert!(found.seen.contains(&format!("cannot reach 127.0.0.1:{down} (")), "{found:?}");
     }
