@@ -1,4 +1,10 @@
-//! Bulk work gives way to light writes, whose acks would wait behind it on the disk and on the wire (decision record 0035).
+//! Throttles background work in favor of small writes, whose acks would otherwise queue behind it
+//! on the disk and the network.
+//!
+//! A *foreground* write is a small append, whose producer cares about latency. For a second after
+//! one, the node slows down two kinds of *background* work: consumers that read old data from disk,
+//! and other partitions that replicate large volumes. Without foreground writes, nothing is
+//! throttled.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -6,29 +12,35 @@ use std::time::Duration;
 use tidelog_types::{GroupId, Offset};
 use tokio::time::Instant;
 
-/// A write of fewer bytes is light: its producers wait for acks rather than for room.
+/// A write below this size is a foreground write: its producer is limited by latency, not by
+/// throughput.
 const LIGHT_BYTES: usize = 32 * 1024;
 
-/// For so long after a light write another one is expected.
+/// How long background work stays throttled after a foreground write.
 const EXPECTED_FOR: Duration = Duration::from_secs(1);
 
-/// Bytes of a read that gives way. Fewer: an entry is read whole, and so several times. More: syncs wait behind it.
+/// The maximum size of a throttled read. Smaller reads load the same entry several times, because
+/// entries are read whole. Larger reads delay fsyncs.
 const READ_BYTES_MAX: usize = 512 * 1024;
 
-/// The longest that a read gives way. Shorter: fewer partitions that are read at once take all of the disk. Longer: a
-/// consumer that is a little behind waits so long for those that replay.
+/// The longest pause between two throttled reads. If it is shorter, fewer concurrent readers are
+/// enough to saturate the disk. If it is longer, a consumer that lags slightly waits longer behind
+/// consumers that replay the log.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// What a partition has grown by frees its reader of pauses for so many reads at most. Fewer: one that grows in large steps
-/// outruns its reader. More: a reader that has rested takes all of the disk for long.
+/// The maximum number of pauses that a reader may skip because the partition has grown. With fewer,
+/// a partition that grows in bursts outruns its reader. With more, a reader that was idle can
+/// saturate the disk for a long time.
 const FREED_READS_MAX: u64 = 32;
 
-/// How much of a node its bulk work may take beside light writes.
+/// Limits on a node's background work while it also serves small, latency-sensitive writes.
 #[derive(Clone, Copy, Debug)]
 pub struct BulkLimits {
-    /// Of the time, in percent, that reads from files for consumers take all together; 100: they do not give way.
+    /// The percentage of time that all consumers together may spend reading from disk. 100 disables
+    /// the limit.
     pub read_percent: u32,
-    /// With so many bytes on their way to its replicas a partition proposes no more; 0: it does not give way.
+    /// A partition stops proposing entries while it has this many bytes in flight to its replicas.
+    /// 0 disables the limit.
     pub write_bytes: usize,
 }
 
@@ -38,13 +50,14 @@ impl Default for BulkLimits {
     }
 }
 
-/// What the bulk work of one node goes by.
+/// Tracks a node's foreground writes and throttles its background work.
 #[derive(Debug)]
 pub(crate) struct Bulk {
     limits: BulkLimits,
-    /// The last two partitions with light writes, the last one first, and when those were.
+    /// The last two partitions that had a foreground write, newest first, with the time of the
+    /// write.
     light: Mutex<[Option<(GroupId, Instant)>; 2]>,
-    /// When all reads that gave way have had their pauses.
+    /// The end of the last queued read pause.
     paused_until: Mutex<Instant>,
 }
 
@@ -53,7 +66,7 @@ impl Bulk {
         Arc::new(Self { limits, light: Mutex::default(), paused_until: Mutex::new(Instant::now()) })
     }
 
-    /// A replica here, whether it leads or not, appends so many bytes of records.
+    /// Records that a local replica, leader or follower, appends `bytes` of records.
     pub(crate) fn note_write(&self, group: GroupId, bytes: usize) {
         if !(1..LIGHT_BYTES).contains(&bytes) {
             return;
@@ -65,22 +78,24 @@ impl Bulk {
         light[0] = Some((group, Instant::now()));
     }
 
-    /// Whether a partition with so many bytes on their way to its replicas is to propose no more. Never without any.
+    /// Whether a partition with `bytes_in_flight` must stop proposing. Always false if nothing is
+    /// in flight, so the partition keeps making progress.
     pub(crate) fn holds_back(&self, group: GroupId, bytes_in_flight: usize) -> bool {
         (1..=bytes_in_flight).contains(&self.limits.write_bytes)
             && self.expects_light(|other| other != group)
     }
 
-    /// Bytes that one read from files should give at most.
+    /// The maximum size of a disk read right now.
     pub(crate) fn read_bytes_max(&self) -> usize {
         if self.reads_give_way() { READ_BYTES_MAX } else { usize::MAX }
     }
 
-    /// Has a reader pay for `read` by a pause before its next one: so what it costs is known, whoever waits holds nothing,
-    /// and whoever gives up has taken nothing.
+    /// Charges a completed `read` as a pause before the reader's next one. Charging afterwards
+    /// means that the cost is known, a waiting reader holds no resources, and a reader that gives
+    /// up has used none.
     pub(crate) fn charge(&self, reader: &mut ReadPause, read: FileRead) {
         let FileRead { began, took, from, next, readable } = read;
-        // Who has caught up is no bulk.
+        // A reader that has caught up is not background work.
         if next >= readable || !self.reads_give_way() {
             reader.0 = None;
             return;
@@ -88,7 +103,8 @@ impl Bulk {
         let half = (next.0 - from.0).div_ceil(2);
         let earliest = readable.0.saturating_sub(FREED_READS_MAX * half);
         let since = reader.0.map_or(readable.0, |last| last.grown_to.0.clamp(earliest, readable.0));
-        // What only keeps up with producers must not use up the time of other readers.
+        // A read that skipped its pause only keeps up with the producers. Don't charge it to the
+        // time that all readers share.
         let running = reader.0.map(|last| last.until).filter(|until| *until > began);
         let until = running.unwrap_or_else(|| self.pause_for(took));
         reader.0 = Some(Pause { until, grown_to: Offset(since + half) });
@@ -103,7 +119,8 @@ impl Bulk {
         self.limits.read_percent < 100 && self.expects_light(|_| true)
     }
 
-    /// Queues the pause for a read that took so long behind those of all others; gives when it is over.
+    /// Queues the pause for a read that `took` this long behind all other pauses, and returns its
+    /// end.
     fn pause_for(&self, took: Duration) -> Instant {
         let (now, percent) = (Instant::now(), self.limits.read_percent.max(1));
         let mut until = lock(&self.paused_until);
@@ -112,33 +129,35 @@ impl Bulk {
     }
 }
 
-/// A read from files, as far as it counts for the next one.
+/// A completed disk read, which determines the pause before the next one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FileRead {
-    /// When it was asked for.
+    /// When the read was requested.
     pub(crate) began: Instant,
-    /// How long a thread was at it.
+    /// How long a thread spent on it.
     pub(crate) took: Duration,
-    /// Its first offset, and the one behind its last.
+    /// The offsets that it returned: `from..next`.
     pub(crate) from: Offset,
     pub(crate) next: Offset,
-    /// How far the partition could be read as it began.
+    /// The readable end of the partition when the read began.
     pub(crate) readable: Offset,
 }
 
-/// The pause of one reader of a partition before its next read from files; none at first.
+/// The pause that one reader of a partition must observe before its next disk read. The default is
+/// no pause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadPause(Option<Pause>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pause {
     until: Instant,
-    /// It is over once the partition has grown to here, by half of what was read: so who lags catches up.
+    /// The pause ends early when the partition reaches this offset, having grown by half of what
+    /// was read. A lagging reader can therefore always read twice as fast as producers write.
     grown_to: Offset,
 }
 
 impl ReadPause {
-    /// When it is over, unless it is now that the partition is `readable` so far.
+    /// Returns the end of the pause, or `None` if it is over, given the partition's `readable` end.
     pub(crate) fn until(self, readable: Offset) -> Option<Instant> {
         let Pause { until, grown_to } = self.0?;
         (readable < grown_to && Instant::now() < until).then_some(until)
@@ -169,7 +188,7 @@ mod tests {
         bulk
     }
 
-    /// Of 100 records, far from the end.
+    /// A read of 100 records, far from the end of the log.
     fn read(took_ms: u32) -> FileRead {
         let (began, took) = (Instant::now(), took_ms * MS);
         FileRead { began, took, from: Offset(0), next: Offset(100), readable: END }
@@ -182,7 +201,8 @@ mod tests {
         reader.until(END).map(|until| until.duration_since(Instant::now()).as_millis())
     }
 
-    /// How often a reader reads without a pause, now that the partition has grown to `readable`.
+    /// Counts the reads that a reader makes without pausing after the partition has grown to
+    /// `readable`.
     fn reads_at_once(bulk: &Bulk, reader: &mut ReadPause, readable: u64) -> u64 {
         let mut reads = 0;
         while reader.until(Offset(readable)).is_none() {

@@ -1,11 +1,11 @@
-//! The moments at which a node looks after things by itself (decision record 0034).
+//! Timer coalescing for a node's periodic tasks.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Multiples of periods since one origin: tasks whose periods divide each other wake together. To wake a process costs
-/// more than most of them do.
+/// Aligns timers to multiples of their period since a common origin, so tasks whose periods divide
+/// each other wake together. Waking the process costs more than most of these tasks do.
 #[derive(Clone, Copy, Debug)]
 pub struct Cadence {
     origin: Instant,
@@ -22,7 +22,7 @@ impl Cadence {
         at + period - Duration::from_nanos(over.unwrap_or_default() as u64)
     }
 
-    /// Completes at the next multiple of `period`: within so long, and maybe much sooner.
+    /// Completes at the next multiple of `period`, which may be much sooner than a full period.
     pub fn tick(self, period: Duration) -> Sleep {
         sleep_until(self.after(Instant::now(), period))
     }
@@ -46,7 +46,7 @@ mod tests {
         for _ in 0..5 {
             cadence.tick(200 * MS).await;
             woke.push(origin.elapsed().as_millis());
-            // Its work.
+            // Simulate the task's work.
             advance(13 * MS).await;
         }
         assert_eq!(woke, [200, 400, 600, 800, 1_000]);

@@ -1,4 +1,4 @@
-//! Commands to the groups whose machines take them: the metadata group and coordinators.
+//! Proposes commands to the metadata Raft group and to coordinators.
 
 use bytes::Bytes;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -9,45 +9,49 @@ use crate::clock::Clock;
 use crate::config::{Outcome, Proposal};
 use crate::replica::{Refused, Replica};
 
-/// The largest command. The log refuses an entry that is too large, and an engine whose log refuses an
-/// entry stops; so it is refused before anybody has seen it.
+/// The maximum size of a command. The log rejects oversized entries and openraft stops on any
+/// storage error, so oversized commands must be rejected before they are proposed.
 const COMMAND_BYTES_MAX: usize = 8 << 20;
 
-/// The most entries that wait for room on a leader's disk before it takes no more commands: they are kept in
-/// memory.
+/// The maximum number of entries that may wait in memory for free space on the leader's disk.
+/// Beyond it, the leader rejects commands.
 const WAITING_MAX: u64 = 4_096;
 
-/// Why a command had no effect, or what is not known of it.
+/// Why a command failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommandError {
-    /// Another node leads, or should, for this one's disk is full; nothing was written.
-    #[error("not the leader of the group")]
+    /// This node is not the leader, or its disk is full and another node should lead. Nothing was
+    /// written.
+    #[error("this broker is not the leader of the Raft group")]
     NotLeader {
-        /// Who does, when known.
+        /// The current leader, if known.
         hint: Option<NodeId>,
     },
-    /// The machine's own answer.
+    /// The state machine rejected the command.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// It may take effect; every command may be proposed again.
-    #[error("the outcome is unknown")]
+    /// The command may still take effect. Every command is safe to retry.
+    #[error("the write may or may not have been committed")]
     Unknown,
 }
 
-/// Proposes a command and waits until it is applied here. Leader only. Cancelling forgets the
-/// outcome, not the command.
+/// Proposes a command and waits until this node has applied it. Leader only. Dropping the future
+/// does not cancel the command.
 pub(crate) async fn propose(
     replica: &Replica,
     clock: &dyn Clock,
     body: Bytes,
 ) -> Result<Outcome, CommandError> {
     if body.len() > COMMAND_BYTES_MAX {
-        let message =
-            format!("the change has {} bytes, at most {COMMAND_BYTES_MAX} are allowed", body.len());
+        let message = format!(
+            "the request is {} bytes, which exceeds the limit of {COMMAND_BYTES_MAX} bytes",
+            body.len()
+        );
         return Err(Refusal { code: ErrorCode::MessageTooLarge, message }.into());
     }
-    // Others write it, while it waits here for room on the disk. Not for ever.
+    // With a full disk, the followers still commit entries while the leader's copies pile up in
+    // memory. Bound that backlog.
     if replica.log.waits_for_room() && replica.log.unsynced() > WAITING_MAX {
         return Err(CommandError::NotLeader { hint: None });
     }
@@ -63,7 +67,7 @@ pub(crate) async fn propose(
     }
 }
 
-/// Waits until everything committed before the call is applied here. Leader only.
+/// Waits until this node has applied everything that was committed before the call. Leader only.
 pub(crate) async fn linearize(replica: &Replica) -> Result<(), CommandError> {
     replica.linearize().await.map_err(|refused| match refused {
         Refused::NotLeader(hint) => CommandError::NotLeader { hint },

@@ -1,4 +1,4 @@
-//! How openraft is set up: the type config, the entry, and the engine's settings.
+//! The openraft setup: its type configuration, log entry type and settings.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,14 +16,16 @@ use tidelog_types::canary;
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term, Timestamp};
 
 openraft::declare_raft_types!(
-    /// One type config for all groups; a group's kind shows in its proposals and outcomes.
+    /// The type configuration of all Raft groups, so that openraft is compiled only once. Each kind
+    /// of Raft group uses its own variants of `Proposal` and `Outcome`.
     pub(crate) TypeConfig:
         D = Proposal,
         R = Outcome,
         NodeId = NodeId,
         // Addresses come from the broker registry, never from a membership entry.
         Node = (),
-        // H2: one leader a term, so that the term can serve as leader epoch.
+        // Allow one leader per term, as in the Raft paper, so that the term can serve as the leader
+        // epoch. openraft's default allows several.
         LeaderId = leader_id_std::LeaderId<u64, NodeId>,
         Entry = Entry,
         AsyncRuntime = openraft_rt_tokio::TokioRuntime,
@@ -38,16 +40,16 @@ pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, 
 pub(crate) type Members = Membership<NodeId, ()>;
 pub(crate) type Payload = EntryPayload<Proposal, NodeId, ()>;
 
-/// What a leader proposes, and what a log entry of ours holds.
+/// The application data in a log entry.
 #[derive(Clone, Debug)]
 pub(crate) enum Proposal {
     /// Record batches of a partition.
     Records(Records),
-    /// A command for the group's state machine.
+    /// A command for the Raft group's state machine.
     Command {
-        /// The leader's clock.
+        /// The leader's wall clock at the time of the proposal.
         append_time: Timestamp,
-        /// Encoded by the state machine's own format.
+        /// The command, in the state machine's own encoding.
         body: Bytes,
     },
 }
@@ -55,15 +57,16 @@ pub(crate) enum Proposal {
 /// Record batches, validated and numbered by the sequencer.
 #[derive(Clone, Debug)]
 pub(crate) struct Records {
-    /// The leader's clock.
+    /// The leader's wall clock at the time of the proposal.
     pub(crate) append_time: Timestamp,
-    /// Number of the proposal in its term; an entry out of turn is void.
+    /// The proposal's sequence number within its term. The log voids an entry whose ordinal is out
+    /// of order, so a batch cannot commit after an earlier one was rejected.
     pub(crate) ordinal: u64,
-    /// Heads of the batches. Stamped once the entry has gone through the log.
+    /// The batch headers. Their offsets are assigned when the entry is appended to the log.
     pub(crate) batches: SmallVec<[Info; 1]>,
-    /// The bytes, or where they lie: apply never needs them.
+    /// The batches, or their location on disk. Applying an entry never reads them.
     pub(crate) body: log::Body,
-    /// If some were taken out by compaction: the parts as they were appended.
+    /// For a compacted entry, the size and checksum of each batch as it was first appended.
     pub(crate) original: Option<SmallVec<[log::Part; 1]>>,
 }
 
@@ -78,16 +81,16 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What applying an entry answers to its proposer.
+/// The result of applying an entry, which is returned to its proposer.
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
-    /// Nothing to say: blank and membership entries, and entries of other kinds of groups.
+    /// A no-op or membership entry in the metadata or a coordinator's log.
     None,
-    /// From a partition's machine.
+    /// The result from a partition's state machine.
     Partition(partition::Outcome),
-    /// From the metadata machine.
+    /// The result from the metadata state machine.
     Metadata(Result<metadata::Outcome, metadata::Refusal>),
-    /// From a coordinator's machine.
+    /// The result from a coordinator's state machine.
     Group(Result<group::Outcome, group::Refusal>),
 }
 
@@ -97,16 +100,16 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// A log entry as openraft handles it.
+/// A log entry in the form that openraft uses.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     leader: LeaderId,
     index: u64,
-    /// Blank, membership or a proposal.
+    /// A no-op, a membership or a proposal.
     pub(crate) payload: Payload,
-    /// What the log derived for the entry; present once it came out of the log or off the wire.
+    /// The header that the log computed. Present only if the entry was read from the log.
     pub(crate) header: Option<log::Header>,
-    /// The leader's chain value, from the wire.
+    /// The leader's chained checksum for this entry, which the follower's log must reproduce.
     pub(crate) expect_chain: Option<u32>,
 }
 
@@ -122,7 +125,7 @@ impl Entry {
         }
     }
 
-    /// Where the entry stands.
+    /// The entry's term and index.
     pub(crate) fn position(&self) -> LogPosition {
         LogPosition { term: Term(self.leader.term), index: LogIndex(self.index) }
     }
@@ -159,17 +162,17 @@ impl RaftEntry for Entry {
     }
 }
 
-/// openraft's log id as ours.
+/// Converts openraft's log id to a log position.
 pub(crate) fn position(log_id: &LogId) -> LogPosition {
     LogPosition { term: Term(log_id.leader_id.term), index: LogIndex(log_id.index) }
 }
 
-/// Our position as openraft's log id.
+/// Converts a log position to openraft's log id.
 pub(crate) fn log_id(position: LogPosition) -> LogId {
     LogId::new(LeaderId::new(position.term.0), position.index.0)
 }
 
-/// openraft's vote as the journal's.
+/// Converts openraft's vote to the form that the vote journal stores.
 pub(crate) fn stored_vote(vote: &Vote) -> log::Vote {
     log::Vote {
         term: Term(vote.leader_id.term),
@@ -178,7 +181,7 @@ pub(crate) fn stored_vote(vote: &Vote) -> log::Vote {
     }
 }
 
-/// The journal's vote as openraft's. A vote for nobody is none.
+/// Converts a stored vote to openraft's. Returns `None` if the vote names no candidate.
 pub(crate) fn raft_vote(vote: &log::Vote) -> Option<Vote> {
     let node = vote.node?;
     Some(if vote.committed {
@@ -188,7 +191,7 @@ pub(crate) fn raft_vote(vote: &log::Vote) -> Option<Vote> {
     })
 }
 
-/// Timings of the engine. The node's liveness probes decide faster; these are the backstop.
+/// openraft's timers. They are only a fallback: the node's probes detect most failures sooner.
 #[derive(Clone, Debug)]
 pub(crate) struct Timings {
     pub(crate) heartbeat: Duration,
@@ -196,13 +199,14 @@ pub(crate) struct Timings {
     pub(crate) election_max: Duration,
 }
 
-/// Entries that one replication message may carry; its bytes are bounded by the log reader.
+/// The maximum number of entries in one append request. The log reader limits their size.
 const PAYLOAD_ENTRIES_MAX: u64 = 256;
 
 /// How long a snapshot may take to send and install.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The engine's settings for one group. Who `stands` for election may do so by itself.
+/// Builds the openraft settings for one Raft group. `stands` lets openraft start elections on its
+/// own.
 pub(crate) fn engine(name: String, timings: &Timings, stands: bool) -> Arc<openraft::Config> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     Arc::new(openraft::Config {
@@ -212,22 +216,26 @@ pub(crate) fn engine(name: String, timings: &Timings, stands: bool) -> Arc<openr
         election_timeout_max: millis(timings.election_max),
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
-        // Snapshots are start points that the log writes as segments roll; retention asks for them.
+        // Our snapshots are the checkpoints that the log writes when a segment rolls. Log cleaning
+        // triggers them explicitly.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
         replication_lag_threshold: u64::MAX,
-        // Followers write while the leader does: the local fsync and replication overlap.
+        // Replicate while the leader's own fsync is still in progress (Raft thesis, section
+        // 10.2.1).
         broadcast_submitted_on_append: Some(true),
-        // H11: with early broadcast a leader that comes back in its old term may give an old
-        // position to new bytes. A restarted leader always stands for election again.
+        // A restarted leader must win a new election. It may have replicated entries that it had
+        // not synced, and in its old term it could write different entries at the same positions.
         enable_leader_restore: Some(canary!(LeaderRestored)),
         enable_elect: stands,
-        // A node that was cut off must not disturb the others when it comes back.
+        // Pre-vote keeps a node that rejoins after a network partition from deposing the leader
+        // (Raft thesis, section 9.6).
         enable_pre_vote: Some(true),
-        // Of no use without the engine's statistics, and allocated for each group all the same.
+        // We don't use openraft's statistics, but it allocates this buffer for every Raft group.
         log_stage_capacity: Some(1),
-        // A voter that lost its whole log is another node here. One whose disk has lost the end of it is sent that again,
-        // and elects nobody meanwhile.
+        // Let a follower's log shrink. If its disk lost the tail, the leader sends those entries
+        // again and the catch-up barrier restricts its votes meanwhile. A voter that lost its whole
+        // disk rejoins under a new node id.
         allow_log_reversion: Some(true),
         ..openraft::Config::default()
     })
@@ -237,8 +245,8 @@ pub(crate) fn engine(name: String, timings: &Timings, stands: bool) -> Arc<openr
 mod tests {
     use super::*;
 
-    /// Hazard H2: by the engine's default, votes for two nodes in one term are ordered, so that both
-    /// can lead it, and a leader epoch would name two logs.
+    /// With openraft's default leader id, votes for two nodes in one term are ordered. Both nodes
+    /// could then lead that term, and one leader epoch would identify two different logs.
     #[test]
     fn votes_for_two_nodes_in_one_term_exclude_each_other() {
         let vote = |term, broker| Vote::new(term, NodeId::new(broker, 1));

@@ -1,4 +1,4 @@
-//! A coordinator of consumer groups on this node, as the broker uses it.
+//! The broker's handle to a local replica of a consumer group coordinator.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -14,7 +14,7 @@ use crate::members::{MemberError, MemberStep, Target};
 use crate::partition::{TransferError, transferred};
 use crate::replica::{Campaigner, RaftStatus, Replica};
 
-/// A coordinator's replica. Clones share it.
+/// A handle to a coordinator's replica. Clones refer to the same replica.
 #[derive(Clone, Debug)]
 pub struct Coordinator {
     pub(crate) replica: Replica,
@@ -25,39 +25,40 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// The Raft group.
+    /// The id of the coordinator's Raft group.
     #[must_use]
     pub fn id(&self) -> GroupId {
         self.replica.group
     }
 
-    /// Who leads, as it changes.
+    /// Watches this replica's role and its current leader.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.replica.leadership.clone()
     }
 
-    /// A consumer group, as it is applied here.
+    /// Returns a consumer group from the locally applied state.
     #[must_use]
     pub fn group(&self, name: &str) -> Option<Arc<Group>> {
         self.read(|machine| machine.group(name).cloned())
     }
 
-    /// All consumer groups, as they are applied here, by name.
+    /// Returns all consumer groups in the locally applied state, sorted by name.
     #[must_use]
     pub fn groups(&self) -> Vec<(GroupName, Arc<Group>)> {
         let pair = |(name, group): (&GroupName, &Arc<Group>)| (name.clone(), Arc::clone(group));
         self.read(|machine| machine.groups().map(pair).collect())
     }
 
-    /// Moves with everything that some member has to hear of; commits do not move it.
+    /// Watches a counter of the changes that consumer group members must be told about. Offset
+    /// commits don't count.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.clone()
     }
 
-    /// Proposes a command and waits until it is applied here. Leader only. Cancelling forgets the
-    /// outcome, not the command.
+    /// Proposes a command and waits until this node has applied it. Leader only. Dropping the
+    /// future does not cancel the command.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -65,19 +66,20 @@ impl Coordinator {
         let body = command.encode().into();
         match commands::propose(&self.replica, &*self.clock, body).await? {
             Outcome::Group(result) => Ok(result?),
-            other => unreachable!("a coordinator answered {other}"),
+            other => unreachable!("unexpected outcome from a coordinator: {other}"),
         }
     }
 
-    /// Waits until everything committed before the call is applied here. Leader only.
+    /// Waits until this node has applied everything that was committed before the call. Leader
+    /// only.
     ///
     /// # Errors
-    /// [`CommandError::NotLeader`] when a quorum does not confirm this node.
+    /// [`CommandError::NotLeader`] if a quorum does not confirm that this node is the leader.
     pub async fn linearize(&self) -> Result<(), CommandError> {
         commands::linearize(&self.replica).await
     }
 
-    /// Hands leadership to `to`, or to another voter when that one does not take it.
+    /// Transfers leadership to `to`, or to another voter if `to` does not take over in time.
     ///
     /// # Errors
     /// See [`TransferError`].
@@ -85,8 +87,8 @@ impl Coordinator {
         transferred(self.replica.transfer(to, &*self.campaigner).await)
     }
 
-    /// Takes one step towards `target`, which must have been asked for after this node was elected in
-    /// `term`. Leader only. Cancelling may leave the change half done; the next step finishes it.
+    /// Makes one membership change towards `target`, which the caller must have read after this
+    /// node was elected in `term`. Leader only. If cancelled, the next call finishes the change.
     ///
     /// # Errors
     /// See [`MemberError`].
@@ -98,20 +100,21 @@ impl Coordinator {
         self.replica.step_towards(term, target, &*self.campaigner).await
     }
 
-    /// Where Raft stands.
+    /// Returns the replica's Raft state, for diagnostics.
     #[must_use]
     pub fn raft_status(&self) -> RaftStatus {
         self.replica.status()
     }
 
-    /// Bytes of the log on this node's disk.
+    /// The size of the local log in bytes.
     #[must_use]
     pub fn log_bytes(&self) -> u64 {
         self.replica.log.bytes()
     }
 
     fn read<T>(&self, look: impl FnOnce(&Machine) -> T) -> T {
-        // A panic while applying stops the engine, and nobody is served by a replica without one.
+        // Poisoning is harmless: a panic during apply stops the replica, and a stopped replica
+        // serves no clients.
         look(&self.machine.read().unwrap_or_else(PoisonError::into_inner))
     }
 }

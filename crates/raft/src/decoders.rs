@@ -1,6 +1,6 @@
-//! What this crate reads from disks and from the network, for tests that feed it with bytes that nobody meant.
+//! Fuzzing entry points for the formats that this crate reads from disk and from the network.
 //!
-//! Each decodes an input, encodes what came of it and decodes that again, and panics unless it is the same.
+//! Each function decodes its input, encodes the result, and panics if that doesn't round-trip.
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,20 +11,20 @@ use crate::fence::Recoveries;
 use crate::link::wire;
 use crate::membership;
 
-/// The file of nodes that were declared lost.
+/// Decodes the `recoveries` file, which lists the nodes that were declared lost.
 ///
 /// # Errors
-/// Why it is none.
+/// The input is malformed.
 pub fn recoveries(bytes: &[u8]) -> Result<(), String> {
     let held = Recoveries::decode(bytes)?;
     assert_eq!(Recoveries::decode(held.encode().as_bytes()), Ok(held));
     Ok(())
 }
 
-/// A group's membership, in its log or in a start point.
+/// Decodes a Raft group's membership, as stored in a log entry or a checkpoint.
 ///
 /// # Errors
-/// Why it is none.
+/// The input is malformed.
 pub fn membership(mut bytes: &[u8]) -> Result<(), String> {
     let stored = membership::decode_stored(&mut bytes).map_err(|err| err.to_string())?;
     let again = membership::encode_stored(&stored);
@@ -32,23 +32,23 @@ pub fn membership(mut bytes: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// A request of one broker to another: what it asks.
+/// Decodes a Raft request between brokers and returns its kind.
 ///
 /// # Errors
-/// Why it is none.
+/// The input is malformed.
 pub fn request(bytes: &[u8]) -> Result<&'static str, String> {
     let request = v1::RaftRequest::decode(Bytes::copy_from_slice(bytes));
     match request.map_err(|err| err.to_string())?.body {
         Some(Body::Append(append)) => {
             let taken = wire::append_in(append).map_err(|err| err.to_string())?;
             let (sent_on, _) = wire::append_out(taken);
-            assert!(wire::append_in(sent_on).is_ok(), "what was taken is sent on");
+            assert!(wire::append_in(sent_on).is_ok(), "an accepted request must round-trip");
             Ok("append")
         }
         Some(Body::Vote(vote)) => {
             let taken = wire::vote_request_in(vote).map_err(|err| err.to_string())?;
             let sent_on = wire::vote_request_out(&taken);
-            assert!(wire::vote_request_in(sent_on).is_ok(), "what was taken is sent on");
+            assert!(wire::vote_request_in(sent_on).is_ok(), "an accepted request must round-trip");
             Ok("vote")
         }
         Some(_) => Ok("another"),

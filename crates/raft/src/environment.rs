@@ -1,4 +1,4 @@
-//! What a node is given: its surroundings, and its settings.
+//! A node's external dependencies and its settings.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,22 +13,22 @@ use crate::executor::Executor;
 use crate::link::connector::Connector;
 use crate::node::{Compacting, Scrubbing};
 
-/// What a node takes from outside, so that a simulation can put its own in.
+/// Everything that a node needs from the outside world. A simulation replaces all of it.
 #[derive(Clone)]
 pub struct Environment {
-    /// The disk.
+    /// The file system.
     pub disk: Arc<dyn log::disk::Disk>,
     /// Writes and syncs logs.
     pub flusher: Arc<dyn log::flusher::Flusher>,
-    /// Reads what is not in memory.
+    /// Runs blocking work, such as reads of data that is not cached.
     pub executor: Arc<dyn Executor>,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Random numbers.
+    /// The source of random numbers.
     pub entropy: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// Dials other brokers.
+    /// Connects to other brokers.
     pub connector: Arc<dyn Connector>,
-    /// Names this life of the operating system: another one each time it starts, and with it the page cache.
+    /// The operating system's boot id. A change means that the page cache was lost.
     pub boot: String,
 }
 
@@ -41,61 +41,63 @@ impl std::fmt::Debug for Environment {
 /// A node's settings.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// The node.
+    /// This node's id.
     pub node: NodeId,
-    /// The cluster that it belongs to.
+    /// The id of the cluster that the node belongs to.
     pub cluster_id: String,
-    /// Where the others find it, as `host:port`; told to whoever it dials.
+    /// The `host:port` that this node advertises to the peers that it connects to.
     pub address: Option<String>,
-    /// Where its logs lie.
+    /// The directory that holds the logs.
     pub data_dir: PathBuf,
-    /// Bytes of recent entries kept in memory, over all groups. Smaller: followers that lag and
-    /// replication read the disk more. Larger: memory.
+    /// The size of the cache of recent entries, shared by all Raft groups. With a smaller cache,
+    /// replication to lagging followers reads from disk more often.
     pub tail_cache_bytes: usize,
-    /// Size of a segment of a log of commands, the metadata's and the coordinators'. Each begins with a snapshot. Smaller:
-    /// more snapshots. Larger: a start applies more commands.
+    /// The segment size of the metadata and coordinator logs. Each segment starts with a snapshot,
+    /// so smaller segments write more snapshots and larger ones replay more commands at startup.
     pub commands_segment_bytes: u64,
-    /// Pause between a leader's heartbeats, which cost more than all else where many groups are awake. The
-    /// backstop of liveness; see `probe`.
+    /// The interval between a leader's heartbeats, which are the main cost when many Raft groups
+    /// are awake. They are only the fallback for failure detection: see `probe`.
     pub heartbeat: Duration,
-    /// Shortest election timeout. Far longer than `probe_missed`: under a load that keeps heartbeats waiting,
-    /// elections would only add to it.
+    /// The minimum election timeout. It is much longer than `probe_missed`, because elections would
+    /// only add to a load that is already delaying heartbeats.
     pub election_min: Duration,
-    /// Longest election timeout, and a leader's lease.
+    /// The maximum election timeout, which is also the length of a leader's lease.
     pub election_max: Duration,
-    /// Pause between two probes of another broker.
+    /// The interval between liveness probes to each peer.
     pub probe: Duration,
-    /// Silence after which a broker counts as dead. Smaller: a busy machine loses leaders. Larger:
-    /// a frozen broker is missed longer.
+    /// The failure timeout: a broker that is silent for this long is considered dead. If it is too
+    /// short, busy brokers lose leadership. If it is too long, failover from a frozen broker is
+    /// slow.
     pub probe_missed: Duration,
-    /// How long nothing must have happened in a group until it sleeps, without heartbeats and timers of its
-    /// own; `None`: never. Smaller: groups that are written to now and then wake often, which takes a
-    /// round trip. Larger: idle groups cost more.
+    /// How long a Raft group must be idle before it quiesces, which stops its heartbeats and
+    /// timers. `None` disables quiescence. A short time makes occasional writes pay a round trip to
+    /// wake the Raft group. A long time makes idle Raft groups cost more.
     pub sleep_after: Option<Duration>,
-    /// How often segments are checked for what nobody needs any more. Larger: retention is coarser.
+    /// The interval between checks for segments to delete. A longer interval makes retention less
+    /// precise.
     pub clean_every: Duration,
-    /// Files of deleted segments that one log keeps for new ones, at most, for some of those rounds. Smaller: busy logs
-    /// write more slowly. Larger: more of the disk.
+    /// The maximum number of deleted segment files that each log keeps, for a few cleaning rounds,
+    /// to recycle as new segments. Fewer slow down busy logs, and more use more disk space.
     pub spares_max: usize,
-    /// How the logs are read again to find damage.
+    /// The settings of the scrubber, which rereads logs to detect corruption.
     pub scrubbing: Scrubbing,
-    /// How logs are compacted.
+    /// The settings of log compaction.
     pub compacting: Compacting,
-    /// Bytes a second that replicas which join a group are sent by this node, all together; 0: as fast
-    /// as it goes. Smaller than what is produced: they never catch up.
+    /// The maximum bytes per second that this node sends to all learners together. 0 is unlimited.
+    /// If this is below the produce rate, learners never catch up.
     pub learn_rate_max: u64,
-    /// Bytes a second that are read from files for consumers, all together; 0: as fast as it goes. Smaller than what is
-    /// produced for them: they never catch up.
+    /// The maximum bytes per second that this node reads from disk for all consumers together. 0 is
+    /// unlimited. If this is below the produce rate, lagging consumers never catch up.
     pub read_rate_max: u64,
-    /// How replays and hot partitions give way to light writes.
+    /// How replays and high-throughput partitions are throttled in favor of small writes.
     pub bulk: BulkLimits,
-    /// Free bytes on the disk below which no records are taken; 0: take them until it is full. Smaller
-    /// than what is written within a second or two: the disk fills up all the same.
+    /// The node rejects records when the disk has fewer free bytes than this. 0 disables the check.
+    /// If this is less than a second or two of writes, the disk can still fill up.
     pub free_min: u64,
 }
 
 impl NodeConfig {
-    /// The defaults.
+    /// Returns the default settings.
     #[must_use]
     pub fn new(node: NodeId, cluster_id: String, data_dir: PathBuf) -> Self {
         Self {

@@ -1,6 +1,6 @@
-//! Where blocking work goes: reads of cold data, truncation, deletion.
+//! Runs blocking work, such as disk reads, truncation and deletion, outside the async runtime.
 //!
-//! A runtime's own blocking pool is not used: under a paused clock it would stop simulated time.
+//! We don't use tokio's blocking pool, because it would stop simulated time under a paused clock.
 
 use std::fmt;
 use std::io;
@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 /// A piece of blocking work.
 pub type Job = Box<dyn FnOnce() + Send>;
 
-/// Runs blocking work off the tasks.
+/// Runs blocking work outside the async runtime.
 pub trait Executor: Send + Sync + fmt::Debug + 'static {
     /// Runs `job` soon, in no particular order.
     fn run(&self, job: Job);
@@ -26,26 +26,27 @@ pub async fn run<T: Send + 'static>(
     executor: &dyn Executor,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    // The waiter may be gone; the work had to be done all the same.
+    // The work must run even if the caller has stopped waiting.
     answer(executor, |done| drop(done.send(work()))).await
 }
 
-/// As [`run`], for work that changes nothing: it is left out once nobody waits for it any more. Readers of a slow disk give
-/// up and ask again, and what they gave up would keep the others waiting.
+/// Like [`run`], but for work without side effects, which is skipped if the caller has stopped
+/// waiting. On a slow disk, readers time out and retry, and their abandoned reads would delay the
+/// others.
 pub(crate) async fn read<T: Send + 'static>(
     executor: &dyn Executor,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     let job = |done: oneshot::Sender<T>| {
         if !done.is_closed() {
-            // Whoever gives up meanwhile needs no answer.
+            // The caller may stop waiting while the work runs.
             drop(done.send(work()));
         }
     };
     answer(executor, job).await
 }
 
-/// Waits for what `job` sends.
+/// Runs `job` and waits for the result that it sends.
 async fn answer<T: Send + 'static>(
     executor: &dyn Executor,
     job: impl FnOnce(oneshot::Sender<T>) + Send + 'static,
@@ -65,7 +66,7 @@ impl ThreadExecutor {
     /// Starts `threads` threads; they end when the executor is dropped.
     ///
     /// # Errors
-    /// The operating system refuses a thread.
+    /// The operating system cannot create a thread.
     pub fn new(threads: usize) -> io::Result<Self> {
         let (queue, jobs) = mpsc::channel::<Job>();
         let jobs = Arc::new(Mutex::new(jobs));
@@ -75,7 +76,7 @@ impl ThreadExecutor {
                 loop {
                     let job = jobs.lock().unwrap_or_else(PoisonError::into_inner).recv();
                     let Ok(job) = job else { return };
-                    // A panic ends one piece of work, whose waiter learns of it, not the thread.
+                    // Keep the thread alive after a panic. The job's caller gets an error.
                     let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
                 }
             })?;
@@ -86,12 +87,14 @@ impl ThreadExecutor {
 
 impl Executor for ThreadExecutor {
     fn run(&self, job: Job) {
-        // The threads outlive the queue's sender, so this cannot fail; a dropped job tells its waiter.
+        // This cannot fail, because the threads outlive the sender. If it did, dropping the job
+        // would give its caller an error.
         let _ = self.queue.send(job);
     }
 }
 
-/// Runs each job at once, on the caller: for simulations, where the disk takes no real time.
+/// Runs each job immediately on the calling thread. For simulations, where disk I/O takes no real
+/// time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct InlineExecutor;
 

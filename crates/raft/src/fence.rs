@@ -1,4 +1,5 @@
-//! Nodes that were declared lost for good, and groups that went on without them: `<data>/recoveries`.
+//! Fences nodes that were declared permanently lost, and records unsafe recoveries. Both are stored
+//! in `<data>/recoveries`:
 //!
 //! ```text
 //! tidelog recoveries 1
@@ -6,9 +7,11 @@
 //! recovered metadata 7-4711 1764399999012
 //! crc 1a2b3c4d
 //! ```
-//! A line each, with milliseconds since the Unix epoch. A recovery names the entry in which its group began
-//! anew. The last line is the CRC-32C of those above it, in hexadecimal digits. A file that is damaged keeps
-//! the node from starting: it would let in again whom the cluster goes on without.
+//!
+//! Timestamps are milliseconds since the Unix epoch. A `recovered` line gives the term and index of
+//! the entry that started the Raft group's new membership. The last line is the CRC-32C of the
+//! preceding lines, in hexadecimal. The node refuses to start if the file is corrupt, because it
+//! could otherwise readmit a fenced node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,28 +28,28 @@ const FILE: &str = "recoveries";
 
 const TITLE: &str = "tidelog recoveries 1";
 
-/// What stands in the file.
+/// The contents of the `recoveries` file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Recoveries {
-    /// Nodes that are lost, and since when they count as such.
+    /// The lost nodes, with the time when each was declared lost.
     lost: BTreeMap<NodeId, Timestamp>,
-    /// Groups that went on with what this node held, in the order in which they did.
+    /// The Raft groups that were recovered from this node's replica, oldest first.
     recovered: Vec<(GroupId, LogPosition, Timestamp)>,
 }
 
-/// Who is shut out. What is told of it is durable.
+/// The set of fenced nodes. A change becomes visible only after it is durable.
 #[derive(Debug)]
 pub(crate) struct Fence {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     executor: Arc<dyn Executor>,
     written: Arc<watch::Sender<Arc<Recoveries>>>,
-    /// Held until the file is written, whether anybody still waits for it or not.
+    /// Serializes writes. It is held until the file is written, even if the caller is cancelled.
     turn: Arc<Mutex<()>>,
 }
 
 impl Fence {
-    /// Reads what was declared in `data` before.
+    /// Loads the `recoveries` file from the directory `data`, if the file exists.
     pub(crate) async fn open(
         disk: Arc<dyn Disk>,
         data: PathBuf,
@@ -59,7 +62,7 @@ impl Fence {
             Err(err) => Err(err),
             Ok(bytes) => Recoveries::decode(&bytes).map_err(|reason| {
                 let file = file.display();
-                io::Error::other(format!("{file} is damaged: {reason}; put the file back"))
+                io::Error::other(format!("{file} is damaged: {reason}; restore the file"))
             }),
         };
         let held = executor::run(&*executor, read).await??;
@@ -67,17 +70,17 @@ impl Fence {
         Ok(Self { disk, path, executor, written, turn })
     }
 
-    /// Whether `node` is shut out.
+    /// Whether `node` is fenced.
     pub(crate) fn is_out(&self, node: NodeId) -> bool {
         self.written.borrow().lost.contains_key(&node) && !canary!(LostLetIn)
     }
 
-    /// Everybody who is shut out.
+    /// Returns all fenced nodes.
     pub(crate) fn out(&self) -> BTreeSet<NodeId> {
         self.written.borrow().lost.keys().copied().collect()
     }
 
-    /// Shuts nodes out, for good, once it is on disk.
+    /// Fences `nodes` permanently, and waits until that is durable.
     pub(crate) async fn shut_out(
         &self,
         nodes: &BTreeSet<NodeId>,
@@ -94,7 +97,7 @@ impl Fence {
         .await
     }
 
-    /// Notes that a group goes on alone from the entry at `at`.
+    /// Records an unsafe recovery of `group`, whose new membership entry is at `at`.
     pub(crate) async fn note(
         &self,
         group: GroupId,
@@ -136,18 +139,18 @@ impl Recoveries {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
-        let text = std::str::from_utf8(bytes).map_err(|_| "it is no text")?;
+        let text = std::str::from_utf8(bytes).map_err(|_| "it is not valid UTF-8")?;
         let at = text.rfind("crc ").ok_or("it has no checksum")?;
         let (body, crc) = text.split_at(at);
         if crc != format!("crc {:08x}\n", crc32c::crc32c(body.as_bytes())) {
-            return Err("its checksum does not fit");
+            return Err("its checksum does not match");
         }
         let mut lines = body.lines();
         if lines.next() != Some(TITLE) {
-            return Err("it is of an unknown format");
+            return Err("its format is unknown");
         }
         let mut held = Self::default();
-        lines.try_for_each(|line| held.read(line)).ok_or("a line is none of its own")?;
+        lines.try_for_each(|line| held.read(line)).ok_or("it has a malformed line")?;
         Ok(held)
     }
 

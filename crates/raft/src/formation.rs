@@ -1,4 +1,5 @@
-//! Asking a broker who it is, before there is a node that could keep a connection to it.
+//! The handshake in which brokers exchange identities. It runs before the Raft node exists, so it
+//! uses a connection of its own.
 
 use std::io;
 use std::time::Duration;
@@ -10,34 +11,35 @@ use tokio::time::timeout;
 
 use crate::link::connector::{self, Connector};
 
-/// How long a broker may take to answer.
+/// How long a broker may take to respond.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Who a broker says it is.
+/// The identity that a broker reports in the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
-    /// Its id.
+    /// The broker's id.
     pub broker: BrokerId,
-    /// Its incarnation; `None` before it has one.
+    /// The broker's incarnation, or `None` if it has none yet.
     pub incarnation: Option<Incarnation>,
-    /// The cluster that it belongs to; `None` before it joined one.
+    /// The broker's cluster, or `None` if it has not joined one.
     pub cluster_id: Option<String>,
-    /// Its initial brokers, as `id@address`.
+    /// The broker's configured initial brokers, as `id@address`.
     pub initial_brokers: Vec<String>,
-    /// The brokers that its cluster knows.
+    /// The brokers that are registered in its cluster.
     pub known_brokers: Vec<BrokerId>,
-    /// Whether its cluster has removed the broker that asks, or knows a later incarnation of it.
+    /// Whether its cluster has removed the calling broker or knows a later incarnation of the
+    /// caller.
     pub removed: bool,
-    /// The feature levels that it supports.
+    /// The feature levels that the broker supports.
     pub levels: FeatureLevels,
-    /// The feature level of its cluster; `None` while it may not know the present one.
+    /// The feature level of its cluster, or `None` if the broker may not know the current one.
     pub feature_level: Option<FeatureLevel>,
 }
 
-/// Asks the broker at `address` who it is, telling the same.
+/// Sends our identity to the broker at `address` and returns that broker's identity.
 ///
 /// # Errors
-/// It cannot be reached, or does not answer within a second.
+/// The broker is unreachable or does not respond within a second.
 pub async fn introduce(
     connector: &dyn Connector,
     address: &str,
@@ -54,9 +56,9 @@ pub async fn introduce(
         let answer = RaftServiceClient::new(channel).introduce(request).await;
         answer.map(tonic::Response::into_inner).map_err(io::Error::other)
     };
-    let answer = timeout(PATIENCE, ask)
-        .await
-        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no answer within 1 s"))??;
+    let answer = timeout(PATIENCE, ask).await.map_err(|_| {
+        io::Error::new(io::ErrorKind::TimedOut, "the broker did not respond within 1 s")
+    })??;
     Ok(Introduction {
         broker: BrokerId(answer.broker_id),
         incarnation: (answer.incarnation > 0).then_some(Incarnation(answer.incarnation)),
@@ -64,7 +66,7 @@ pub async fn introduce(
         initial_brokers: answer.initial_brokers,
         known_brokers: answer.known_brokers.into_iter().map(BrokerId).collect(),
         removed: answer.removed,
-        // A build that says neither is from before there were levels.
+        // A version that reports neither bound predates feature levels.
         levels: FeatureLevels {
             min: level(answer.feature_level_min).unwrap_or_default(),
             max: level(answer.feature_level_max).unwrap_or_default(),

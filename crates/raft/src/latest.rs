@@ -1,14 +1,14 @@
-//! Reading the engine's metrics without holding them (H6): the engine writes them under the lock that
-//! a borrow keeps, and would stand still as long as the borrow lives.
+//! Reads openraft's metrics without holding on to them. A borrow holds the lock that openraft needs
+//! to update its metrics, so the Raft group would stall for as long as the borrow lives.
 
 use openraft::async_runtime::watch::{Watch, WatchReceiver};
 use openraft::{OptionalSend, OptionalSync};
 
-/// What `take` copies out of the newest value.
+/// Calls `take` on the current value and releases the borrow immediately.
 pub(crate) fn latest<W: Watch, T: OptionalSend + OptionalSync, R>(
     receiver: &impl WatchReceiver<W, T>,
     take: impl FnOnce(&T) -> R,
 ) -> R {
-    #[expect(clippy::disallowed_methods, reason = "the borrow ends with this line")]
+    #[expect(clippy::disallowed_methods, reason = "the borrow is released immediately")]
     take(&receiver.borrow_watched())
 }

@@ -1,4 +1,4 @@
-//! Who leads a group, as one replica sees it, and whether it may serve.
+//! Tracks a replica's role, its current leader, and whether it may serve clients.
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
@@ -19,45 +19,47 @@ use crate::quiescence::Quiescence;
 use crate::store::applier::Applier;
 use crate::store::machines::Progress;
 
-/// What a replica is in its group now.
+/// A replica's current role in its Raft group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
-    /// Proposes and replicates.
+    /// Proposes entries and replicates them.
     Leader,
-    /// Follows.
+    /// Accepts entries from the leader and votes in elections.
     #[default]
     Follower,
-    /// Stands for election.
+    /// Is campaigning to become the leader.
     Candidate,
-    /// Follows without a vote.
+    /// Accepts entries from the leader but does not vote.
     Learner,
 }
 
-/// Who leads a group, as one replica sees it.
+/// The leadership of a Raft group, as one replica sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The replica's term.
     pub term: Term,
     /// The leader of that term, when known.
     pub leader: Option<NodeId>,
-    /// What the replica is.
+    /// This replica's role.
     pub role: Role,
-    /// It leads, has applied its own first entry and heard from a quorum within 2 s. Only then may
-    /// it serve: before, its watermark could lie below the one that consumers have seen.
+    /// Whether this replica is the leader, has applied an entry of its own term, and has heard from
+    /// a quorum in the last 2 s. Only a ready leader may serve clients: until then, its high
+    /// watermark could be below one that consumers have already seen.
     pub ready: bool,
 }
 
-/// Silence of the quorum after which a leader stops serving (H15): it never steps down by itself.
+/// A leader stops serving after its quorum has been silent for this long. openraft's leader never
+/// steps down by itself when it loses its quorum.
 const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// How often a leader checks its quorum.
 const QUORUM_CHECK: Duration = Duration::from_millis(250);
 
-/// How often a new leader checks whether it may serve, until it has been one for as long as a quorum may be silent.
+/// How often a new leader checks whether it is ready, during its first `QUORUM_SILENCE_MAX`.
 const READY_CHECK: Duration = Duration::from_millis(10);
 
-/// Tells who leads, as it changes, until the engine stops. Gives the other voters if they are without a leader then, for it
-/// has failed while it led: those first that had most of the log.
+/// Publishes leadership changes until openraft stops. If it failed while this replica was the
+/// leader, returns the other voters, most up-to-date first, so that one can be asked to take over.
 pub(crate) async fn follow_leadership(
     log: Weak<Log>,
     group: GroupId,
@@ -69,14 +71,14 @@ pub(crate) async fn follow_leadership(
     let (me, mut server) = (*raft.node_id(), raft.server_metrics());
     let mut sleep_changes = quiescence.changes();
     let mut since = Instant::now();
-    // A silent leader is missed at the second look at the latest, before the engine would stand for election.
+    // Check twice per election timeout, so that paused timers resume before an election is due.
     let listen_every = Duration::from_millis(raft.config().election_timeout_min) / 2;
     loop {
         let now = look(&raft, &latest(&server, Clone::clone), &progress, &quiescence, me);
         let before = *sender.borrow();
         if now != before {
             sender.send_replace(now);
-            // A new leader needs its timers.
+            // A change of leader needs the timers running.
             if (now.term, now.leader, now.role) != (before.term, before.leader, before.role) {
                 quiescence.touch();
                 quiescence.wake();
@@ -89,21 +91,21 @@ pub(crate) async fn follow_leadership(
             }
         }
         if matches!(now.role, Role::Leader | Role::Candidate) {
-            // What it has heard was of a leader of before.
+            // The timers were paused for a previous leader.
             quiescence.doze(false);
         }
         let leads = now.role == Role::Leader;
         if let Some(log) = log.upgrade() {
-            // Consumers and followers read at the leader.
+            // Consumers and followers read from the leader, so only its writes are worth caching.
             log.expect_readers(leads);
         }
         tokio::select! {
             biased;
             changed = server.changed() => if changed.is_err() { break },
-            // Until it is ready a leader waits for its own entry to be applied.
+            // A new leader becomes ready when it has applied its first entry.
             changed = progress.changed(), if leads && !now.ready => if changed.is_err() { break },
-            // The quorum's answer shows in the metrics without an event of its own. While the group sleeps,
-            // answers to beats take its place, and it is woken when they stay away.
+            // Poll, because quorum acks update the metrics without a notification. A quiesced
+            // leader needn't poll: it is woken if its coalesced heartbeats go unanswered.
             () = sleep(if now.ready || since.elapsed() > QUORUM_SILENCE_MAX { QUORUM_CHECK } else { READY_CHECK }),
                 if leads && quiescence.is_awake() => {}
             () = sleep(listen_every), if quiescence.dozes() => quiescence.listen(),
@@ -116,25 +118,26 @@ pub(crate) async fn follow_leadership(
         now.ready = false;
         now.leader = None;
     });
-    // Who has no engine tells and confirms nothing any more.
+    // A stopped replica must not send or confirm coalesced heartbeats.
     quiescence.wake();
-    // Only then its last word is there.
+    // openraft's final state is visible only after it has closed the channel.
     while server.changed().await.is_ok() {}
     let Some(failure) = failure(&raft) else { return Vec::new() };
-    error!(%group, failure, "replica stopped: it takes no part in its group any more");
+    error!(%group, failure, "replica failed and is offline");
     if led { latest(&raft.metrics(), |metrics| heirs(metrics, me)) } else { Vec::new() }
 }
 
-/// Why an engine that has ended did so, unless it was told to.
+/// Returns why openraft stopped, or `None` if it was shut down on request. Call it only after
+/// openraft has stopped.
 pub(crate) fn failure(raft: &Raft<TypeConfig, Applier>) -> Option<String> {
     match latest(&raft.metrics(), |metrics| metrics.running_state.clone()) {
         Err(Fatal::Stopped) => None,
         Err(fatal) => Some(fatal.to_string()),
-        Ok(()) => Some("the engine has panicked".to_owned()),
+        Ok(()) => Some("the Raft task panicked".to_owned()),
     }
 }
 
-/// The voters beside `me`, those first that were known to have most of the log: they can be elected.
+/// Returns the voters other than `me`, most up-to-date first, since those can win an election.
 pub(crate) fn heirs(metrics: &RaftMetrics<TypeConfig>, me: NodeId) -> Vec<NodeId> {
     let matched = |voter: &NodeId| *metrics.replication.as_ref()?.get(voter)?;
     let voters = metrics.membership_config.voter_ids();
@@ -166,7 +169,7 @@ fn look(
         let silent = acked.map(|at| at.elapsed()).into_iter().chain(by_beats).min();
         silent.is_some_and(|silent| silent < QUORUM_SILENCE_MAX)
     };
-    // A lone voter is its own quorum, and no answer ever moves its clock.
+    // A sole voter is its own quorum, and never receives an ack.
     let alone = || server.membership_config.voter_ids().eq([me]);
     let ready =
         role == Role::Leader && progress.borrow().term() == Some(term) && (heard() || alone());

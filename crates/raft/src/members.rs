@@ -1,9 +1,13 @@
-//! How a group's members come to be those that they should be: one change at a time, by its leader.
+//! Moves a Raft group towards a target membership, one change at a time, on its leader.
 //!
-//! Each step is read off the group's own log, so any leader goes on where another stopped: a half-done
-//! change is finished first; who is missing learns; once all that should vote have what the leader has,
-//! they vote and the others do not, by joint consensus; who neither votes nor should is let go. A leader
-//! that should not stay hands over before.
+//! Each step depends only on the membership in the log, so a new leader continues where the
+//! previous one stopped:
+//!
+//! 1. Finish a joint membership that is in progress.
+//! 2. Add missing nodes as learners, and wait for them to catch up (Raft thesis, section 4.2.1).
+//! 3. If the leader is not in the target, transfer leadership (Raft thesis, section 4.2.2).
+//! 4. Replace the voters by joint consensus (Raft paper, section 6).
+//! 5. Remove the learners that are not in the target.
 
 use std::collections::BTreeSet;
 
@@ -16,53 +20,54 @@ use crate::config::{LeaderId, Members, StoredMembership, position};
 use crate::leadership::Role;
 use crate::replica::{Campaigner, Refused, Replica};
 
-/// Entries that a learner may lack when it is given its vote. More: a majority may wait for it longer.
-/// Fewer: under load it comes close enough later.
+/// The maximum number of entries that a learner may lag when it is promoted. A higher limit can
+/// stall commits for longer after the promotion. A lower limit delays the promotion under load.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// How far a group is on its way to the members that it should have.
+/// The result of one step towards a target membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberStep {
-    /// It is there: exactly these vote, and nobody else takes part. A majority confirmed this leader
-    /// after the call began, and before it looked.
+    /// The Raft group has exactly the target membership. A quorum confirmed this leader after the
+    /// call began and before the membership was read.
     There {
-        /// Where the membership stands in the log; committed.
+        /// The position of the membership entry, which is committed.
         at: LogPosition,
-        /// Who votes.
+        /// The voters.
         voters: Vec<NodeId>,
     },
-    /// One change was made; there may be more to do.
+    /// One change was made. More may be needed.
     Changed,
-    /// Nothing can be done until a learner has caught up, or an earlier change is committed.
+    /// No change is possible until a learner catches up, an earlier change commits, or enough
+    /// voters are alive.
     Waiting {
-        /// Nodes that learn, with the entries that each still lacks.
+        /// The lagging learners, with the number of entries that each lacks.
         learners: Vec<(NodeId, u64)>,
     },
 }
 
-/// Why no step was taken.
+/// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MemberError {
-    /// This node does not lead, or not in the given term.
-    #[error("not the leader of the group in that term")]
+    /// This node is not the leader in the given term.
+    #[error("this broker is not the leader of the Raft group in the given term")]
     NotLeader,
-    /// The reason in one line; the change may have been made.
+    /// Another failure, described in one line. The change may still have been made.
     #[error("{0}")]
     Failed(String),
 }
 
-/// The members that a group should have.
+/// The desired membership of a Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Target {
-    /// Who should vote; not empty.
+    /// The voters. Must not be empty.
     pub voters: BTreeSet<NodeId>,
-    /// Who should follow without a vote.
+    /// The learners, which replicate but don't vote.
     pub learners: BTreeSet<NodeId>,
 }
 
-/// What the log says next.
+/// The next action on the way to the target membership.
 #[derive(Debug, PartialEq, Eq)]
 enum Next {
     /// Finishes a joint membership.
@@ -76,7 +81,7 @@ enum Next {
 }
 
 impl Next {
-    /// Who is to vote and lacks much.
+    /// The future voters that still lag. Replication to them is throttled.
     fn learners(&self, target: &Target) -> BTreeSet<NodeId> {
         match self {
             Self::Learn(nodes) => nodes.intersection(&target.voters).copied().collect(),
@@ -87,8 +92,8 @@ impl Next {
 }
 
 impl Replica {
-    /// Takes one step towards `target`, which must have been asked for after this node was elected in
-    /// `term`. Leader only. Cancelling may leave the change half done; the next step finishes it.
+    /// Makes one membership change towards `target`, which the caller must have read after this
+    /// node was elected in `term`. Leader only. If cancelled, the next call finishes the change.
     pub(crate) async fn step_towards(
         &self,
         term: Term,
@@ -113,12 +118,12 @@ impl Replica {
             known.and_then(|(_, at)| at.as_ref()).map(|at| LogIndex(at.index))
         };
         let lag = |node: &NodeId| last.saturating_sub(matched(node).map_or(0, |at| at.0));
-        // It holds the membership by which it learns: then it holds again whatever it had before it gave
-        // an earlier replica up, and its vote counts.
+        // A learner must have the entry that added it. It then has everything that an earlier,
+        // deleted replica on the same node had acked, so its vote is safe to count.
         let is_whole = |node: &NodeId| matched(node).is_some_and(|matched| matched >= at.index);
         let live = |node: &NodeId| campaign.is_live(*node);
         let next = next(stored.membership(), target, self.me, lag, is_whole, live);
-        // Before any of it is sent.
+        // Throttle new learners before replication to them starts.
         campaign.learn(self.group, term, next.learners(target));
         let change = match next {
             Next::Nothing => {
@@ -137,7 +142,7 @@ impl Replica {
             Next::Vote(nodes) => ChangeMembers::ReplaceAllVoters(nodes),
             Next::Forget(nodes) => ChangeMembers::RemoveNodes(nodes),
         };
-        // Only in the term for which the target was asked for, and on what was looked at.
+        // Fail if the leader or the membership has changed since we chose this step.
         let as_seen = [
             Precondition::CommittedLeaderId { committed_leader_id: LeaderId::new(term.0) },
             Precondition::LastMembershipLogId { last_membership_log_id: *stored.log_id() },
@@ -155,7 +160,7 @@ impl Replica {
     }
 }
 
-/// The next step of a group with these committed members.
+/// Chooses the next step for a Raft group whose committed membership is `members`.
 fn next(
     members: &Members,
     target: &Target,
@@ -189,7 +194,8 @@ fn next(
     if !behind.is_empty() {
         return Next::Wait(behind);
     }
-    // From the moment that they are to vote nothing is written without a majority of them, and nothing takes that back.
+    // Once the change is proposed, every commit needs a majority of the new voters, including a
+    // commit that would undo it. So that majority must be alive.
     let can_decide = |voters: &BTreeSet<NodeId>| {
         voters.iter().filter(|node| live(node)).count() * 2 > voters.len()
     };
@@ -199,10 +205,11 @@ fn next(
     if target.contains(&me) {
         return Next::Vote(target.clone());
     }
-    // Who lives may be out of service, and would never have what an heir needs.
+    // Pick the voter with the least lag: a live node's replica may be offline and never catch up.
     match voters.intersection(target).filter(|node| live(node)).min_by_key(|node| lag(node)) {
         Some(heir) => Next::HandOver(*heir),
-        // Nobody who votes is to stay: all vote for a while, and then one of the new ones leads.
+        // No live current voter is in the target. Add the new voters to the old ones first, then
+        // transfer leadership to one of them.
         None if target.is_subset(&voters) => Next::Wait(Vec::new()),
         None => {
             let all = voters.union(target).copied().collect();
@@ -234,7 +241,7 @@ mod tests {
         Target { voters: nodes(list), ..Target::default() }
     }
 
-    /// The next step of node 1, which leads; whose lag is given is behind, and the others are not.
+    /// The next step with node 1 as the leader. The nodes in `behind` lag too much to be promoted.
     fn step(configs: &[&[u32]], learners: &[u32], target: &[u32], behind: &[u32]) -> Next {
         let configs = configs.iter().map(|config| nodes(config)).collect();
         let members = Members::new_with_defaults(configs, nodes(learners));
@@ -254,15 +261,15 @@ mod tests {
     fn each_step_follows_from_the_members_alone() {
         let three: &[&[u32]] = &[&[1, 2, 3]];
         assert_eq!(step(three, &[], &[1, 2, 3], &[]), Next::Nothing);
-        // One is swapped for another.
+        // Replace one voter.
         assert_eq!(step(three, &[], &[1, 2, 4], &[]), Next::Learn(nodes(&[4])));
         assert_eq!(step(three, &[4], &[1, 2, 4], &[4]), Next::Wait(vec![(node(4), 1_001)]));
         assert_eq!(step(three, &[4], &[1, 2, 4], &[]), Next::Vote(nodes(&[1, 2, 4])));
         assert_eq!(step(&[&[1, 2, 3], &[1, 2, 4]], &[], &[1, 2, 4], &[]), Next::Finish);
-        // A move that was called off leaves a learner, or a half-done change.
+        // A cancelled reassignment leaves a learner or a joint membership behind.
         assert_eq!(step(three, &[4], &[1, 2, 3], &[]), Next::Forget(nodes(&[4])));
         assert_eq!(step(&[&[1, 2, 3], &[1, 2, 4]], &[], &[1, 2, 3], &[]), Next::Finish);
-        // Fewer replicas, or more.
+        // Lower or raise the replication factor.
         assert_eq!(step(three, &[], &[1], &[]), Next::Vote(nodes(&[1])));
         assert_eq!(step(&[&[1]], &[], &[1, 2, 3], &[]), Next::Learn(nodes(&[2, 3])));
     }
@@ -275,7 +282,7 @@ mod tests {
         let all = nodes(&[1, 2, 3, 4, 5, 6]);
         assert_eq!(step(three, &[4, 5, 6], &[4, 5, 6], &[]), Next::Vote(all));
         assert_eq!(step(&[&[1, 2, 3, 4, 5, 6]], &[], &[4, 5, 6], &[]), Next::HandOver(node(4)));
-        // Another leader began it, and died.
+        // A previous leader began the change and died.
         assert_eq!(step(&[&[1, 2, 3], &[2, 3, 4]], &[], &[2, 3, 4], &[]), Next::HandOver(node(2)));
     }
 
@@ -295,13 +302,13 @@ mod tests {
         let five = target(&[1, 2, 3, 4, 5], &[]);
         assert_eq!(step(&[1, 2, 3], &[4], &five), Next::Learn(nodes(&[5])));
         assert_eq!(step(&[1, 2, 3], &[4, 5], &five), Next::Vote(nodes(&[1, 2, 3, 4, 5])));
-        // A voter that should only follow is let go first, and learns anew.
+        // To demote a voter, remove it and then add it as a learner.
         let fewer = target(&[1, 2, 3], &[4, 5]);
         assert_eq!(step(&[1, 2, 3, 4, 5], &[], &fewer), Next::Vote(nodes(&[1, 2, 3])));
         assert_eq!(step(&[1, 2, 3], &[], &fewer), Next::Learn(nodes(&[4, 5])));
     }
 
-    /// Seed 62 of the simulation once: it was short of entries, and yet had none.
+    /// In a short log, a learner that has no entries at all is still within the lag limit.
     #[test]
     fn nobody_votes_before_it_holds_the_membership_by_which_it_learns() {
         let members = Members::new_with_defaults(vec![nodes(&[1, 2, 3])], nodes(&[4]));
@@ -311,7 +318,7 @@ mod tests {
         assert_eq!(next(true), Next::Vote(nodes(&[1, 2, 4])));
     }
 
-    /// The next step of node 1 while only `live` answer.
+    /// The next step with node 1 as the leader, when only the nodes in `live` are alive.
     fn step_among(live: &[u32], learners: &[u32], target: &[u32]) -> Next {
         let members = Members::new_with_defaults(vec![nodes(&[1, 2, 3])], nodes(learners));
         let live = |node: &NodeId| live.contains(&node.broker.0);
@@ -329,7 +336,7 @@ mod tests {
         assert_eq!(step_among(&[1, 3], &[], &[1, 2]), waits);
         assert_eq!(step_among(&[1, 2], &[], &[1, 2]), Next::Vote(nodes(&[1, 2])));
         assert_eq!(step_among(&[1, 2, 3, 4], &[4, 5, 6], &[4, 5, 6]), waits);
-        // What is gone is let go, and takes nothing with it.
+        // Dead voters can be removed as long as the new voters have a live majority.
         assert_eq!(step_among(&[1, 2, 4], &[4], &[1, 2, 4]), Next::Vote(nodes(&[1, 2, 4])));
         assert_eq!(step_among(&[1, 2], &[], &[1]), Next::Vote(nodes(&[1])));
     }

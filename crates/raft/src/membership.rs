@@ -1,11 +1,12 @@
-//! A group's membership in bytes, for membership entries and start points.
+//! The encoding of a Raft group's membership in log entries and checkpoints.
 //!
 //! ```text
 //! format u8 = 1 | applied u8 (0 none, 1 present) | term u64 | index u64
 //! | configs u16 | each: voters u16, node u64 each | nodes u16 | node u64 each
 //! ```
-//! All integers big endian. `nodes` lists voters and learners alike. A membership entry carries no
-//! position of its own; a start point does.
+//!
+//! Integers are big-endian. `nodes` lists both voters and learners. Only a checkpoint stores the
+//! term and index: a membership entry already has its own.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ use crate::config::{Members, StoredMembership, log_id, position};
 
 const FORMAT: u8 = 1;
 
-/// Membership bytes that are not laid out as such.
+/// The bytes are not a valid membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed membership")]
 pub(crate) struct Malformed;
@@ -36,7 +37,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Members, Malformed> {
     Ok(stored.membership().clone())
 }
 
-/// Encodes the membership in force, with the position of its entry.
+/// Encodes a membership together with the position of its entry.
 pub(crate) fn encode_stored(stored: &StoredMembership) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u8(FORMAT);
@@ -57,7 +58,7 @@ pub(crate) fn encode_stored(stored: &StoredMembership) -> Bytes {
     out.freeze()
 }
 
-/// Decodes the membership at the front of `bytes` and moves past it.
+/// Decodes the membership at the front of `bytes` and advances past it.
 pub(crate) fn decode_stored(bytes: &mut &[u8]) -> Result<StoredMembership, Malformed> {
     if take(bytes, 1)?.get_u8() != FORMAT {
         return Err(Malformed);

@@ -1,4 +1,4 @@
-//! The metadata group on this node, as the broker uses it.
+//! The broker's handle to its replica of the metadata Raft group.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::partition::{TransferError, transferred};
 use crate::replica::{Campaigner, RaftStatus, Replica};
 use crate::store::machines::Progress;
 
-/// The metadata group. Clones share it.
+/// A handle to the metadata replica. Clones refer to the same replica.
 #[derive(Clone, Debug)]
 pub struct Metadata {
     pub(crate) replica: Replica,
@@ -26,26 +26,26 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// The applied machine, as it changes.
+    /// Watches the applied metadata.
     #[must_use]
     pub fn view(&self) -> watch::Receiver<Arc<Machine>> {
         self.machine.clone()
     }
 
-    /// What is applied, as it moves; offsets stay zero.
+    /// Watches the position of the last applied entry. The offsets in it are always zero.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()
     }
 
-    /// Who leads, as it changes.
+    /// Watches this replica's role and its current leader.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.replica.leadership.clone()
     }
 
-    /// Whether this replica leads with a quorum behind it, or has heard from its leader within the last seconds. Asks nobody,
-    /// so it wakes no group that sleeps.
+    /// Whether this replica is a ready leader or has heard from its leader in the last few seconds.
+    /// It sends no messages, so it doesn't wake a quiesced Raft group.
     #[must_use]
     pub fn is_led(&self) -> bool {
         let (quiescence, leads) =
@@ -53,8 +53,8 @@ impl Metadata {
         leads || quiescence.dozes() || quiescence.is_led()
     }
 
-    /// Proposes a command and waits until it is applied here. Leader only. Cancelling forgets the
-    /// outcome, not the command.
+    /// Proposes a command and waits until this node has applied it. Leader only. Dropping the
+    /// future does not cancel the command.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -62,19 +62,20 @@ impl Metadata {
         let body = command.encode().into();
         match commands::propose(&self.replica, &*self.clock, body).await? {
             Outcome::Metadata(result) => Ok(result?),
-            other => unreachable!("the metadata group answered {other}"),
+            other => unreachable!("unexpected outcome from the metadata state machine: {other}"),
         }
     }
 
-    /// Waits until everything committed before the call is applied here. Leader only.
+    /// Waits until this node has applied everything that was committed before the call. Leader
+    /// only.
     ///
     /// # Errors
-    /// [`CommandError::NotLeader`] when a quorum does not confirm this node.
+    /// [`CommandError::NotLeader`] if a quorum does not confirm that this node is the leader.
     pub async fn linearize(&self) -> Result<(), CommandError> {
         commands::linearize(&self.replica).await
     }
 
-    /// Hands leadership to `to`, or to another voter when that one does not take it.
+    /// Transfers leadership to `to`, or to another voter if `to` does not take over in time.
     ///
     /// # Errors
     /// See [`TransferError`].
@@ -82,8 +83,8 @@ impl Metadata {
         transferred(self.replica.transfer(to, &*self.campaigner).await)
     }
 
-    /// Takes one step towards `target`, which must have been asked for after this node was elected in
-    /// `term`. Leader only. Cancelling may leave the change half done; the next step finishes it.
+    /// Makes one membership change towards `target`, which the caller must have read after this
+    /// node was elected in `term`. Leader only. If cancelled, the next call finishes the change.
     ///
     /// # Errors
     /// See [`MemberError`].
@@ -95,7 +96,7 @@ impl Metadata {
         self.replica.step_towards(term, target, &*self.campaigner).await
     }
 
-    /// Where Raft stands.
+    /// Returns the replica's Raft state, for diagnostics.
     #[must_use]
     pub fn raft_status(&self) -> RaftStatus {
         self.replica.status()

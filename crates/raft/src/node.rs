@@ -1,4 +1,4 @@
-//! One broker's Raft node: its groups, its peers, and the tasks that serve them all.
+//! A broker's Raft node, which hosts all of its replicas and runs the tasks that they share.
 
 mod beats;
 mod behind;
@@ -61,38 +61,38 @@ pub use repair::{Refilled, RepairError};
 pub(crate) use scrub::Suspect;
 pub use scrub::{ScrubReport, Scrubbing, SteppedOut};
 
-/// How long another node may take to agree to a campaign.
+/// How long a peer may take to accept a request to campaign.
 const CAMPAIGN_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Why a node or a group does not start.
+/// Why a node or a replica failed to start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The vote journal or a log cannot be opened.
-    #[error("open the log of {what}")]
+    #[error("cannot open the log of {what}")]
     Log {
-        /// The group, or the votes.
+        /// Which log: a Raft group's id, or a description.
         what: String,
-        /// What is wrong.
+        /// The cause.
         source: log::OpenError,
     },
-    /// The replica's disk is damaged or half missing; it must not vote.
+    /// The replica's files are corrupt or partly missing, so it must not vote.
     #[error("replica {group} is quarantined: {reason}")]
     Quarantined {
-        /// The group.
+        /// The replica's Raft group.
         group: GroupId,
-        /// What is wrong.
+        /// A description of the damage.
         reason: String,
-        /// Whether [`Node::refill`] may bring it back: it knows what it has voted, and lacks only
+        /// Whether [`Node::refill`] can repair the replica: its vote is intact and it lacks only
         /// entries.
         is_repairable: bool,
     },
-    /// The engine refused.
-    #[error("start the group {group}: {reason}")]
+    /// openraft failed to start.
+    #[error("cannot start the replica of {group}: {reason}")]
     Engine {
-        /// The group.
+        /// The replica's Raft group.
         group: GroupId,
-        /// What is wrong.
+        /// The error from openraft.
         reason: String,
     },
     /// The disk or a thread failed.
@@ -100,31 +100,31 @@ pub enum Error {
     Io(#[from] io::Error),
 }
 
-/// Counters of a node.
+/// A node's counters since it started.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Calls of fdatasync that returned.
+    /// The number of completed `fdatasync` calls.
     pub fdatasync_calls: u64,
-    /// Bytes that they made durable.
+    /// The bytes that those calls made durable.
     pub synced_bytes: u64,
-    /// Groups that are open.
+    /// The number of open replicas.
     pub groups: usize,
-    /// Those of them in which nothing happens, not even heartbeats.
+    /// The number of open replicas that are quiesced.
     pub groups_asleep: usize,
-    /// Bytes that were read again to find damage.
+    /// The bytes that the scrubber has read.
     pub scrubbed_bytes: u64,
-    /// Damaged places that were found.
+    /// The number of corruptions found.
     pub damage_found: u64,
-    /// Damaged places, and whole replicas, that were made whole again.
+    /// The number of corruptions and whole replicas repaired.
     pub damage_repaired: u64,
-    /// Bytes by which compaction has made logs smaller.
+    /// The bytes that compaction has freed.
     pub compacted_bytes: u64,
-    /// Records that compaction has taken out.
+    /// The records that compaction has removed.
     pub compacted_records: u64,
 }
 
-/// A broker's Raft node. Clones share it.
+/// A handle to a broker's Raft node. Clones refer to the same node.
 #[derive(Clone, Debug)]
 pub struct Node {
     shared: Arc<Shared>,
@@ -136,7 +136,7 @@ struct Shared {
     run: u64,
     cadence: Cadence,
     votes: Arc<VotesLog>,
-    /// Who is lost for good.
+    /// The nodes that were declared permanently lost.
     fence: Arc<Fence>,
     recovery: recover::Recovery,
     cache: Arc<CacheBudget>,
@@ -148,32 +148,32 @@ struct Shared {
     groups: RwLock<BTreeMap<GroupId, Arc<Hosted>>>,
     scrubber: scrub::Scrubber,
     compacted: compact::Counters,
-    /// Groups that are being filled up: two at work in one directory would ruin it.
+    /// The Raft groups under repair. Two concurrent repairs would corrupt the directory.
     refilling: Mutex<BTreeSet<GroupId>>,
     behind: behind::Behind,
-    /// Groups that are being opened or deleted.
+    /// Serializes opening, closing and deleting each replica.
     opening: Opening,
     creating: Arc<Creating>,
     stopped: watch::Sender<bool>,
-    /// How much room there is on the disk.
+    /// The state of the disk.
     space: watch::Sender<DiskSpace>,
-    /// Its free bytes, once it has told.
+    /// The free bytes on the disk, once known.
     free: watch::Sender<Option<u64>>,
-    /// The time that the brokers agree on; all groups go by it.
+    /// The skew-corrected clock that all Raft groups use.
     clocks: Arc<clocks::AgreedClock>,
-    /// Whether the clock here was far off theirs when it was looked at last.
+    /// Whether the local clock was skewed at the last check.
     clock_was_off: AtomicBool,
     tasks: Mutex<JoinSet<()>>,
 }
 
 impl fmt::Debug for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Its groups hold it, as it holds them: showing them would never end.
+        // The replicas refer back to this struct, so printing them would recurse forever.
         f.debug_struct("Shared").field("config", &self.config).finish_non_exhaustive()
     }
 }
 
-/// A group that is open here.
+/// An open replica.
 #[derive(Debug)]
 struct Hosted {
     port: Arc<dyn Port>,
@@ -181,7 +181,7 @@ struct Hosted {
     kind: Kind,
 }
 
-/// What a group is for, with the handle that is given out for it.
+/// The kind of a Raft group, with its public handle.
 #[derive(Debug)]
 enum Kind {
     Metadata,
@@ -190,10 +190,10 @@ enum Kind {
 }
 
 impl Node {
-    /// Opens the vote journal and starts the node's tasks. Groups are opened one by one.
+    /// Opens the vote journal and starts the node's tasks. The caller then opens each replica.
     ///
     /// # Errors
-    /// The journal is damaged or belongs to another node.
+    /// The vote journal is corrupt or belongs to another node.
     pub async fn open(config: NodeConfig, mut env: Environment) -> Result<Self, Error> {
         let cadence = Cadence::from_now();
         let probing = Probing { every: config.probe, missed: config.probe_missed, cadence };
@@ -270,13 +270,15 @@ impl Node {
         self.shared.config.node
     }
 
-    /// The time of day: by this node's clock, or where that is far off most others', by theirs.
+    /// The wall-clock time. If this node's clock is far from most other brokers', returns the
+    /// median of all clocks.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.shared.env.clock.now()
     }
 
-    /// When this node looks after things. Whatever does so often, though nothing happens, should keep to it.
+    /// The node's shared ticker. Frequent periodic tasks should use it, so that an idle process
+    /// wakes less often.
     #[must_use]
     pub fn cadence(&self) -> Cadence {
         self.shared.cadence
@@ -297,18 +299,19 @@ impl Node {
         )
     }
 
-    /// Tells who knows what partitions are told by now. Without anybody, what they were told last counts.
+    /// Sets the source of the latest partition configurations. Without one, each partition uses the
+    /// configuration that it was last given.
     pub fn set_configs(&self, configs: Arc<dyn Configs>) {
-        // Said once, as the node starts.
+        // This is called once, at startup.
         let _ = self.shared.configs.set(configs);
     }
 
-    /// Tells where the brokers' internal listeners are.
+    /// Sets the addresses of the brokers' internal listeners.
     pub fn set_addresses(&self, addresses: BTreeMap<NodeId, String>) {
         self.shared.peers.set_addresses(addresses);
     }
 
-    /// Nodes that answer probes, this one included.
+    /// Returns the nodes that respond to probes, including this one.
     #[must_use]
     pub fn live(&self) -> BTreeSet<NodeId> {
         self.shared.peers.live()
@@ -326,53 +329,58 @@ impl Node {
         self.shared.peers.reachability.reaches_quorum(node, voters)
     }
 
-    /// Completes when some node's liveness may have changed since the last call on this receiver.
+    /// Watches the liveness of all peers.
     #[must_use]
     pub fn liveness_changes(&self) -> watch::Receiver<BTreeMap<NodeId, PeerStatus>> {
         self.shared.peers.liveness()
     }
 
-    /// The free bytes of this node's disk, as it told last; `None` before it has.
+    /// The free bytes on this node's disk at the last check, or `None` before the first.
     #[must_use]
     pub fn free_bytes(&self) -> Option<u64> {
         *self.shared.free.borrow()
     }
 
-    /// How much room there is on this node's disk.
+    /// The state of this node's disk.
     #[must_use]
     pub fn space(&self) -> DiskSpace {
         *self.shared.space.borrow()
     }
 
-    /// Whether this node should lead partitions: not when its disk is nearly full or hangs, not when its replica of the
-    /// metadata has failed, for it hears nothing of what becomes of them, and not when its clock is far ahead while nobody
-    /// can tell whose is right: the times that a leader gives to records decide when they are deleted.
+    /// Whether this node is fit to lead partitions. It is not if:
+    ///
+    /// - its disk is nearly full or hangs;
+    /// - its metadata replica has failed, so it would miss changes to its partitions; or
+    /// - its clock may be far ahead, since a leader's timestamps decide when records expire.
     #[must_use]
     pub fn should_lead(&self) -> bool {
         !self.shared.is_low_on_space() && !self.shared.is_clock_in_doubt()
     }
 
-    /// Nodes whose wall clock is far off those of most others, or far ahead where there is no majority.
+    /// Returns the nodes whose wall clock is far from the majority's, or far ahead if there is no
+    /// majority.
     #[must_use]
     pub fn clocks_off(&self) -> BTreeSet<NodeId> {
         self.shared.clocks_off()
     }
 
-    /// Nodes that should lead nothing, as far as they have told; this one may be among them.
+    /// Returns the nodes that have reported that they are unfit to lead, possibly including this
+    /// one.
     #[must_use]
     pub fn unfit_to_lead(&self) -> BTreeSet<NodeId> {
         let me = (!self.should_lead()).then_some(self.id());
         self.shared.peers.unfit_to_lead().into_iter().chain(me).collect()
     }
 
-    /// Those of them that are so for their disk: they should be given no replica either.
+    /// Returns the nodes that are unfit to lead because of their storage. They should not get new
+    /// replicas either.
     #[must_use]
     pub fn low_on_space(&self) -> BTreeSet<NodeId> {
         let me = self.shared.is_low_on_space().then_some(self.id());
         self.shared.peers.low_on_space().into_iter().chain(me).collect()
     }
 
-    /// Counters.
+    /// Returns the node's counters.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let flushed = self.shared.votes.stats();
@@ -392,19 +400,21 @@ impl Node {
         }
     }
 
-    /// The replicas that must step out, as they are found; for the first caller only.
+    /// Takes the queue of corrupt replicas that the caller must quarantine. Only the first call
+    /// returns it.
     #[must_use]
     pub fn stepping_out(&self) -> Option<mpsc::Receiver<SteppedOut>> {
         self.shared.scrubber.outs()
     }
 
-    /// Reads a whole log again at once, `rate` bytes a second, and has damage mended; `None` when the
-    /// group is not open here.
+    /// Scrubs a whole log now, at `rate` bytes per second, and repairs any corruption. Returns
+    /// `None` if the replica is not open.
     pub async fn scrub(&self, group: GroupId, rate: u64) -> Option<ScrubReport> {
         self.shared.scrub_group(group, rate).await
     }
 
-    /// Completes when one of the node's tasks has panicked, with the reason: nobody does its work any more. Cancel safe.
+    /// Completes with the reason when one of the node's tasks panics. The task is not restarted, so
+    /// the caller should exit. Cancel safe.
     pub async fn panicked(&self) -> String {
         loop {
             let of_node = {
@@ -418,7 +428,8 @@ impl Node {
         }
     }
 
-    /// Hands every leadership over and stops the groups, within `within`; then drops the rest.
+    /// Transfers all leaderships and stops the replicas, waiting at most `within`. Then stops the
+    /// node's tasks.
     pub async fn shutdown(&self, within: Duration) {
         let members: Vec<_> =
             self.shared.groups().values().map(|hosted| Arc::clone(&hosted.member)).collect();
@@ -431,14 +442,14 @@ impl Node {
         if is_orderly {
             spares::give_up(&self.shared).await;
         }
-        // Commits and durable marks that were noted lazily.
+        // Flush the lazily recorded commit indexes and durable marks.
         self.shared.votes.tick();
         let logs = self.shared.groups().values().map(|hosted| hosted.port.log()).collect();
         self.let_go();
         if is_orderly {
             self.end_life(logs).await;
         } else {
-            warn!("stopped before every leadership was handed over");
+            warn!("shutdown timed out before all leaderships were transferred");
         }
     }
 
@@ -449,7 +460,7 @@ impl Node {
         self.shared.groups.write().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// Stops without a word to the others, as a crash would: for tests.
+    /// Stops without notifying the peers, as in a crash. For tests.
     #[doc(hidden)]
     pub async fn abandon(&self) {
         let members = self.shared.members();
@@ -457,7 +468,7 @@ impl Node {
         join_all(members.iter().map(|member| member.stop())).await;
     }
 
-    /// Does at once what is otherwise done every few seconds: for tests.
+    /// Runs one round of log cleaning now. For tests.
     #[doc(hidden)]
     pub async fn clean_now(&self) {
         upkeep::clean_once(&self.shared).await;
@@ -467,7 +478,7 @@ impl Node {
         log::Config { segment_bytes, ..log::Config::new(Arc::clone(&self.shared.cache)) }
     }
 
-    /// For groups whose log holds commands.
+    /// The log settings of the metadata and coordinator Raft groups.
     fn commands_log_config(&self) -> log::Config {
         self.log_config(self.shared.config.commands_segment_bytes)
     }
@@ -483,7 +494,7 @@ impl Node {
     }
 }
 
-/// How often it is looked whether a task has panicked.
+/// How often to check whether a task has panicked.
 const LOOK_FOR_PANICS_EVERY: Duration = Duration::from_secs(1);
 
 impl Shared {

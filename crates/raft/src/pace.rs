@@ -1,8 +1,8 @@
-//! How fast replicas that join a group are sent what they lack, so that whoever moves much leaves room
-//! for those who produce and consume.
+//! Throttles replication to new replicas, so that a large reassignment leaves bandwidth for
+//! producers and consumers. Kafka's replication quotas (KIP-73) have the same purpose.
 //!
-//! Only what goes to a node that *learns* counts, and only while it lacks much: who votes, or is about
-//! to, is never held up. All learners of a node share one rate.
+//! Only learners that lag far behind are throttled. Voters, and learners that are about to be
+//! promoted, never are. All learners of a node's leaders share one rate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -13,26 +13,27 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::throttle::Throttle;
 
-/// How often a node that is held up is looked at: it may have been given its vote.
+/// How often a throttled stream checks whether its learner has been promoted.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// The pace of what this node sends to those that learn from it.
+/// Limits the rate at which this node replicates to learners.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// `None`: as fast as it goes.
+    /// `None` if the rate is unlimited.
     throttle: Option<Throttle>,
-    /// Who learns in the groups that this node leads, and since which term it does. What was noted in
-    /// an earlier term says nothing: somebody else may have made them voters since.
+    /// The throttled learners of each Raft group that this node leads, and the term in which they
+    /// were set. An entry from an earlier term is ignored, since another leader may have promoted
+    /// them.
     learning: Mutex<BTreeMap<GroupId, (Term, BTreeSet<NodeId>)>>,
 }
 
 impl Pace {
-    /// Of so many bytes a second; 0: as fast as it goes.
+    /// Creates a limit of `rate_max` bytes per second. 0 is unlimited.
     pub(crate) fn new(rate_max: u64) -> Self {
         Self { throttle: Throttle::new(rate_max), learning: Mutex::default() }
     }
 
-    /// From now on these nodes learn in the group, and no others.
+    /// Replaces the set of throttled learners of a Raft group.
     pub(crate) fn learn(&self, group: GroupId, term: Term, nodes: BTreeSet<NodeId>) {
         let mut learning = self.learning.lock().unwrap_or_else(PoisonError::into_inner);
         if nodes.is_empty() {
@@ -42,7 +43,8 @@ impl Pace {
         }
     }
 
-    /// Counts bytes that go to a node, and tells when more may go there, if it is held up.
+    /// Charges `bytes` sent to `node`. If the node is throttled, returns when the next request may
+    /// be sent.
     pub(crate) fn take(
         &self,
         group: GroupId,
@@ -54,7 +56,7 @@ impl Pace {
         self.is_learning(group, term, node).then(|| throttle.take(bytes, Instant::now()))
     }
 
-    /// Waits until `at`, or until the node does not learn any more. Cancel safe.
+    /// Waits until `at`, or until the node is no longer throttled. Cancel safe.
     pub(crate) async fn wait(&self, group: GroupId, term: Term, node: NodeId, at: Instant) {
         while at > Instant::now() && self.is_learning(group, term, node) {
             sleep_until(at.min(Instant::now() + LOOK_EVERY)).await;
@@ -90,7 +92,7 @@ mod tests {
         pace.learn(group(1), Term(1), BTreeSet::from([node(5)]));
         assert_eq!(wait(0, 3, 4, 500), Some(500));
         assert_eq!(wait(1, 1, 5, 1_000), Some(1_500));
-        // Voters, other groups, and terms of which nothing is known.
+        // Voters, other Raft groups and other terms are not throttled.
         assert_eq!(
             (wait(0, 3, 5, 500), wait(2, 3, 4, 500), wait(0, 4, 4, 500)),
             (None, None, None)

@@ -1,4 +1,8 @@
-//! A partition's replica on this node, as the broker uses it.
+//! The broker's handle to a local partition replica.
+//!
+//! Writes go through a bounded queue to the partition's sequencer task, the only proposer of its
+//! entries. Reads go directly to the log and stop at the high watermark. Retention is decided by
+//! the leader and replicated as a trim command, so all replicas agree on the log start offset.
 
 mod read;
 
@@ -31,26 +35,28 @@ use crate::space::DiskSpace;
 use crate::store::machines::Progress;
 use crate::throttle::ReadShare;
 
-/// Requests that may wait for a partition's sequencer; beyond, it is overloaded.
+/// The maximum number of requests queued for a partition's sequencer. Further batches are rejected
+/// as overloaded.
 pub(crate) const QUEUE_REQUESTS_MAX: usize = 1024;
 
-/// What a partition is told by its topic's configuration.
+/// The settings that a partition takes from its topic's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionConfig {
-    /// Size at which a segment is closed. Smaller: more files. Larger: retention is coarser.
+    /// The size at which a segment rolls. Smaller segments mean more files, and larger ones make
+    /// retention less precise.
     pub segment_bytes: u64,
-    /// Age after which a closed segment may go; `None` keeps all.
+    /// The age after which a closed segment may be deleted. `None` is unlimited.
     pub retention: Option<Duration>,
-    /// Size beyond which the oldest closed segments may go; `None` keeps all.
+    /// The log size above which the oldest closed segments may be deleted. `None` is unlimited.
     pub retention_bytes: Option<u64>,
-    /// Age at which a segment is closed, though it is not full.
+    /// The age at which a segment rolls even if it is not full.
     pub segment_age: Duration,
-    /// How the log is compacted, if it is.
+    /// The compaction policy, or `None` if the log is not compacted.
     pub compaction: Option<CompactionPolicy>,
-    /// What an ack means.
+    /// Whether an ack waits for fsync.
     pub durability: Durability,
-    /// Whether the replicas are where they should be, and none is left elsewhere: one that is not asked
-    /// any more, and may come back, keeps tombstones where they are.
+    /// Whether no reassignment is in progress and no removed replica still has data. Tombstones are
+    /// kept until then, because a removed replica that returns may not have seen them.
     pub is_settled: bool,
 }
 
@@ -68,37 +74,42 @@ impl Default for PartitionConfig {
     }
 }
 
-/// Knows what partitions are told by now, not only what this node has heard of it.
+/// A source of up-to-date partition configurations, for decisions that must not use stale metadata.
 pub trait Configs: Send + Sync + fmt::Debug + 'static {
-    /// Waits until every change shows here that was made before the call; `false` when nobody can tell.
+    /// Waits until this node has every metadata change made before the call. Returns `false` if
+    /// that cannot be confirmed.
     fn catch_up(&self) -> BoxFuture<'_, bool>;
 
-    /// The configuration of a partition as it shows here; `None` when there is no such partition.
+    /// Returns a partition's configuration from the local metadata, or `None` if the partition
+    /// doesn't exist.
     fn config(&self, group: GroupId) -> Option<PartitionConfig>;
 }
 
-/// How long news of configurations are waited for: less than a partition may take of a round of cleaning.
+/// How long to wait for a metadata refresh. It must be shorter than a partition's share of a
+/// cleaning round.
 const NEWS_PATIENCE: Duration = Duration::from_millis(500);
 
-/// How old news may be when a partition is about to lose something. Shorter: a round over many partitions asks often.
+/// The maximum age of a metadata refresh when a partition deletes data. A shorter age makes a round
+/// over many partitions refresh more often.
 const NEWS_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// The configurations that hold in a round over all partitions. News are asked for when the first one is about to lose
-/// something, and again when they have become old: a round may take hours.
+/// The latest configurations, during one round of cleaning or compaction. The metadata is refreshed
+/// when the first partition is about to delete data, and again whenever it gets stale, since a
+/// round may take hours.
 #[derive(Debug, Default)]
 pub(crate) struct Newest {
     configs: Option<Arc<dyn Configs>>,
-    /// Whether there was an answer, and when it was asked for.
+    /// Whether the last refresh succeeded, and when it began.
     heard: tokio::sync::Mutex<Option<(bool, Instant)>>,
 }
 
 impl Newest {
-    /// Without `configs`, what partitions were told last counts.
+    /// Without `configs`, each partition uses the configuration that it was last given.
     pub(crate) fn new(configs: Option<Arc<dyn Configs>>) -> Self {
         Self { configs, heard: tokio::sync::Mutex::default() }
     }
 
-    /// What holds for `partition`; `None` when nobody can tell.
+    /// Returns the latest configuration of `partition`, or `None` if it cannot be confirmed.
     pub(crate) async fn of(&self, partition: &Partition) -> Option<PartitionConfig> {
         let Some(configs) = &self.configs else { return Some(partition.config()) };
         let mut heard = self.heard.lock().await;
@@ -115,13 +126,13 @@ impl Newest {
     }
 }
 
-/// What can be read of a partition here and now.
+/// The range of offsets that can currently be read from a local replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct View {
-    /// What the replica has applied.
+    /// The replica's applied state, including its log start offset and high watermark.
     pub progress: Progress,
-    /// The first offset that may not be read yet: the high watermark, or less while this replica's
-    /// own disk is behind its quorum's.
+    /// The end of the readable records (exclusive). It is the high watermark, or lower while this
+    /// replica's disk lags behind the quorum.
     pub readable: Offset,
 }
 
@@ -134,32 +145,32 @@ impl View {
     }
 }
 
-/// A partition's replica. Clones share it.
+/// A handle to a partition's replica. Clones refer to the same replica.
 #[derive(Clone, Debug)]
 pub struct Partition {
     pub(crate) replica: Replica,
     pub(crate) appends: mpsc::Sender<Append>,
-    /// For all but batches: it must not wait behind those of a partition that gives way.
+    /// Control requests have their own queue, so that they don't wait behind throttled batches.
     pub(crate) errands: mpsc::Sender<Errand>,
-    /// For waking up; what is true now is in `progress` and in the log.
+    /// Used only for notifications, since it may lag. `progress` and the log have the current
+    /// values.
     pub(crate) view: watch::Receiver<View>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) config: Arc<Mutex<PartitionConfig>>,
-    /// The time by which the log was cleaned last, on its leader; `None` while its clock is not to be
-    /// believed.
+    /// The time that the leader's last retention check used. `None` while its clock is not trusted.
     pub(crate) cleaned_at: Arc<Mutex<Option<Timestamp>>>,
     pub(crate) campaigner: Arc<dyn Campaigner>,
     pub(crate) suspects: mpsc::Sender<Suspect>,
     pub(crate) space: watch::Receiver<DiskSpace>,
-    /// What the node's logs hold in memory.
+    /// The cache budget that all of the node's logs share.
     pub(crate) cache: Arc<CacheBudget>,
-    /// `None` where reads have no rate.
+    /// `None` if the read rate is unlimited.
     pub(crate) reads: Option<Arc<ReadShare>>,
     pub(crate) bulk: Arc<Bulk>,
 }
 
-/// A batch on its way. Its place is fixed; dropping this only forgets the outcome.
+/// The result of a queued batch. Dropping it does not cancel the append.
 #[derive(Debug)]
 pub struct PendingAppend(oneshot::Receiver<Result<Appended, ProposeError>>);
 
@@ -172,43 +183,45 @@ impl Future for PendingAppend {
 }
 
 impl Partition {
-    /// The Raft group.
+    /// The id of the partition's Raft group.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.replica.group
     }
 
-    /// Who leads, as it changes.
+    /// Watches this replica's role and its current leader.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.replica.leadership.clone()
     }
 
-    /// What can be read, as it moves.
+    /// Watches the readable range.
     #[must_use]
     pub fn view(&self) -> watch::Receiver<View> {
         self.view.clone()
     }
 
-    /// What the replica has applied, as it moves.
+    /// Watches the replica's applied state.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()
     }
 
-    /// What can be read at this moment.
+    /// Returns the current readable range.
     #[must_use]
     pub fn now(&self) -> View {
         View::of(*self.progress.borrow(), &self.replica.log)
     }
 
-    /// Queues one whole batch that was checked, and `info` is its head. The order of the calls is
-    /// the order in the log. The future resolves once the batch is durable at a quorum and applied.
-    /// `room`, whatever the caller has lent to the batch, is dropped then, whether anybody waits or not.
+    /// Queues a validated batch with its header `info`. Batches are appended in call order. The
+    /// future resolves when the batch is committed and applied. `room` is the caller's memory
+    /// reservation for the batch. It is dropped at that point, even if the future was dropped
+    /// earlier.
     ///
     /// # Errors
-    /// At once: [`ProposeError::Overloaded`] when the queue is full or too much waits for the disk,
-    /// [`ProposeError::StorageFull`] when that nearly is, [`ProposeError::DiskHangs`] when it does not answer.
+    /// Fails immediately with [`ProposeError::Overloaded`] if the queue is full or too much data is
+    /// waiting for the disk, [`ProposeError::StorageFull`] if the disk is nearly full, and
+    /// [`ProposeError::DiskHangs`] if the disk is not responding.
     pub fn enqueue(
         &self,
         batch: Bytes,
@@ -231,7 +244,8 @@ impl Partition {
         Ok(PendingAppend(outcome))
     }
 
-    /// [`Partition::enqueue`] and its outcome in one. Not cancel safe: the batch stays queued.
+    /// Calls [`Partition::enqueue`] and waits for the result. Not cancel safe: the batch stays
+    /// queued.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -239,10 +253,11 @@ impl Partition {
         self.enqueue(batch, info, ())?.await
     }
 
-    /// Waits until everything committed before the call is applied here. Leader only.
+    /// Waits until this node has applied everything that was committed before the call. Leader
+    /// only.
     ///
     /// # Errors
-    /// [`ProposeError::NotLeader`] when a quorum does not confirm this node.
+    /// [`ProposeError::NotLeader`] if a quorum does not confirm that this node is the leader.
     pub async fn linearize(&self) -> Result<(), ProposeError> {
         if canary!(DeposedLeaderServes) {
             return Ok(());
@@ -250,7 +265,7 @@ impl Partition {
         self.replica.linearize().await.map_err(refused)
     }
 
-    /// Raises the log start to `to`. Leader only.
+    /// Advances the log start offset to `to`. Leader only.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -258,7 +273,7 @@ impl Partition {
         self.command(Command::Trim { to }).await
     }
 
-    /// Has all replicas do something. Leader only.
+    /// Replicates a command and waits until this node has applied it. Leader only.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -269,16 +284,16 @@ impl Partition {
         outcome.await.unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// Hands leadership to `to`, or to another voter when that one does not take it.
+    /// Transfers leadership to `to`, or to another voter if `to` does not take over in time.
     ///
     /// # Errors
-    /// [`ProposeError::NotLeader`] on another node; a sentence when nobody took it.
+    /// See [`TransferError`].
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), TransferError> {
         transferred(self.replica.transfer(to, &*self.campaigner).await)
     }
 
-    /// Takes one step towards `target`, which must have been asked for after this node was elected in
-    /// `term`. Leader only. Cancelling may leave the change half done; the next step finishes it.
+    /// Makes one membership change towards `target`, which the caller must have read after this
+    /// node was elected in `term`. Leader only. If cancelled, the next call finishes the change.
     ///
     /// # Errors
     /// See [`MemberError`].
@@ -290,32 +305,33 @@ impl Partition {
         self.replica.step_towards(term, target, &*self.campaigner).await
     }
 
-    /// Where Raft stands.
+    /// Returns the replica's Raft state, for diagnostics.
     #[must_use]
     pub fn raft_status(&self) -> RaftStatus {
         self.replica.status()
     }
 
-    /// Bytes of the log on this node's disk.
+    /// The size of the local log in bytes.
     #[must_use]
     pub fn log_bytes(&self) -> u64 {
         self.replica.log.bytes()
     }
 
-    /// Follows a change of the topic's configuration.
+    /// Applies a change of the topic's configuration.
     pub fn set_config(&self, config: PartitionConfig) {
         self.replica.log.set_segment_bytes(config.segment_bytes);
         self.replica.log.set_durability(config.durability);
         *self.config.lock().unwrap_or_else(PoisonError::into_inner) = config;
     }
 
-    /// What the topic's configuration says.
+    /// The configuration that the partition was last given.
     pub(crate) fn config(&self) -> PartitionConfig {
         *self.config.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The time of the last [`Partition::retain`], on the leader only: one look at the clock serves both,
-    /// for each that is too far ahead is believed a little more.
+    /// Returns the time that the last [`Partition::retain`] used, or `None` on a follower.
+    /// Compaction reuses it, because every reading of a clock that has jumped ahead makes the jump
+    /// guard trust it a little more.
     pub(crate) fn cleaned_at(&self) -> Option<Timestamp> {
         if self.replica.leadership.borrow().role != Role::Leader {
             return None;
@@ -323,26 +339,29 @@ impl Partition {
         *self.cleaned_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A time that has passed by any clock that is right, or is about to; zero when nothing tells.
+    /// Returns a time that a correct clock has reached or is about to reach, as the jump guard's
+    /// first reference. Zero if the log gives no hint.
     fn earlier(&self) -> Timestamp {
         let (segments, config) = (self.replica.log.segments(), self.config());
         let oldest = segments.first().map_or(0, |segment| segment.append_time.0);
         Timestamp(match (config.retention, config.compaction) {
-            // When the oldest segment is due.
+            // The time when the oldest segment expires.
             (Some(retention), None) if oldest != 0 => {
                 oldest.saturating_add(i64::try_from(retention.as_millis()).unwrap_or(i64::MAX))
             }
-            // Old ones stay for good, so the newest that is closed.
+            // A compacted log keeps old segments forever, so use the newest closed one.
             (None, Some(_)) => {
                 let newest = segments.iter().rev().nth(1).or(segments.last());
                 newest.map_or(0, |segment| segment.append_time.0)
             }
-            // Also where tombstones go by the same look at the clock: slowly rather than too early.
+            // With both policies, tombstones expire by the same reading. Prefer deleting late to
+            // deleting early.
             _ => oldest,
         })
     }
 
-    /// The time by which to clean; on the leader only, while its clock is to be believed.
+    /// Returns the current time for retention, or `None` if this replica is not the leader or its
+    /// clock has jumped.
     async fn time_to_clean(&self) -> Option<Timestamp> {
         if self.replica.leadership.borrow().role != Role::Leader {
             return None;
@@ -353,12 +372,13 @@ impl Partition {
         admitted.await.ok().flatten()
     }
 
-    /// Closes the segment that takes entries once retention keeps nothing of it by the clock here, which shows `here`.
-    /// On the leader: trims what retention no longer keeps. For good, so it is not done by what this node has heard
-    /// of the topic, which may have changed since, but by what `newest` tells.
+    /// Applies retention. Every replica rolls its active segment once all records in it have
+    /// expired at the local time `here`. The leader also trims expired segments. A trim is
+    /// irreversible, so the leader checks it against the latest configuration from `newest`.
     pub(crate) async fn retain(&self, newest: &Newest, here: Timestamp) {
         let (config, log) = (self.config(), &self.replica.log);
-        // The next entry begins another segment then. Where nothing is written any more it must come from here.
+        // A segment rolls only with the next entry. In an idle partition, the leader must append
+        // that entry itself.
         let lag_max = config.compaction.and_then(|policy| policy.lag_max);
         let age = config.retention.into_iter().chain(lag_max).min();
         let lacks_entry = age.is_some_and(|age| log.roll_expired(age, here));
@@ -370,7 +390,7 @@ impl Partition {
         if self.replica.leadership.borrow().role != Role::Leader {
             return;
         }
-        // Too many bytes are so by any clock.
+        // If the clock is not trusted, apply only the size limit.
         let by = now.unwrap_or(Timestamp(i64::MIN));
         let due = |config: PartitionConfig| {
             let to = log.retention(by, config.retention, config.retention_bytes);
@@ -380,27 +400,27 @@ impl Partition {
             Some(_) => newest.of(self).await.and_then(due),
             None => None,
         };
-        // An entry that trims nothing begins a segment, too.
+        // A trim to offset 0 deletes nothing, but its entry rolls the segment.
         if let Some(to) = to.or((lacks_entry && now.is_some()).then_some(Offset::ZERO))
             && let Err(err) = self.trim(to).await
         {
-            // The next round asks again, here or on the next leader.
-            tracing::debug!(group = %self.replica.group, %err, "retention was not applied");
+            // The next round retries, on this leader or the next.
+            tracing::debug!(group = %self.replica.group, %err, "cannot apply retention");
         }
     }
 }
 
-/// Why leadership stayed where it was, or may have.
+/// Why a leadership transfer failed or could not be confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferError {
-    /// Another node leads.
-    #[error("not the leader")]
+    /// This node is not the leader.
+    #[error("this broker is not the leader")]
     NotLeader {
-        /// Who does, when known.
+        /// The current leader, if known.
         hint: Option<NodeId>,
     },
-    /// The reason in one line.
+    /// Another failure, described in one line.
     #[error("{0}")]
     Failed(String),
 }

@@ -1,4 +1,4 @@
-//! All other brokers that this node talks to.
+//! The set of other brokers that this node connects to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,32 +16,32 @@ use crate::link::peer::{Peer, PeerStatus, Probing};
 use crate::link::reachability::Reachability;
 use crate::pace::Pace;
 
-/// Callers that are remembered though nobody has named them.
+/// The maximum number of remembered callers that are not in the broker registry.
 const STRANGERS_MAX: usize = 1024;
 
-/// A death or a return, told to whoever follows liveness.
+/// The status of every peer.
 pub(crate) type Liveness = BTreeMap<NodeId, PeerStatus>;
 
-/// The peers of this node, each with a task of its own.
+/// This node's peers. Each has a task that maintains its connection.
 #[derive(Debug)]
 pub(crate) struct Peers {
     me: NodeId,
     cluster_id: String,
-    /// Where this node is found.
+    /// The address that this node advertises.
     address: String,
     connector: Arc<dyn Connector>,
     probing: Probing,
-    /// How fast nodes that learn are sent what they lack.
+    /// Throttles replication to learners.
     pub(crate) pace: Pace,
     pub(crate) reachability: Arc<Reachability>,
     known: Mutex<Known>,
     liveness: watch::Sender<Liveness>,
     deaths: mpsc::UnboundedSender<NodeId>,
-    /// Who is lost for good: not looked for.
+    /// The nodes that were declared lost. This node never connects to them.
     fence: Arc<Fence>,
-    /// Why another node has shut this one out.
+    /// The reason, if a peer has fenced this node.
     cast_out: watch::Sender<Option<String>>,
-    /// Counts what changes [`Peers::clocks`] by more than the time that passes.
+    /// Incremented when a peer's clock jumps or the set of brokers changes.
     clock_news: Arc<AtomicU64>,
 }
 
@@ -49,19 +49,19 @@ pub(crate) struct Peers {
 struct Known {
     peers: BTreeMap<NodeId, Arc<Peer>>,
     addresses: BTreeMap<NodeId, String>,
-    /// Nodes that have called without having been named, and where they say that they listen.
+    /// The advertised addresses of callers that are not in the broker registry.
     strangers: BTreeMap<NodeId, String>,
     tasks: JoinSet<()>,
 }
 
-/// Why one of the tasks has panicked, if one has since the last look.
+/// Reaps finished tasks, and returns the panic message if one of them panicked.
 pub(crate) fn panic_among(tasks: &mut JoinSet<()>) -> Option<String> {
     let mut ended = std::iter::from_fn(|| tasks.try_join_next());
     ended.find_map(|ended| ended.err().filter(JoinError::is_panic).map(|err| err.to_string()))
 }
 
 impl Peers {
-    /// No peers yet. The receiver tells of every death of one.
+    /// Creates an empty set. The receiver yields a node id for every peer failure.
     pub(crate) fn new(
         me: NodeId,
         cluster_id: String,
@@ -73,6 +73,8 @@ impl Peers {
     ) -> (Arc<Self>, mpsc::UnboundedReceiver<NodeId>) {
         let known = Mutex::new(Known::default());
         let liveness = watch::Sender::new(Liveness::new());
+        // A peer sends at most a few events per probe or reconnect, and the receiver handles each
+        // without awaiting, so the queue stays about as short as the list of peers.
         let (deaths, died) = mpsc::unbounded_channel();
         let cast_out = watch::Sender::new(None);
         let peers = Self {
@@ -94,7 +96,7 @@ impl Peers {
         (Arc::new(peers), died)
     }
 
-    /// The peer that is `node`; its task starts with the first call.
+    /// Returns the peer for `node`. The first call starts its task.
     pub(crate) fn get(self: &Arc<Self>, node: NodeId) -> Arc<Peer> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(peer) = known.peers.get(&node) {
@@ -121,19 +123,19 @@ impl Peers {
         peer
     }
 
-    /// Why one of the peers' tasks has panicked, if one has.
+    /// Returns the panic message if a peer's task has panicked.
     pub(crate) fn panicked(&self) -> Option<String> {
         panic_among(&mut self.known.lock().unwrap_or_else(PoisonError::into_inner).tasks)
     }
 
-    /// Whether a node that was `heard` to lead, if it was at all, does so no more: it has died since, or is so silent that others take it
-    /// for dead already.
+    /// Whether `leader` has failed since it was last `heard`. Silence counts after about half the
+    /// failure timeout, so that this node agrees with a follower that detected the failure first.
     pub(crate) fn has_lost(self: &Arc<Self>, leader: NodeId, heard: Option<Instant>) -> bool {
         let Probing { every, missed, .. } = self.probing;
         self.get(leader).is_gone(heard, (missed / 2).max(every * 2))
     }
 
-    /// Tells where the brokers listen; peers that are not named keep no address.
+    /// Sets the brokers' addresses. Peers that are not listed lose their address.
     pub(crate) fn set_addresses(self: &Arc<Self>, addresses: BTreeMap<NodeId, String>) {
         let others: Vec<NodeId> =
             addresses.keys().copied().filter(|node| *node != self.me).collect();
@@ -146,17 +148,17 @@ impl Peers {
             }
         }
         for node in others {
-            // Dialled at once, so that liveness is known before a group needs it.
+            // Connect now, so that the peer's liveness is known before a Raft group needs it.
             self.get(node);
         }
     }
 
-    /// Where a node is looked for, if it is.
+    /// Returns a node's address, or `None` if it is unknown or fenced.
     fn address(&self, known: &Known, node: NodeId) -> Option<String> {
         known.addresses.get(&node).filter(|_| !self.fence.is_out(node)).cloned()
     }
 
-    /// Ends the connections to those who were shut out meanwhile.
+    /// Closes the connections to fenced nodes.
     pub(crate) fn shut_out(&self) {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         for (_, peer) in known.peers.iter().filter(|(node, _)| self.fence.is_out(**node)) {
@@ -165,14 +167,14 @@ impl Peers {
         }
     }
 
-    /// Why another node has shut this one out, if one has.
+    /// Watches for a peer to report that it has fenced this node, and gives the reason.
     pub(crate) fn cast_out(&self) -> watch::Receiver<Option<String>> {
         self.cast_out.subscribe()
     }
 
-    /// A node says where it listens. It counts beside the address that was
-    /// told for it, which may be of before: a leader that does not find a broker any more is the very
-    /// one that the broker would have to tell.
+    /// Records the address that a calling node advertised. It is tried in addition to the
+    /// registered address, which may be stale: a broker that has moved cannot register its new
+    /// address until the metadata leader can reach it.
     pub(crate) fn met(&self, node: NodeId, address: &str) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(peer) = known.peers.get(&node) {
@@ -183,7 +185,7 @@ impl Peers {
         }
     }
 
-    /// Adds the addresses of those who have called to those that were told.
+    /// Adds the addresses of unregistered callers to the known addresses.
     pub(crate) fn call_back(self: &Arc<Self>) {
         let addresses = {
             let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
@@ -193,24 +195,24 @@ impl Peers {
         self.set_addresses(addresses);
     }
 
-    /// The state of every peer, as it changes.
+    /// Watches the status of every peer.
     pub(crate) fn liveness(&self) -> watch::Receiver<Liveness> {
         self.liveness.subscribe()
     }
 
-    /// Peers that answer, and this node.
+    /// Returns the live peers and this node.
     pub(crate) fn live(&self) -> BTreeSet<NodeId> {
         let liveness = self.liveness.borrow();
         let live = liveness.iter().filter(|(_, status)| **status == PeerStatus::Live);
         live.map(|(node, _)| *node).chain([self.me]).collect()
     }
 
-    /// Peers that answer and whose disk is nearly full.
+    /// Returns the live peers whose disk is nearly full.
     pub(crate) fn low_on_space(&self) -> BTreeSet<NodeId> {
         self.live_and(Peer::is_low_on_space)
     }
 
-    /// Peers that answer and should lead nothing.
+    /// Returns the live peers that are unfit to lead.
     pub(crate) fn unfit_to_lead(&self) -> BTreeSet<NodeId> {
         self.live_and(Peer::is_unfit_to_lead)
     }
@@ -222,27 +224,29 @@ impl Peers {
         wanted.map(|(node, _)| *node).filter(|node| live.contains(node)).collect()
     }
 
-    /// What the wall clocks of the other brokers show now, by what they told last, dead or alive. Without those that
-    /// were removed and those that came back as another node: a wrong clock must not count twice.
+    /// Estimates the other brokers' wall clocks from their last reports, even if they are down.
+    /// Removed brokers and old incarnations are excluded, so that a wrong clock doesn't count
+    /// twice.
     pub(crate) fn clocks(&self) -> BTreeMap<NodeId, Timestamp> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let members = known.peers.iter().filter(|(node, _)| known.addresses.contains_key(node));
         members.filter_map(|(node, peer)| Some((*node, peer.clock()?))).collect()
     }
 
-    /// Changes when they may be others than they were, but for the time that has passed.
+    /// Returns a counter that changes when [`Peers::clocks`] changes by more than the elapsed time.
     pub(crate) fn clock_news(&self) -> u64 {
         self.clock_news.load(Ordering::Relaxed)
     }
 
-    /// Peers that live and have said whether they understand beats.
+    /// Returns whether each live peer supports coalesced heartbeats, for those that have reported
+    /// it.
     pub(crate) fn taking_beats(&self) -> BTreeMap<NodeId, bool> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let said = |(node, peer): (&NodeId, &Arc<Peer>)| Some((*node, peer.takes_beats()?));
         known.peers.iter().filter_map(said).collect()
     }
 
-    /// Ends every connection.
+    /// Stops the peers' tasks and closes every connection.
     pub(crate) fn close(&self) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.tasks.abort_all();

@@ -1,5 +1,5 @@
-//! What a node knows of the beats between it and the others. All its groups share it: a beat that says nothing
-//! new touches none of them.
+//! Tracks the coalesced heartbeats between this node and its peers. All Raft groups share the
+//! tracker, so a heartbeat that repeats the previous list needs no work per Raft group.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,7 +8,8 @@ use std::sync::{PoisonError, RwLock};
 use tidelog_types::NodeId;
 use tokio::time::Instant;
 
-/// Who answered this node's beats, whose beats it heard, and whether anything has changed since.
+/// When each peer last responded to or sent a coalesced heartbeat, and a count of local quiescence
+/// changes.
 #[derive(Debug, Default)]
 pub(crate) struct Pulse {
     answered: RwLock<BTreeMap<NodeId, Instant>>,
@@ -16,46 +17,47 @@ pub(crate) struct Pulse {
     stirs: AtomicU64,
 }
 
-/// The last list of groups that a node named, and its last beat.
+/// A leader's latest list id, and when its last heartbeat arrived.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     list: u64,
     at: Instant,
-    /// How many groups had stirred here when all on the list were found asleep; `None` if one was not.
+    /// The change count when all listed Raft groups were found quiesced. `None` if one was awake.
     asleep: Option<u64>,
 }
 
 impl Pulse {
-    /// A group fell asleep or woke here.
+    /// Records that a local replica has quiesced or woken.
     pub(crate) fn stir(&self) {
         self.stirs.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// How often that has happened.
+    /// The number of times that a local replica has quiesced or woken.
     pub(crate) fn stirs(&self) -> u64 {
         self.stirs.load(Ordering::SeqCst)
     }
 
-    /// `node` answered the beat that was sent at `sent`.
+    /// Records that `node` responded to the heartbeat that was sent at `sent`.
     pub(crate) fn answered(&self, node: NodeId, sent: Instant) {
         self.answered.write().unwrap_or_else(PoisonError::into_inner).insert(node, sent);
     }
 
-    /// When the newest beat was sent that `node` has answered.
+    /// Returns the send time of the latest heartbeat that `node` responded to.
     pub(crate) fn last_answer(&self, node: NodeId) -> Option<Instant> {
         self.answered.read().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
     }
 
-    /// `leader` named the groups of `list`; all of them sleep here, if `all_asleep`, and `stirs` were counted before
-    /// they were looked at.
+    /// Records a full list from `leader`. `all_asleep` says whether all listed Raft groups are
+    /// quiesced here, and `stirs` is the change count from before they were checked.
     pub(crate) fn named(&self, leader: NodeId, list: u64, all_asleep: bool, stirs: u64) {
-        // Else one may have woken behind the look at it.
+        // If the count has changed, a Raft group may have woken just after it was checked.
         let asleep = (all_asleep && self.stirs() == stirs).then_some(stirs);
         let heard = Heard { list, at: Instant::now(), asleep };
         self.heard.write().unwrap_or_else(PoisonError::into_inner).insert(leader, heard);
     }
 
-    /// `leader` says that `list` still holds. Whether it does here, too: no group has stirred.
+    /// Records that `leader` repeated `list`. Returns `false` if the list is unknown or a local
+    /// replica has changed since, in which case the leader must send it in full.
     pub(crate) fn repeated(&self, leader: NodeId, list: u64) -> bool {
         let mut heard = self.heard.write().unwrap_or_else(PoisonError::into_inner);
         let holds = |heard: &&mut Heard| heard.list == list && heard.asleep == Some(self.stirs());
@@ -64,7 +66,7 @@ impl Pulse {
         true
     }
 
-    /// When the last beat came that named a group of `list`, as far as that is known here.
+    /// Returns when the last heartbeat for `list` arrived, if that is the leader's latest list.
     pub(crate) fn heard(&self, leader: NodeId, list: u64) -> Option<Instant> {
         let heard = self.heard.read().unwrap_or_else(PoisonError::into_inner);
         heard.get(&leader).filter(|heard| heard.list == list).map(|heard| heard.at)
@@ -82,7 +84,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_list_holds_until_a_group_stirs() {
         let (pulse, leader) = (Pulse::default(), NodeId::new(2, 1));
-        assert!(!pulse.repeated(leader, 1), "there was none");
+        assert!(!pulse.repeated(leader, 1), "no list was sent yet");
         pulse.named(leader, 1, true, pulse.stirs());
         advance(Duration::from_secs(1)).await;
         assert!(pulse.repeated(leader, 1) && !pulse.repeated(leader, 2));

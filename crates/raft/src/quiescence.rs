@@ -1,17 +1,20 @@
-//! Whether a group sleeps: nothing goes back and forth in it as long as nothing happens.
+//! Quiescence: an idle Raft group stops its heartbeats and timers.
 //!
-//! An awake group costs heartbeats and timers, whether anybody writes to it or not. Once a leader has had
-//! nothing to say for a while, and every member has what it has, it stops its timers and offers sleep to the
-//! others; if all agree the group sleeps. From then on one message between two nodes, the beat, names all
-//! sleeping groups that the one leads and the other follows in. It stands for their heartbeats: the leader
-//! counts as confirmed while a quorum answers, and a follower that hears nothing of it wakes and stands for
-//! election as ever. Whatever happens in a group wakes it, on each node by itself: a proposal, a message
-//! from another member, a death. Who does not sleep says so in its answer to the beat, and the leader wakes.
+//! Heartbeats cost CPU even without writes, which adds up over thousands of partitions. When a
+//! leader has been idle for a while and every member has its whole log, it stops its timers and
+//! offers to quiesce. If all members agree, the Raft group is quiesced.
 //!
-//! Short of sleep, a follower *dozes* while it hears its leader: its timers serve only to stand for election, and would
-//! have its engine look ten times a second whether it is time for that.
+//! From then on, one coalesced heartbeat per pair of nodes replaces the heartbeats of all their
+//! quiesced Raft groups. The leader counts as confirmed while a quorum responds. A follower that
+//! stops receiving them wakes and holds an election as usual.
 //!
-//! None of this decides anything: votes, logs and commits are the engine's, awake or not.
+//! Any activity wakes a replica: a proposal, a message from another member, or a peer failure. An
+//! awake follower says so in its heartbeat response, which wakes the leader.
+//!
+//! Separately, an awake follower *pauses* its timers while it hears from its leader. They only
+//! serve to start elections, and would otherwise tick ten times a second.
+//!
+//! Quiescence doesn't affect safety: openraft alone decides votes, appends and commits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,34 +28,35 @@ use tokio::time::Instant;
 
 use crate::pulse::Pulse;
 
-/// Age of a quorum's answers at which a sleeping leader wakes, to find out who leads. Less than the silence
-/// after which a leader does not serve any more.
+/// A quiesced leader wakes if its quorum has not responded for this long. It is shorter than the
+/// silence after which a leader stops serving.
 const CONFIRMED_MAX: Duration = Duration::from_millis(1_500);
 
-/// Silence of its leader at which a sleeping follower wakes.
+/// A quiesced follower wakes if its leader has been silent for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// How long the others may take to agree to sleep: less than the pause between two beats, for nobody sends
-/// heartbeats meanwhile.
+/// How long the members may take to agree to quiesce. It is shorter than the interval between
+/// coalesced heartbeats, because no regular heartbeats are sent meanwhile.
 const OFFER_PATIENCE: Duration = Duration::from_millis(400);
 
-/// What a leader knows of its group when it has nothing more to say.
+/// The state of an idle leader's Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Led {
-    /// Its term.
+    /// The leader's term.
     pub(crate) term: Term,
-    /// Its last entry, which all members have.
+    /// The last index, which all members have.
     pub(crate) last: LogIndex,
     /// All other members.
     pub(crate) others: Arc<[NodeId]>,
-    /// Those of them that vote.
+    /// The other members that are voters.
     pub(crate) voters: Arc<[NodeId]>,
 }
 
 impl Led {
-    /// The time up to which a quorum is known to have followed: `None` while too few have answered.
+    /// Returns the latest time at which a quorum followed this leader, or `None` if too few voters
+    /// have responded.
     fn confirmed(&self, pulse: &Pulse, now: Instant) -> Option<Instant> {
-        // The leader itself is the one that is missing to a majority.
+        // The leader's own vote completes the majority.
         let needed = self.voters.len().div_ceil(2);
         let mut times: Vec<_> =
             self.voters.iter().filter_map(|voter| pulse.last_answer(*voter)).collect();
@@ -63,47 +67,47 @@ impl Led {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Timers run, unless it dozes.
+    /// The replica is awake. Its timers run unless they are paused.
     Awake {
-        /// Whether it has heard a leader lately.
+        /// Whether the timers are paused because the leader was heard recently.
         dozes: bool,
-        /// Whether a leader's lease has been renewed since it woke.
+        /// Whether a leader has renewed its lease since it woke.
         settled: bool,
-        /// When a quorum was known to follow as it woke.
+        /// For a leader that woke: when a quorum last confirmed it.
         confirmed: Option<Instant>,
-        /// When its leader was heard of last as it woke.
+        /// For a follower that woke: when it last heard its leader.
         followed: Option<Instant>,
     },
-    /// Leads, and waits for the others to agree.
+    /// The leader has offered to quiesce, and the members in `open` have not agreed yet.
     Offering { led: Led, since: Instant, open: BTreeSet<NodeId> },
-    /// Leads, and all agreed.
+    /// The leader is quiesced.
     Leading { led: Led },
-    /// Follows.
+    /// The follower is quiesced.
     Following {
         leader: NodeId,
         term: Term,
-        /// The last list that named it, and when that came.
+        /// The id of the last list that included this Raft group. `heard` is when it arrived.
         list: u64,
         heard: Instant,
     },
 }
 
-/// Switches the engine's timers.
+/// Turns openraft's timers on or off.
 type Ticks = Box<dyn Fn(bool) + Send + Sync>;
 
-/// Whether one replica sleeps.
+/// The quiescence state of one replica.
 pub(crate) struct Quiescence {
     phase: watch::Sender<Phase>,
     busy: std::sync::Mutex<Instant>,
     pulse: Arc<Pulse>,
     ticks: Ticks,
-    /// Whether the engine waits for the disk.
+    /// Whether openraft is blocked on the disk.
     waits: AtomicBool,
-    /// Whether a leader has said something since [`Quiescence::listen`].
+    /// Whether a leader was heard since the last [`Quiescence::listen`].
     hears: AtomicBool,
-    /// Whether it has offered sleep before.
+    /// Whether this replica has ever offered to quiesce.
     offered: AtomicBool,
-    /// Held by who renews the lease of a leader that woke.
+    /// Held by the task that renews the lease of a leader that woke.
     pub(crate) settling: Mutex<()>,
 }
 
@@ -114,7 +118,7 @@ impl fmt::Debug for Quiescence {
 }
 
 impl Quiescence {
-    /// A replica that is awake. `ticks` switches its timers.
+    /// Starts in the awake state. `ticks` turns the replica's timers on or off.
     pub(crate) fn new(pulse: Arc<Pulse>, ticks: Ticks) -> Self {
         Self {
             phase: watch::Sender::new(Phase::Awake {
@@ -133,37 +137,37 @@ impl Quiescence {
         }
     }
 
-    /// Whether the replica does not sleep.
+    /// Whether the replica is neither quiesced nor offering to quiesce.
     pub(crate) fn is_awake(&self) -> bool {
         matches!(*self.phase.borrow(), Phase::Awake { .. })
     }
 
-    /// Whether it is awake, and a leader has its lease.
+    /// Whether the replica is awake and, if it is a leader, has renewed its lease.
     pub(crate) fn is_settled(&self) -> bool {
         matches!(*self.phase.borrow(), Phase::Awake { settled: true, .. })
     }
 
-    /// Tells when it falls asleep or wakes, and when it begins or ends to doze.
+    /// Subscribes to changes: quiescing, waking, and pausing or resuming the timers.
     pub(crate) fn changes(&self) -> Changes {
         Changes(self.phase.subscribe())
     }
 
-    /// Something happened: it does not fall asleep for a while.
+    /// Records activity, which resets the idle time.
     pub(crate) fn touch(&self) {
         *self.busy.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    /// For how long nothing has happened.
+    /// The time since the last activity.
     pub(crate) fn idle(&self) -> Duration {
         self.busy.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
     }
 
-    /// Whether it has not offered sleep since it was opened.
+    /// Whether the replica has not offered to quiesce since it was opened.
     pub(crate) fn has_never_slept(&self) -> bool {
         !self.offered.load(Ordering::Relaxed)
     }
 
-    /// Changes the phase, and says whether it did.
+    /// Applies `change` to the phase, and returns whether it changed anything.
     fn change(&self, change: impl FnOnce(&mut Phase) -> bool) -> bool {
         let changed = self.phase.send_if_modified(change);
         if changed {
@@ -172,7 +176,7 @@ impl Quiescence {
         changed
     }
 
-    /// Something happens: wakes it. Says whether it slept.
+    /// Wakes the replica. Returns `false` if it was already awake.
     pub(crate) fn wake(&self) -> bool {
         if self.is_awake() {
             return false;
@@ -193,30 +197,31 @@ impl Quiescence {
         })
     }
 
-    /// Under the lock of the phase, so that the timers do as it says.
+    /// Turns the timers on or off to match `phase`. Call it under the phase's lock, so that the two
+    /// stay consistent.
     fn switch_timers(&self, phase: &Phase) {
         let is_alert = matches!(phase, Phase::Awake { dozes: false, .. });
         (self.ticks)(is_alert && !self.waits.load(Ordering::Relaxed));
     }
 
-    /// A leader says something: wakes it, and lets it doze.
+    /// Records a message from the leader, which wakes the replica and pauses its timers.
     pub(crate) fn hear(&self) {
         self.wake();
         self.hears.store(true, Ordering::Relaxed);
         self.doze(true);
     }
 
-    /// Dozes on only if a leader has said something since the last call.
+    /// Resumes the timers unless the leader was heard since the last call.
     pub(crate) fn listen(&self) {
         self.doze(self.hears.swap(false, Ordering::Relaxed));
     }
 
-    /// Whether it is awake and its timers stand still, for it hears a leader.
+    /// Whether the replica is awake with its timers paused, because it hears its leader.
     pub(crate) fn dozes(&self) -> bool {
         matches!(*self.phase.borrow(), Phase::Awake { dozes: true, .. })
     }
 
-    /// Begins or ends to doze, if it is awake.
+    /// Pauses or resumes the timers of an awake replica.
     pub(crate) fn doze(&self, wanted: bool) {
         self.phase.send_if_modified(|phase| {
             let Phase::Awake { dozes, .. } = phase else { return false };
@@ -228,8 +233,8 @@ impl Quiescence {
         });
     }
 
-    /// The engine `waits` for the disk, or does no more. Its timers stand still meanwhile: it keeps each tick until it comes
-    /// to it, and once it has 65,536 of them it waits for itself for ever.
+    /// Stops the timers while openraft `waits` for the disk. It queues every tick while it is
+    /// blocked, and deadlocks once 65,536 are queued.
     pub(crate) fn wait_for_disk(&self, waits: bool) {
         self.phase.send_if_modified(|phase| {
             self.waits.store(waits, Ordering::Relaxed);
@@ -238,7 +243,7 @@ impl Quiescence {
         });
     }
 
-    /// A leader that woke has its lease again.
+    /// Records that a leader that woke has renewed its lease.
     pub(crate) fn settle(&self) {
         self.phase.send_if_modified(|phase| {
             if let Phase::Awake { settled, .. } = phase {
@@ -248,7 +253,7 @@ impl Quiescence {
         });
     }
 
-    /// A leader with nothing more to say stops its timers and asks the others.
+    /// Stops an idle leader's timers and offers to quiesce in the next coalesced heartbeat.
     pub(crate) fn offer(&self, led: Led) {
         self.change(|phase| {
             if !matches!(phase, Phase::Awake { settled: true, .. }) {
@@ -265,8 +270,8 @@ impl Quiescence {
         });
     }
 
-    /// `node` agrees to sleep under this leader of `term`, as it was asked at `sent`: an answer to an earlier
-    /// offer says nothing.
+    /// Records that `node` agreed to quiesce in `term`, in response to the heartbeat sent at
+    /// `sent`. Responses to an earlier offer are ignored.
     pub(crate) fn agreed(&self, term: Term, node: NodeId, sent: Instant) {
         self.change(|phase| {
             let Phase::Offering { led, since, open } = phase else { return false };
@@ -282,7 +287,8 @@ impl Quiescence {
         });
     }
 
-    /// What a leader has to tell in the next beat, if it sleeps or wants to. Wakes who has waited in vain.
+    /// Returns the state to list in the next coalesced heartbeat, if this is a leader that is
+    /// quiesced or offering to be. Wakes a leader or follower whose wait has timed out.
     pub(crate) fn told(&self) -> Option<Led> {
         let now = Instant::now();
         let (led, in_vain) = match &*self.phase.borrow() {
@@ -306,8 +312,9 @@ impl Quiescence {
         led
     }
 
-    /// Sleeps under `leader`, whose `list` names it, or sleeps on, and says whether it does. `may` looks whether a
-    /// replica that is awake has all that its leader has.
+    /// Quiesces, or stays quiesced, under `leader`, whose `list` includes this Raft group. Returns
+    /// `false` if the replica declines. `may` checks that an awake replica has the leader's whole
+    /// log.
     pub(crate) fn follow(
         &self,
         leader: NodeId,
@@ -335,12 +342,13 @@ impl Quiescence {
         sleeps
     }
 
-    /// When a sleeping follower was named last, be it by a beat that only said that its list still holds.
+    /// Returns when a quiesced follower last heard its leader, counting heartbeats that only
+    /// repeated the list id.
     fn heard(&self, leader: NodeId, list: u64, named: Instant) -> Instant {
         self.pulse.heard(leader, list).map_or(named, |at| at.max(named))
     }
 
-    /// When the leader of a follower that sleeps, or did, was heard of last by its beats.
+    /// Returns when a follower that is or was quiesced last received a coalesced heartbeat.
     pub(crate) fn followed(&self) -> Option<Instant> {
         match &*self.phase.borrow() {
             Phase::Awake { followed, .. } => *followed,
@@ -351,7 +359,7 @@ impl Quiescence {
         }
     }
 
-    /// Until when a quorum was known to follow this leader by answering beats; `None` if it is not by these.
+    /// Returns when a quorum last confirmed this leader through coalesced heartbeats, if it did.
     pub(crate) fn confirmed(&self) -> Option<Instant> {
         match &*self.phase.borrow() {
             Phase::Awake { confirmed, .. } => *confirmed,
@@ -360,7 +368,8 @@ impl Quiescence {
         }
     }
 
-    /// When each other member of a sleeping group answered last; `None` when the engine's heartbeats tell.
+    /// Returns the time since each member last responded to a quiesced leader. Returns `None` in
+    /// other phases, where openraft's metrics apply.
     pub(crate) fn silent(&self) -> Option<BTreeMap<NodeId, Duration>> {
         let others = match &*self.phase.borrow() {
             Phase::Leading { led } => Arc::clone(&led.others),
@@ -370,7 +379,8 @@ impl Quiescence {
         Some(others.iter().filter_map(silent).collect())
     }
 
-    /// Whether it sleeps under a leader that was heard of just now, so that nobody else is to be elected.
+    /// Whether the replica is quiesced and either is the leader or has just heard from it. It must
+    /// then reject pre-votes.
     pub(crate) fn is_led(&self) -> bool {
         match &*self.phase.borrow() {
             Phase::Awake { .. } => false,
@@ -382,12 +392,12 @@ impl Quiescence {
     }
 }
 
-/// Tells when a replica falls asleep or wakes, and when it begins or ends to doze.
+/// A subscription to a replica's quiescence changes.
 #[derive(Debug)]
 pub(crate) struct Changes(watch::Receiver<Phase>);
 
 impl Changes {
-    /// Completes with the next change; pending for ever once the replica is gone. Cancel safe.
+    /// Waits for the next change. Never completes once the replica is dropped. Cancel safe.
     pub(crate) async fn next(&mut self) {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;
@@ -419,7 +429,7 @@ mod tests {
             Self { quiescence, pulse, ticks }
         }
 
-        /// Timers run exactly while it is awake.
+        /// Also checks that the timers run exactly when the replica is awake.
         fn is_awake(&self) -> bool {
             let awake = self.quiescence.is_awake();
             assert_eq!(self.ticks.load(Ordering::Relaxed), awake);
@@ -441,7 +451,7 @@ mod tests {
         NodeId::new(broker, 1)
     }
 
-    /// Led with two voters and a learner beside this node.
+    /// A leader with two other voters and a learner.
     fn led() -> Led {
         let nodes = |brokers: &[u32]| brokers.iter().map(|broker| node(*broker)).collect();
         Led { term: TERM, last: LogIndex(9), others: nodes(&[2, 3, 4]), voters: nodes(&[2, 3]) }
@@ -464,7 +474,7 @@ mod tests {
         advance(OFFER_PATIENCE + MOMENT).await;
         assert_eq!(replica.quiescence.told(), None);
         assert!(replica.is_awake());
-        // Who has woken offers again once its lease is renewed.
+        // A leader that woke must renew its lease before it can offer again.
         replica.quiescence.offer(led());
         assert!(replica.is_awake());
         replica.quiescence.settle();
@@ -495,28 +505,31 @@ mod tests {
             assert_eq!(replica.quiescence.told(), Some(led()));
             assert_eq!(replica.quiescence.confirmed(), Some(Instant::now()));
         }
-        // A learner is no part of it.
+        // A learner's response doesn't count towards the quorum.
         advance(CONFIRMED_MAX + MOMENT).await;
         replica.pulse.answered(node(4), Instant::now());
         let confirmed = replica.quiescence.confirmed().unwrap();
         assert_eq!(replica.quiescence.told(), None);
         assert!(replica.is_awake());
         assert!(!replica.quiescence.is_settled());
-        assert_eq!(replica.quiescence.confirmed(), Some(confirmed), "as it was when it woke");
+        assert_eq!(replica.quiescence.confirmed(), Some(confirmed), "unchanged by waking");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_follower_sleeps_under_one_leader_and_wakes_when_that_is_silent() {
         let replica = Replica::new();
-        assert!(!replica.quiescence.follow(node(2), TERM, 1, || false), "it lacks something");
+        assert!(
+            !replica.quiescence.follow(node(2), TERM, 1, || false),
+            "the follower lacks entries"
+        );
         assert!(replica.quiescence.follow(node(2), TERM, 1, || true));
         assert!(!replica.is_awake() && replica.quiescence.is_led());
-        assert!(!replica.quiescence.follow(node(3), TERM, 1, || true), "another one leads");
+        assert!(!replica.quiescence.follow(node(3), TERM, 1, || true), "a different leader");
         assert!(!replica.quiescence.follow(node(2), Term(4), 1, || true), "in another term");
         advance(SILENCE_MAX).await;
         assert_eq!(replica.quiescence.told(), None);
         assert!(!replica.is_awake() && !replica.quiescence.is_led());
-        assert!(replica.quiescence.follow(node(2), TERM, 2, || unreachable!("it sleeps on")));
+        assert!(replica.quiescence.follow(node(2), TERM, 2, || unreachable!("already quiesced")));
         advance(SILENCE_MAX + MOMENT).await;
         assert_eq!(replica.quiescence.told(), None);
         assert!(replica.is_awake());
@@ -534,7 +547,7 @@ mod tests {
             assert_eq!(replica.quiescence.told(), None);
             assert!(!replica.is_awake() && replica.quiescence.is_led());
         }
-        // The next list is without it.
+        // The next list omits this Raft group.
         pulse.named(leader, 2, true, pulse.stirs());
         advance(SILENCE_MAX + MOMENT).await;
         assert!(pulse.repeated(leader, 2));
@@ -559,7 +572,10 @@ mod tests {
 
         quiescence.hear();
         assert!(quiescence.follow(node(2), TERM, 1, || true));
-        assert!(quiescence.wake() && timers_run(), "it has dozed before it slept");
+        assert!(
+            quiescence.wake() && timers_run(),
+            "waking resumes timers that were paused before quiescing"
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! One group's engine on this node: what partitions and the metadata group share.
+//! One replica of a Raft group. Partitions, coordinators and the metadata all build on it.
 
 mod following;
 mod owed;
@@ -42,11 +42,11 @@ use crate::quiescence::{Led, Quiescence};
 use crate::store::applier::{Applier, as_snapshot};
 use crate::store::machines::Progress;
 
-/// Where a replica's Raft stands, for people.
+/// A replica's Raft state, for diagnostics.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RaftStatus {
-    /// Term, leader and role.
+    /// The replica's term, leader and role.
     pub leadership: Leadership,
     /// The last entry of the log.
     pub last: Option<LogPosition>,
@@ -56,21 +56,23 @@ pub struct RaftStatus {
     pub applied: Option<LogPosition>,
     /// The entry before the first retained one.
     pub purged: Option<LogPosition>,
-    /// Members that vote.
+    /// The voting members.
     pub voters: Vec<NodeId>,
-    /// Members that do not.
+    /// The non-voting members.
     pub learners: Vec<NodeId>,
-    /// On the leader: how far each member's log is known to match.
+    /// On the leader: each member's match index.
     pub matched: BTreeMap<NodeId, Option<LogIndex>>,
-    /// On the leader: how long ago each other member answered last; without those that never did.
+    /// On the leader: the time since each other member last responded. Omits members that never
+    /// did.
     pub silent: BTreeMap<NodeId, Duration>,
-    /// The last entry that this replica has held and lost, while it elects nobody for the lack of it.
+    /// The last acked entry that this replica's disk has lost. Its votes are restricted until it
+    /// has the entry again.
     pub lost: Option<LogIndex>,
-    /// The failure that stopped the engine. `None` while it runs and after an orderly shutdown.
+    /// The failure that stopped openraft. `None` while it runs and after a clean shutdown.
     pub stopped: Option<String>,
 }
 
-/// The way to the other nodes, and what they have answered.
+/// The handles through which a replica reaches and observes its peers.
 pub(crate) struct Others {
     pub(crate) pulse: Arc<Pulse>,
     pub(crate) peers: Arc<Peers>,
@@ -78,22 +80,22 @@ pub(crate) struct Others {
     pub(crate) refusals: Arc<Refusals>,
 }
 
-/// A group's engine. Clones share it.
+/// A running openraft instance and our state around it. Clones refer to the same replica.
 #[derive(Clone)]
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
     pub(crate) me: NodeId,
     pub(crate) raft: Raft<TypeConfig, Applier>,
     pub(crate) log: Arc<Log>,
-    /// Takes part in elections once its log goes so far: it did before.
+    /// Restricts elections until the log has regained the entries that it once acked.
     owed: Arc<Owed>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    /// Whether the group sleeps.
+    /// Whether the replica is quiesced.
     pub(crate) quiescence: Arc<Quiescence>,
     pub(crate) refusals: Arc<Refusals>,
     succession: Arc<Succession>,
     rounds: Arc<Rounds>,
-    /// Told when the engine is to end, whatever it waits for.
+    /// Set to true to abort whatever openraft is waiting for, so that it can stop.
     closing: Arc<watch::Sender<bool>>,
 }
 
@@ -103,17 +105,17 @@ impl fmt::Debug for Replica {
     }
 }
 
-/// Why a group did not do what was asked; nothing was written.
+/// Why a replica rejected an operation. Nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refused {
-    #[error("not the leader of the group")]
+    #[error("this broker is not the leader of the Raft group")]
     NotLeader(Option<NodeId>),
     #[error("{0}")]
     Other(String),
 }
 
 impl Replica {
-    /// Wraps an engine and follows its leadership until the engine stops.
+    /// Wraps an openraft instance, and spawns a task that tracks its leadership until it stops.
     pub(crate) fn new(
         raft: Raft<TypeConfig, Applier>,
         log: Arc<Log>,
@@ -138,7 +140,8 @@ impl Replica {
             sender,
         );
         tokio::spawn(async move {
-            // An engine that fails says nothing to the others, and its node lives on.
+            // If openraft fails, the node stays alive, so the peers' probes won't trigger a
+            // failover.
             let orphans = following.await;
             call_heir(group, orphans, &*campaigner).await;
         });
@@ -163,13 +166,14 @@ impl Replica {
         replica
     }
 
-    /// A copy of the engine's metrics: a borrow that is held would block the engine (H6).
+    /// Returns a copy of openraft's metrics. Holding a borrow instead would block openraft.
     pub(crate) fn metrics(&self) -> RaftMetrics<TypeConfig> {
         latest(&self.raft.metrics(), Clone::clone)
     }
 
-    /// Waits until everything committed before the call is applied here, by ReadIndex: what a leader knows to be committed
-    /// once a majority has said that it leads still.
+    /// Waits until this node has applied everything that was committed before the call. Uses
+    /// ReadIndex (Raft thesis, section 6.4): a quorum confirms the leader, which then waits to
+    /// apply its commit index.
     pub(crate) async fn linearize(&self) -> Result<(), Refused> {
         use openraft::errors::{LinearizableReadError, RaftError};
         self.rouse().await;
@@ -188,13 +192,14 @@ impl Replica {
         }
     }
 
-    /// Why the engine has ended by itself, if it has: nobody tells who leads any more.
+    /// Returns the error that stopped openraft, if any. The leadership channel closes when it
+    /// stops.
     fn failure(&self) -> Option<String> {
         let has_ended = self.leadership.has_changed().is_err();
         has_ended.then(|| failure(&self.raft)).flatten()
     }
 
-    /// Where Raft stands.
+    /// Returns the replica's Raft state, for diagnostics.
     pub(crate) fn status(&self) -> RaftStatus {
         let metrics = self.metrics();
         let at = |id: &Option<crate::config::LogId>| id.as_ref().map(position);
@@ -224,53 +229,55 @@ impl Replica {
     }
 }
 
-/// What the node's liveness needs of a group, whatever its machine.
+/// The operations that the node's background tasks perform on a replica of any kind.
 pub(crate) trait Member: Send + Sync + fmt::Debug {
-    /// Whether nobody leads the group that this node hears of.
+    /// Whether this replica knows of no working leader.
     fn misses_leader(&self) -> bool;
-    /// Takes the place of a leader that is gone, if this node is in line for it. Who is second in line
-    /// leaves the first so much time, and the third twice as much.
+    /// Attempts a failover. The second voter in line waits for `step` first, the third for twice
+    /// that, and so on.
     fn take_over(&self, step: Duration) -> BoxFuture<'static, ()>;
-    /// Hands leadership away if this node has it.
+    /// If this replica is the leader, transfers leadership to the most up-to-date voter in `live`.
     fn hand_over<'a>(
         &'a self,
         live: &'a std::collections::BTreeSet<NodeId>,
         campaign: &'a dyn Campaigner,
     ) -> BoxFuture<'a, ()>;
-    /// Who should lead when this replica ends, if it leads: best first.
+    /// If this replica is the leader, returns the voters that could succeed it, best first.
     fn heirs(&self) -> Vec<NodeId>;
-    /// Lets the followers that were unreachable be tried at once.
+    /// Resets the replication backoff for `node`, which is reachable again.
     fn peer_returned(&self, node: NodeId) -> BoxFuture<'static, ()>;
-    /// Members that vote.
+    /// Returns the voters.
     fn voters(&self) -> std::collections::BTreeSet<NodeId>;
-    /// Drops segments that nobody needs.
+    /// Purges the segments that are no longer needed.
     fn clean(&self) -> BoxFuture<'static, ()>;
-    /// Everybody who takes part, voters and learners, as far as is known here.
+    /// Returns the voters and learners in this replica's membership.
     fn all(&self) -> BTreeSet<NodeId>;
-    /// Whether a majority is left without `lost`: of both memberships, while one is on its way.
+    /// Whether a quorum remains without `lost`. A joint membership needs a majority of both sets.
     fn has_majority(&self, lost: &BTreeSet<NodeId>) -> bool;
-    /// The term of the vote here and the last entry, on which a group could go on alone.
+    /// Returns the current term and the last entry, from which an unsafe recovery would continue.
     fn foundation(&self) -> BoxFuture<'static, Result<(Term, Option<LogPosition>), String>>;
-    /// Takes an entry behind `last`, as if `leader` had sent it in the term of `at`, by which this node is
-    /// the only member and everything before is committed; then leads.
+    /// Performs an unsafe recovery and waits until this replica leads. Appends and commits a
+    /// membership of only this node at `at`, directly after `last`, as if `leader` had sent it.
     fn go_on_alone(
         &self,
         leader: NodeId,
         last: Option<LogPosition>,
         at: LogPosition,
     ) -> BoxFuture<'static, Result<(), String>>;
-    /// What the next beat has to tell of the group, if this node leads it and it sleeps; one that has been
-    /// idle for long enough, if groups sleep at all, offers to sleep to the others, if all are `able`.
+    /// Offers to quiesce if the replica has been idle for `after` and all members are in `able`,
+    /// the peers that support it. Returns the state to list in the next coalesced heartbeat, if
+    /// any.
     fn rest(&self, after: Option<SleepAfter>, able: &BTreeSet<NodeId>) -> Option<Led>;
-    /// `node` sleeps under this leader of `term`, as it was asked at `sent`.
+    /// Records that `node` agreed to quiesce in `term`, in response to the heartbeat sent at
+    /// `sent`.
     fn agreed(&self, term: Term, node: NodeId, sent: Instant);
-    /// Somebody does not sleep, so nobody does.
+    /// Wakes the replica, because another member is awake.
     fn wake(&self);
-    /// Whether the group sleeps, as far as this replica knows.
+    /// Whether the replica is quiesced or offering to quiesce.
     fn sleeps(&self) -> bool;
-    /// Whether its engine has ended by a failure.
+    /// Whether openraft has stopped with an error.
     fn has_failed(&self) -> bool;
-    /// Stops the engine.
+    /// Stops openraft and waits for the log's last flush.
     fn stop(&self) -> BoxFuture<'static, ()>;
 }
 
@@ -296,7 +303,7 @@ impl Member for Replica {
             let target = self.heirs().into_iter().find(|voter| live.contains(voter));
             let Some(target) = target else { return };
             if let Err(err) = self.transfer(target, campaign).await {
-                debug!(group = %self.group, %err, "leadership was not handed over");
+                debug!(group = %self.group, %err, "leadership transfer failed");
             }
         })
     }
@@ -313,7 +320,7 @@ impl Member for Replica {
     fn peer_returned(&self, node: NodeId) -> BoxFuture<'static, ()> {
         let raft = self.raft.clone();
         Box::pin(async move {
-            // A stopped engine has no backoff to reset.
+            // This fails only if openraft has stopped.
             let _ = raft.trigger().reset_backoff([node]).await;
         })
     }
@@ -367,7 +374,7 @@ impl Member for Replica {
             if matches!(due, Ok(true))
                 && let Err(err) = replica.raft.trigger().snapshot().await
             {
-                debug!(group = %replica.group, %err, "log was not cleaned");
+                debug!(group = %replica.group, %err, "cannot purge the log");
             }
         })
     }
@@ -402,13 +409,14 @@ impl Member for Replica {
         let log = Arc::clone(&self.log);
         let (group, closing) = (self.group, Arc::clone(&self.closing));
         Box::pin(async move {
-            // The engine ends only once it has what it waits for.
+            // Abort any wait for disk space or a repair, or openraft would never stop.
             log.be_patient(false);
             closing.send_replace(true);
             if let Err(err) = raft.shutdown().await {
-                debug!(%group, %err, "engine ended by itself");
+                debug!(%group, %err, "Raft had already stopped");
             }
-            // The files are at rest only once the last flush is through, well or not.
+            // Wait for the last flush, successful or not, so that nothing writes to the files
+            // afterwards.
             let (done, flushed) = tokio::sync::oneshot::channel();
             log.after_flush(Box::new(move |result| drop(done.send(result))));
             drop(flushed.await);
@@ -422,10 +430,11 @@ impl Port for Replica {
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
         let (quiescence, succession) = (Arc::clone(&self.quiescence), Arc::clone(&self.succession));
-        // A closed replica must not take what is meant for the one that is opened after it.
+        // End the stream on close, so that it doesn't swallow requests meant for a reopened
+        // replica.
         let mut closing = self.closing.subscribe();
         let closed = Box::pin(async move { drop(closing.wait_for(|closing| *closing).await) });
-        // A heartbeat says no less than an entry: the leader is awake.
+        // Any append, even an empty heartbeat, shows that the leader is alive and awake.
         let input = input.take_until(closed).inspect(move |_| {
             quiescence.hear();
             succession.hear();
@@ -445,7 +454,7 @@ impl Port for Replica {
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>> {
         let allowed = self.may_elect(request.last_log_id.as_ref().map(position));
         let (raft, succession) = (self.raft.clone(), Arc::clone(&self.succession));
-        // The lease of a leader that is gone protects nobody.
+        // If we have lost the leader too, vote without waiting for its lease to expire.
         request.leadership_transfer |= self.backs(&request);
         self.quiescence.wake();
         Box::pin(async move {
@@ -467,16 +476,18 @@ impl Port for Replica {
         let now = *self.leadership.borrow();
         let (last, backs) = (self.log.last().map(log_id), self.backs(&request));
         if request.leadership_transfer {
-            // Of `Replica::succeed`, which does not wait for an engine that waits for its disk.
-            // A replica with a torn tail needs to know whether `last` is a leader's.
+            // This is a failover pre-vote from `Replica::succeed`. Respond without openraft, which
+            // may be blocked on the disk. A replica with a torn tail also needs to know whether
+            // `last` is a leader's.
             let leads =
                 (now.role == Role::Leader).then(|| Vote::new_committed(now.term.0, self.me));
             let answer = VoteResponse::new(leads.unwrap_or(request.vote), last, backs);
             return Box::pin(std::future::ready(Ok(answer)));
         }
         let allowed = self.may_elect(request.last_log_id.as_ref().map(position));
-        // The engine's lease has run out in its sleep, and it would agree. If the leader is still there, it
-        // hears from who asks, which does not sleep.
+        // openraft's lease expires while the replica is quiesced, so it would grant the pre-vote
+        // even with a healthy leader. Reject it ourselves. That leader will wake when it sees that
+        // the candidate is awake.
         let is_led = self.quiescence.is_led();
         if backs || !is_led {
             self.quiescence.wake();
@@ -519,9 +530,9 @@ impl Port for Replica {
         Box::pin(async move {
             replica.linearize().await.map_err(|err| err.to_string())?;
             let vote = replica.held_vote().await?;
-            // A leader of a later term may have been heard of since.
+            // A leader of a later term may have contacted us since the confirmation.
             let leads = vote.leader_id.voted_for == replica.me && vote.is_committed();
-            if leads { Ok(vote) } else { Err("leads no more".to_owned()) }
+            if leads { Ok(vote) } else { Err("this broker is no longer the leader".to_owned()) }
         })
     }
 
@@ -538,7 +549,7 @@ impl Port for Replica {
         self.quiescence.wake();
         Box::pin(async move {
             let snapshot = as_snapshot(start).map_err(|err| err.to_string())?;
-            let snapshot = snapshot.ok_or("start point of an empty log")?;
+            let snapshot = snapshot.ok_or("the snapshot covers no entries")?;
             let reply = raft.install_full_snapshot(vote, snapshot).await;
             reply.map(|reply| reply.vote).map_err(|err| err.to_string())
         })

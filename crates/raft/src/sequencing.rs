@@ -1,7 +1,8 @@
-//! The task that feeds a partition's log on its leader.
+//! The sequencer task, which turns a partition's produce requests into Raft entries.
 //!
-//! It owns the [`Sequencer`], which decides; the task only moves: requests in, entries to the
-//! engine, outcomes back. On a replica that does not lead it answers so.
+//! The [`Sequencer`] state machine makes the decisions, including idempotent producer checks
+//! (KIP-98). This task does its I/O: it receives requests, proposes entries and returns the
+//! results. On a follower, it rejects every request.
 
 mod requests;
 mod steady;
@@ -36,28 +37,29 @@ use crate::config::{LeaderId, Outcome, Proposal, Records};
 use crate::leadership::{Leadership, Role};
 use crate::replica::Replica;
 
-/// Entries of one partition that may be on their way. Fewer: a slow disk is not kept busy. More:
-/// small batches travel one by one where they could share an entry.
+/// The maximum number of entries in flight per partition. With fewer, a slow disk is underused.
+/// With more, small batches get an entry each instead of sharing one.
 const ENTRIES_IN_FLIGHT_MAX: usize = 16;
 
-/// Bytes after which an entry is closed. Smaller: more envelopes and fsyncs. Larger: worse latency.
+/// The size at which an entry is sealed. Smaller entries cost more headers and fsyncs, and larger
+/// ones add latency.
 const ENTRY_BYTES_SOON: usize = 512 * 1024;
 
-/// The most bytes of batches in an entry of several: the log takes none that is larger. A single batch is checked before
-/// it comes here.
+/// The maximum total size of the batches in an entry, since the log rejects larger entries. The
+/// size of a single batch is checked before it is queued.
 const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Batches after which an entry is closed: one vectored write must hold them.
+/// The maximum number of batches in an entry, so that they fit in one vectored write.
 const ENTRY_BATCHES_MAX: usize = 256;
 
-/// Pause before a drained sequencer tries again: the engine refused a write, most likely because
-/// its quorum is silent.
+/// The delay before a drained sequencer restarts. It drains when openraft rejects a write, usually
+/// because the quorum is not responding.
 const RESTART_PAUSE: Duration = Duration::from_millis(20);
 
-/// An entry's ordinal, the bytes of its batches, and what has become of it.
+/// Resolves to an entry's ordinal, the size of its batches, and its outcome.
 type Settled = BoxFuture<'static, (u64, usize, Settlement)>;
 
-/// The task's state.
+/// The state of the sequencer task.
 pub(crate) struct Sequencing {
     replica: Replica,
     clock: Arc<dyn Clock>,
@@ -67,11 +69,12 @@ pub(crate) struct Sequencing {
     leadership: watch::Receiver<Leadership>,
     sequencer: Option<Sequencer>,
     steady: Steady,
-    /// Batches that were let in and not sealed.
+    /// The batches that were accepted for the next entry.
     open: Open,
     in_flight: FuturesUnordered<Settled>,
     bytes_in_flight: usize,
-    /// Who waits for which ticket; a resend joins the first send.
+    /// The callers that wait for each ticket, and whether each is a duplicate. A retry waits for
+    /// the same ticket as the original.
     waiting: BTreeMap<u64, SmallVec<[(Reply, bool); 1]>>,
 }
 
@@ -80,7 +83,7 @@ struct Open {
     batches: SmallVec<[Info; 1]>,
     body: SmallVec<[Bytes; 1]>,
     bytes: usize,
-    /// Offsets that the batches take. A batch says by itself how many, and the log counts those of an entry in 32 bits.
+    /// The total record count that the batches declare. The log stores an entry's count in 32 bits.
     offsets: u64,
 }
 
@@ -116,12 +119,12 @@ impl Sequencing {
         }
     }
 
-    /// Runs until every handle of the partition is gone.
+    /// Runs until every handle to the partition is dropped.
     pub(crate) async fn run(mut self) {
         loop {
             let state = self.sequencer.as_ref().map(Sequencer::state);
             let takes = match state {
-                // Nobody to ask: requests are answered at once.
+                // Without a sequencer, requests are rejected immediately.
                 None | Some(State::Ended) => true,
                 Some(State::Running) => self.in_flight.len() < ENTRIES_IN_FLIGHT_MAX,
                 Some(State::Draining | State::Drained) => false,
@@ -147,15 +150,15 @@ impl Sequencing {
                 }
                 append = self.appends.recv(), if takes_batches || stalled => {
                     let Some(append) = append else { return };
-                    // What waits behind entries that no quorum writes would wait for its deadline,
-                    // with room in the node's budget; its sender had better look elsewhere.
+                    // If the quorum is lost, a queued batch would hold its memory reservation until
+                    // its deadline. Reject it, so that the producer looks for a new leader.
                     if stalled { append.reply.send(Err(self.refusal())) } else { self.take(append).await }
                 }
             }
         }
     }
 
-    /// The engine is gone: requests are answered until the handles are, too.
+    /// Rejects all requests after openraft has stopped, until the handles are dropped.
     async fn refuse_all(mut self) {
         self.end();
         loop {
@@ -168,7 +171,8 @@ impl Sequencing {
         }
     }
 
-    /// Starts a sequencer with each term that this replica leads, and ends it with the term.
+    /// Starts a sequencer when this replica becomes a ready leader, and ends it when the term or
+    /// the role changes.
     async fn follow(&mut self) {
         let now = *self.leadership.borrow_and_update();
         let term = self.sequencer.as_ref().map(Sequencer::term);
@@ -184,8 +188,10 @@ impl Sequencing {
         let Some(machine) = machine(self.replica.clone()).await else { return };
         match Sequencer::start(&machine, term) {
             Ok(sequencer) => (self.sequencer, self.steady) = (Some(sequencer), Steady::default()),
-            // A later term has begun; its leadership is on the way here.
-            Err(err) => debug!(group = %self.replica.group, %err, "sequencer waits"),
+            // A later term has begun, and we will be notified of it shortly.
+            Err(err) => {
+                debug!(group = %self.replica.group, %err, "sequencer is waiting for the next term")
+            }
         }
     }
 
@@ -195,7 +201,7 @@ impl Sequencing {
             let answers = sequencer.end();
             self.answer(answers);
         }
-        // Late outcomes of an ended sequencer have no one to go to.
+        // The ended sequencer cannot process further outcomes, so report them as unknown.
         (self.in_flight, self.bytes_in_flight) = (FuturesUnordered::new(), 0);
         for (reply, _) in std::mem::take(&mut self.waiting).into_values().flatten() {
             reply.send(Err(ProposeError::Unknown));
@@ -207,8 +213,9 @@ impl Sequencing {
         let Some(sequencer) = &mut self.sequencer else { return };
         let term = sequencer.term();
         if let Err(err) = sequencer.restart(&machine) {
-            // Nothing is on its way, so a fresh start from applied state is sound in this term too.
-            error!(group = %self.replica.group, %err, "sequencer lost its place");
+            // No entries are in flight, so it is safe to start over from the applied state in the
+            // same term.
+            error!(group = %self.replica.group, %err, "sequencer is out of step with the log: restarting it");
             self.end();
             if self.replica.metrics().vote.leader_id.term == term.0 {
                 self.start(term).await;
@@ -216,13 +223,13 @@ impl Sequencing {
         }
     }
 
-    /// Why nothing is taken now.
+    /// Returns the error for a request that cannot be accepted now.
     fn refusal(&self) -> ProposeError {
         let now = *self.leadership.borrow();
         if now.role == Role::Leader {
             return ProposeError::Retry;
         }
-        // A leader that is not ready yet is not another one's hint.
+        // Don't redirect the client to ourselves: it would retry in a tight loop.
         ProposeError::NotLeader { hint: now.leader.filter(|leader| *leader != self.replica.me) }
     }
 
@@ -230,7 +237,7 @@ impl Sequencing {
         self.sequencer.as_ref().is_some_and(|sequencer| sequencer.state() != State::Ended)
     }
 
-    /// Takes a batch and those behind it that fit in the same entry, then proposes the entry.
+    /// Adds `first` and as many queued batches as fit to an entry, and proposes it.
     async fn take(&mut self, first: Append) {
         let mut next = Some(first);
         while let Some(Append { batch, info, reply }) = next {
@@ -249,14 +256,15 @@ impl Sequencing {
         self.seal().await;
     }
 
-    /// No entry is open here: [`Sequencing::take`] has sealed its last.
+    /// Handles a control request. No entry is open, because [`Sequencing::take`] seals before it
+    /// returns.
     async fn carry_out(&mut self, errand: Errand) {
         if !self.has_sequencer() {
             return errand.refuse(self.refusal());
         }
         match errand {
             Errand::Command { command, reply } => self.command(command, reply).await,
-            // The asker may have given up.
+            // The caller may have stopped waiting.
             Errand::Retain { earlier, reply } => drop(reply.send(self.time_to_clean(earlier))),
         }
     }
@@ -266,7 +274,7 @@ impl Sequencing {
         match self.sequencer.as_mut()?.admit_retention(now, earlier) {
             Ok(()) => Some(now),
             Err(jump) => {
-                debug!(group = %self.replica.group, %jump, "nothing is cleaned by time yet");
+                debug!(group = %self.replica.group, %jump, "clock jumped: postponing time-based retention");
                 None
             }
         }
@@ -302,13 +310,17 @@ impl Sequencing {
         reply.send(answer);
     }
 
-    /// Closes the open entry and hands it to the engine.
+    /// Seals the open entry and proposes it.
     async fn seal(&mut self) {
         let now = self.clock.now();
         let Some(sequencer) = &mut self.sequencer else { return };
         let Some(sealed) = sequencer.seal(now) else { return };
         let open = std::mem::take(&mut self.open);
-        assert_eq!(sealed.batches, open.body.len(), "the entry holds what was let in");
+        assert_eq!(
+            sealed.batches,
+            open.body.len(),
+            "the entry must hold exactly the accepted batches"
+        );
         let proposal = Proposal::Records(Records {
             append_time: sealed.append_time,
             ordinal: sealed.ordinal,
@@ -341,7 +353,7 @@ impl Sequencing {
                 Proposed::Refused => Err(ProposeError::Retry),
                 Proposed::Lost => Err(ProposeError::Unknown),
             };
-            // The asker may have given up.
+            // The caller may have stopped waiting.
             let _ = reply.send(answer);
         });
     }
@@ -350,7 +362,7 @@ impl Sequencing {
         let Some(sequencer) = &mut self.sequencer else { return };
         let answers = sequencer.settled(ordinal, settlement);
         if sequencer.state() != State::Running {
-            // What was let in and not sealed is answered with the rest and offered again.
+            // Drop the unsealed batches. The sequencer tells their producers to retry.
             self.open = Open::default();
         }
         let ended = sequencer.state() == State::Ended;
@@ -376,7 +388,7 @@ impl Sequencing {
     }
 }
 
-/// A copy of the applied machine; `None` when the engine has stopped.
+/// Returns a copy of the applied state, or `None` if openraft has stopped.
 async fn machine(replica: Replica) -> Option<tidelog_state::partition::Machine> {
     let copy = replica.raft.with_state_machine(|applier| {
         Box::pin(std::future::ready(applier.machine.partition().cloned()))
@@ -384,8 +396,9 @@ async fn machine(replica: Replica) -> Option<tidelog_state::partition::Machine> 
     copy.await.ok()?
 }
 
-/// Proposes, fenced by the term: a leader of a later term, this node included, refuses it. Resolves
-/// once the engine has taken the proposal; the inner future is its outcome.
+/// Proposes an entry that only the leader of `term` may append. It is rejected in any later term,
+/// even on this node. Resolves when openraft has queued the proposal, and returns a future of its
+/// outcome.
 async fn propose(replica: Replica, proposal: Proposal, term: Term) -> BoxFuture<'static, Proposed> {
     replica.rouse().await;
     let (responder, outcome) = ProgressResponder::complete_only();
@@ -395,16 +408,17 @@ async fn propose(replica: Replica, proposal: Proposal, term: Term) -> BoxFuture<
             match outcome.await {
                 Ok(Ok(written)) => Proposed::Applied(written.data),
                 Ok(Err(ClientWriteError::ForwardToLeader(_))) => Proposed::Refused,
-                // Discarded by a later leader, or the engine died: nobody here can tell.
+                // A later leader truncated the entry, or openraft stopped. The entry may still
+                // commit elsewhere.
                 Ok(Err(_)) | Err(_) => Proposed::Lost,
             }
         }),
-        // The engine has stopped; whether it took the entry is unknown.
+        // openraft has stopped, and may or may not have appended the entry.
         Err(_) => Box::pin(std::future::ready(Proposed::Lost)),
     }
 }
 
-/// How a proposal ended.
+/// The outcome of a proposal.
 enum Proposed {
     Applied(Outcome),
     Refused,
@@ -414,7 +428,7 @@ enum Proposed {
 fn settlement(proposed: Proposed) -> Settlement {
     match proposed {
         Proposed::Applied(Outcome::Partition(outcome)) => Settlement::Applied(outcome),
-        Proposed::Applied(other) => unreachable!("a partition answered {other}"),
+        Proposed::Applied(other) => unreachable!("unexpected outcome from a partition: {other}"),
         Proposed::Refused => Settlement::Refused,
         Proposed::Lost => Settlement::Lost,
     }

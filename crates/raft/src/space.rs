@@ -1,10 +1,12 @@
-//! Whether the disk has room. Below a floor a node takes no records, while what must go on still can:
-//! reads, deletions, the metadata, consumer groups.
+//! Monitors the disk's free space and detects a hanging disk.
 //!
-//! Two steps down, so that a leader stops before its followers do: below the floor a node takes no batch
-//! from a producer, below half of it none from a leader either. That keeps the disk from running full by
-//! what is written here. Others may fill it all the same: then what finds no room waits in memory, and is
-//! tried again as often as the disk is asked.
+//! When space is low, the node rejects records so that reads, deletions, metadata changes and
+//! consumer groups keep working. There are two thresholds, so that a leader stops before its
+//! followers do. Below `free_min`, the node rejects batches from producers. Below half of it, the
+//! node also rejects records from leaders.
+//!
+//! Other programs can still fill the disk. Writes that fail for lack of space then wait in memory
+//! and are retried at every check.
 
 use std::io;
 use std::path::PathBuf;
@@ -22,44 +24,47 @@ use tracing::{error, info, warn};
 use crate::cadence::Cadence;
 use crate::executor::{self, Executor};
 
-/// How often the disk is asked. Longer: more is written below the floor before it is noticed, and what
-/// waits for room waits longer.
+/// The interval between checks. With a longer interval, more is written before low space is
+/// noticed, and blocked writes are retried later.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// How often it is asked while it has room and nothing is written: only others can fill it then.
+/// The interval between checks while there is enough space and the node is not writing. Only other
+/// programs can fill the disk then.
 const IDLE_ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// How long the disk is waited for when it is asked: one that hangs may not answer this either.
+/// The timeout of a free space query, which a hanging disk may never answer.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
 
-/// How much room there is.
+/// The state of a node's disk, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskSpace {
-    /// Enough.
+    /// There is enough free space.
     #[default]
     Enough,
-    /// Below the floor: no batches of producers.
+    /// Free space is below the minimum. The node rejects batches from producers.
     Low,
-    /// Below half of it: no records of leaders either.
+    /// Free space is below half the minimum. The node also rejects records from leaders.
     VeryLow,
-    /// Something that was to be written found none, and waits for it. This node leads nothing.
+    /// A write has failed for lack of space and is waiting to be retried. The node gives up its
+    /// leaderships.
     Full,
-    /// Whatever there is, writes do not come back for seconds. This node leads nothing.
+    /// A write has been stuck for seconds, whatever the free space. The node gives up its
+    /// leaderships.
     Hangs,
 }
 
-/// How long a write or sync may take until its disk counts as one that hangs. Shorter: leaders move when a busy disk
-/// stumbles. Longer: what they lead stands still.
+/// The disk counts as hanging when a write or fsync takes this long. If this is too short, leaders
+/// move whenever a busy disk stalls. If it is too long, their partitions stay unavailable.
 const HANGS_AFTER: Duration = Duration::from_secs(5);
 
-/// The oldest flush that is not done, and since when that is so.
+/// The oldest unfinished flush, and since when it has been the oldest.
 struct Oldest {
     number: Option<u64>,
     since: Instant,
 }
 
 impl Oldest {
-    /// Looks again; says whether the disk hangs.
+    /// Records the current oldest flush, and returns whether the disk hangs.
     fn look(&mut self, number: Option<u64>) -> bool {
         if number.is_none() || number != self.number {
             *self = Self { number, since: Instant::now() };
@@ -68,26 +73,27 @@ impl Oldest {
     }
 }
 
-/// How often a snapshot or the like that found no room is tried again: it may be large.
+/// The retry interval for a truncation or snapshot install on a full disk. It is long because a
+/// snapshot may be large.
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// Where the room of a node's disk is found out.
+/// The disk to monitor, and what the monitor needs.
 #[derive(Debug)]
 pub(crate) struct Watched {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) dir: PathBuf,
-    /// The floor in bytes; 0: none.
+    /// The minimum free space in bytes. 0 disables the thresholds.
     pub(crate) free_min: u64,
-    /// What knows who waits for room.
+    /// Tracks the writes that are in progress or waiting for space.
     pub(crate) votes: Arc<VotesLog>,
     pub(crate) flusher: Arc<dyn Flusher>,
-    /// Where the free bytes are told.
+    /// Publishes the free bytes.
     pub(crate) free: watch::Sender<Option<u64>>,
     pub(crate) cadence: Cadence,
 }
 
-/// Follows the room on the disk until the node stops.
+/// Monitors the disk until the node stops.
 pub(crate) async fn follow(watched: Watched, space: watch::Sender<DiskSpace>) {
     let Watched { disk, executor, dir, free_min, votes, flusher, free: told, cadence } = watched;
     let (mut was_told, mut free) = (false, u64::MAX);
@@ -100,9 +106,9 @@ pub(crate) async fn follow(watched: Watched, space: watch::Sender<DiskSpace>) {
             let (disk, path) = (Arc::clone(&disk), dir.clone());
             Box::pin(executor::run(&*executor, move || disk.free_bytes(&path)))
         };
-        // One question at a time: each that hangs keeps a thread.
+        // Keep at most one query outstanding, because each one that hangs blocks a thread.
         match timeout(ANSWER_PATIENCE, asked.get_or_insert_with(ask)).await {
-            // As it was: a disk that does not answer fails where it is used.
+            // Keep the previous value. A hanging disk is detected through its writes.
             Err(_) => {}
             Ok(Err(_)) => return,
             Ok(Ok(answer)) => {
@@ -115,7 +121,7 @@ pub(crate) async fn follow(watched: Watched, space: watch::Sender<DiskSpace>) {
                     Err(err) if !was_told => {
                         was_told = true;
                         let dir = dir.display();
-                        error!(%err, %dir, "the disk does not tell how much room it has");
+                        error!(%err, %dir, "cannot query the free disk space");
                     }
                     Err(_) => {}
                 }
@@ -144,7 +150,8 @@ pub(crate) async fn follow(watched: Watched, space: watch::Sender<DiskSpace>) {
     }
 }
 
-/// Runs `work` for `group` until it finds room: an engine that is told of a full disk stops for good.
+/// Runs `work` for `group`, and retries while the disk is full. openraft would stop permanently if
+/// it saw the error.
 pub(crate) async fn run<T: Send + 'static>(
     executor: &dyn Executor,
     group: GroupId,
@@ -155,7 +162,7 @@ pub(crate) async fn run<T: Send + 'static>(
         match executor::run(executor, work.clone()).await? {
             Err(log::Error::Full) => {
                 if !std::mem::replace(&mut was_told, true) {
-                    error!(%group, "the disk is full: a log that is to be cut or replaced waits for room");
+                    error!(%group, "the disk is full: a log truncation or snapshot install is waiting for free space");
                 }
                 sleep(AGAIN_AFTER).await;
             }
@@ -164,8 +171,8 @@ pub(crate) async fn run<T: Send + 'static>(
     }
 }
 
-/// What so many free bytes come to, and so many logs that find no room. It gets better only with a tenth
-/// more than it got worse at, so that it does not change to and fro.
+/// Classifies the disk by its `free` bytes and the number of logs `waiting` for space. To avoid
+/// flapping, the state improves only when free space is 10% above the threshold.
 fn level(before: DiskSpace, free: u64, free_min: u64, waiting: usize) -> DiskSpace {
     if waiting > 0 {
         return DiskSpace::Full;
@@ -183,23 +190,26 @@ fn tell(before: DiskSpace, now: DiskSpace, free_bytes: u64, free_min: u64, waiti
     match now {
         DiskSpace::Hangs => {
             error!(
-                "the disk hangs: a write has not come back for {HANGS_AFTER:?}, others are to lead"
+                timeout = ?HANGS_AFTER, "the disk hangs: a write timed out, so leadership is moving to other brokers"
             );
         }
         DiskSpace::Full => {
+            error!(free_bytes, waiting, "the disk is full: writes are waiting for free space");
+        }
+        DiskSpace::Enough if before == DiskSpace::Hangs => info!("the disk is responding again"),
+        DiskSpace::Enough => info!(free_bytes, free_min, "the disk has enough free space again"),
+        DiskSpace::Low if before == DiskSpace::Enough => {
+            error!(free_bytes, free_min, "the disk is nearly full: rejecting produce requests");
+        }
+        DiskSpace::Low => {
+            warn!(free_bytes, free_min, "free disk space has grown but is still below the minimum")
+        }
+        DiskSpace::VeryLow => {
             error!(
                 free_bytes,
-                waiting, "the disk is full: what could not be written waits for room"
+                free_min,
+                "the disk is nearly full: rejecting produce requests and replicated records"
             );
-        }
-        DiskSpace::Enough if before == DiskSpace::Hangs => info!("the disk answers again"),
-        DiskSpace::Enough => info!(free_bytes, free_min, "the disk has room again"),
-        DiskSpace::Low if before == DiskSpace::Enough => {
-            error!(free_bytes, free_min, "the disk is nearly full: no batches are taken");
-        }
-        DiskSpace::Low => warn!(free_bytes, free_min, "the disk has more room, but not enough"),
-        DiskSpace::VeryLow => {
-            error!(free_bytes, free_min, "the disk is nearly full: no records are taken at all");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Rates that bulk work keeps to, so that it leaves room on the disk for what somebody waits for.
+//! Limits the rate of background work, so that it leaves disk and network capacity for
+//! latency-sensitive requests.
 
 use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,8 +7,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Bytes a second that are not to be passed. It only counts: whoever has it waits. Nothing is saved up while
-/// nobody takes anything, so there are no bursts.
+/// A token bucket that limits a rate in bytes per second. It only does the accounting: the caller
+/// waits until the returned time. Idle time earns no tokens, so there are no bursts.
 #[derive(Debug)]
 pub struct Throttle {
     rate: NonZeroU64,
@@ -15,19 +16,20 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// `None` for a `rate` of 0, which stands for none.
+    /// Creates a limit of `rate` bytes per second. Returns `None` for 0, which means unlimited.
     #[must_use]
     pub fn new(rate: u64) -> Option<Self> {
         Some(Self { rate: NonZeroU64::new(rate)?, free_at: Mutex::new(Instant::now()) })
     }
 
-    /// When all that was taken has had its time.
+    /// Returns when everything taken so far is paid for.
     #[must_use]
     pub fn free_at(&self) -> Instant {
         *self.free_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts bytes whose time begins `at`, or behind that of those before them; gives when it is over.
+    /// Charges `bytes`, starting at `at` or after all earlier charges, whichever is later. Returns
+    /// when they are paid for.
     pub fn take(&self, bytes: usize, at: Instant) -> Instant {
         let takes = Duration::from_secs_f64(bytes as f64 / self.rate.get() as f64);
         let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
@@ -36,13 +38,14 @@ impl Throttle {
     }
 }
 
-/// Reads a second that a rate is spent in. Fewer: syncs wait behind longer reads. More: timers are too coarse.
+/// Each second's budget is split into this many reads. With fewer, fsyncs wait behind larger reads.
+/// With more, the timers are too coarse.
 const READS_A_SECOND: u64 = 100;
 
-/// The share of one partition in the rate at which a node reads from files for consumers.
+/// One partition's share of the node's rate limit for consumer reads from disk.
 ///
-/// A read is paid for afterwards, by the next one of its partition: so what it costs is known, whoever waits holds
-/// nothing, and whoever gives up has taken nothing.
+/// A read is charged afterwards, by delaying the partition's next read. That way the cost is known,
+/// a waiting reader holds no resources, and a reader that gives up has used none.
 #[derive(Debug)]
 pub(crate) struct ReadShare {
     all: Arc<Throttle>,
@@ -54,18 +57,18 @@ impl ReadShare {
         Self { all, due: Mutex::new(Instant::now()) }
     }
 
-    /// When the next read may begin, unless it may now.
+    /// Returns when the next read may begin, or `None` if it may begin now.
     pub(crate) fn due(&self) -> Option<Instant> {
         let due = *self.due.lock().unwrap_or_else(PoisonError::into_inner);
         (due > Instant::now()).then_some(due)
     }
 
-    /// Bytes that one read should give at most.
+    /// The maximum size of one read.
     pub(crate) fn bytes_max(&self) -> usize {
         usize::try_from(self.all.rate.get() / READS_A_SECOND).unwrap_or(usize::MAX)
     }
 
-    /// Counts a read that `began` then.
+    /// Charges a read of `bytes` that started at `began`.
     pub(crate) fn count(&self, bytes: usize, began: Instant) {
         let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
         *due = self.all.take(bytes, began);

@@ -1,4 +1,4 @@
-//! The entries of one group on their way to one follower.
+//! Pipelines one Raft group's entries from the leader to one follower.
 
 use std::time::Duration;
 
@@ -15,28 +15,31 @@ use super::session::{AppendStream, Lost};
 use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, TypeConfig, position};
 
-/// The least time that a follower gets to write and sync an append.
+/// The minimum time that a follower gets to write and sync an append.
 const PATIENCE_MIN: Duration = Duration::from_secs(5);
 
-/// How long a request that tells of nothing but a commit waits for entries to go with.
+/// How long a commit-only request is delayed, in case new entries can carry the commit index
+/// instead.
 const NEWS_PATIENCE: Duration = Duration::from_millis(50);
 
-/// One run of openraft's append stream: requests out under a window, answers in order.
+/// One of openraft's append streams. Sends up to a window of requests and yields their responses in
+/// order.
 pub(super) struct Appends<'s, S> {
     link: &'s Link,
-    /// Gone once it has ended: then the output ends with the last answer, as openraft expects.
+    /// `None` after the input has ended. The output then ends with the last response, as openraft
+    /// expects.
     input: Option<S>,
-    /// Opened with the first request: the engine applies its backoff while it makes one, so an
-    /// error before that would be retried without a pause.
+    /// Opened with the first request. openraft applies its backoff while it produces a request, so
+    /// an earlier error would be retried in a tight loop.
     stream: Option<AppendStream>,
-    /// Requests without an answer.
+    /// The number of requests that await a response.
     asked: usize,
     patience: Duration,
-    /// The last entry that was sent, or that the follower was asked for.
+    /// The last entry that was sent, or the previous entry of the last empty request.
     sent: Option<LogPosition>,
-    /// A request that tells of nothing but a commit, and how long it waits.
+    /// A delayed commit-only request, and when to send it.
     news: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
-    /// Until when a follower that learns in a term is held up.
+    /// For a throttled learner: the leader's term, and when the next request may be sent.
     next_at: Option<(Term, Instant)>,
     over: bool,
 }
@@ -45,7 +48,7 @@ impl<'s, S> Appends<'s, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    /// `patience` is how long the follower may take for an answer.
+    /// `patience` is how long the follower may take to respond.
     pub(super) fn new(link: &'s Link, input: S, patience: Duration) -> Self {
         Self {
             link,
@@ -60,7 +63,8 @@ where
         }
     }
 
-    /// The next answer; `None` once the input ended and everything was answered, or after an error.
+    /// Returns the next response. Returns `None` after an error, or when the input has ended and no
+    /// request is outstanding.
     pub(super) async fn next(
         &mut self,
     ) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
@@ -115,7 +119,7 @@ where
                 biased;
                 answer = next_answer => {
                     let answer = answer
-                        .map_err(|_| unreachable("append was not answered in time".to_owned()))?
+                        .map_err(|_| unreachable("append request timed out".to_owned()))?
                         .map_err(|err| unreachable(err.to_string()))?;
                     self.asked -= 1;
                     if let Some(Answer::Append(v1::AppendSuccess { last: Some(last) })) = &answer.body {
@@ -137,11 +141,13 @@ where
         }
     }
 
-    /// Sends a request, at once unless it tells of nothing but a commit. Where entries come one by one that is
-    /// every second request, and the next entries can tell it: a follower of a partition needs it for nothing but
-    /// to keep up. Brokers act on the metadata, so that is told at once.
+    /// Sends a request, but delays it if it only advances the commit index. When entries arrive one
+    /// at a time, every second request is commit-only. The next entries can carry the commit index
+    /// instead, since no client waits for a partition's follower to apply. Brokers do act on
+    /// metadata commits, so those are never delayed.
     ///
-    /// The engine does not miss an answer: one to a later request stands for all before it.
+    /// openraft doesn't miss the response to a dropped request: a later response covers all earlier
+    /// ones.
     async fn take(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), RpcError> {
         let before = request.prev_log_id.as_ref().map(position);
         let is_news = request.entries.is_empty() && before.is_some() && before == self.sent;
@@ -194,6 +200,6 @@ fn result(answer: RaftResponse) -> Result<StreamAppendResult<TypeConfig>, RpcErr
             Ok(Err(StreamAppendError::HigherVote(vote)))
         }
         Some(Answer::Unavailable(reason)) => Err(unreachable(reason)),
-        other => Err(unreachable(format!("unexpected answer {other:?}"))),
+        other => Err(unreachable(format!("unexpected response {other:?}"))),
     }
 }

@@ -1,4 +1,4 @@
-//! How a broker dials another: a seam, so that a simulated network can take its place.
+//! Opens connections to other brokers, behind a trait so that simulations can replace the network.
 
 use std::fmt;
 use std::future::Future;
@@ -21,16 +21,16 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 /// A byte stream to a broker, boxed.
 pub type BoxedIo = Box<dyn Io>;
 
-/// A dial in progress.
+/// A connection attempt in progress.
 pub type Dial = Pin<Box<dyn Future<Output = io::Result<BoxedIo>> + Send>>;
 
-/// Dials brokers.
+/// Opens connections to brokers.
 pub trait Connector: Send + Sync + fmt::Debug + 'static {
     /// Connects to `address`, a `host:port`.
     fn connect(&self, address: String) -> Dial;
 }
 
-/// Dials over TCP with `TCP_NODELAY`.
+/// Connects over TCP with `TCP_NODELAY`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TcpConnector;
 
@@ -44,11 +44,11 @@ impl Connector for TcpConnector {
     }
 }
 
-/// Connects to `address` and speaks HTTP/2 on it. The connection is used once: when it breaks, the
-/// channel is broken for good and its owner dials again, knowing why.
+/// Opens an HTTP/2 channel to `address`. The channel never reconnects: its owner does, so that it
+/// sees each failure and its cause.
 ///
 /// # Errors
-/// As the dial fails; `ConnectionRefused` is what tells a dead process from a slow one.
+/// The connection fails. `ConnectionRefused` distinguishes a dead process from a slow one.
 pub(crate) async fn channel(connector: &dyn Connector, address: &str) -> io::Result<Channel> {
     let io = connector.connect(address.to_owned()).await?;
     let once = Mutex::new(Some(io));

@@ -1,7 +1,8 @@
-//! Hands each group its messages of one stream, and answers in order per stream of a group.
+//! Routes the requests on one multiplexed stream to their Raft groups.
 //!
-//! The demultiplexer never waits on a group: every stream of a group has a task of its own, and a
-//! caller that sends more than its window is cut off.
+//! The demultiplexer never waits for a Raft group, so a slow one cannot block the others. Each
+//! append stream has its own task, which responds in request order. An append stream is closed if
+//! the caller exceeds its window.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,28 +24,28 @@ use super::server::{Groups, Port, not_here};
 use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, Proposal, TypeConfig};
 
-/// Groups whose calls a connection counts before it forgets those that have none.
+/// The minimum number of Raft groups in `pending` before idle ones are pruned.
 const PENDING_MIN: usize = 1024;
 
-/// The most calls of one group that a caller has under way while the disk is full.
+/// The maximum number of outstanding calls per Raft group and caller while the disk is full.
 const CALLS_PER_GROUP_MAX: usize = 8;
 
-/// Takes one caller's stream apart. Dropping it ends the appends and calls that it started.
+/// Demultiplexes one peer's stream. Dropping it cancels the appends and calls that it started.
 pub(super) struct Demux {
     run: u64,
-    /// Who calls.
+    /// The calling node.
     from: NodeId,
     groups: Arc<dyn Groups>,
     answers: mpsc::UnboundedSender<RaftResponse>,
     streams: HashMap<u64, mpsc::Sender<AppendEntriesRequest<TypeConfig>>>,
     calls: JoinSet<()>,
-    /// Held by each call of a group that is not over.
+    /// Counts each Raft group's outstanding calls: every call holds a clone.
     pending: HashMap<GroupId, Pending>,
-    /// With so many, those that wait for nothing are forgotten.
+    /// The size at which `pending` is next pruned.
     pending_max: usize,
 }
 
-/// One call of a group, for as long as it is held.
+/// A token that a call holds until it completes.
 type Pending = Arc<()>;
 
 impl Demux {
@@ -58,7 +59,8 @@ impl Demux {
         Self { run, from, groups, answers, streams, calls, pending, pending_max: PENDING_MIN }
     }
 
-    /// Passes one request on; an error ends the whole stream, for the caller broke its contract.
+    /// Routes one request. An error means that the caller violated the protocol, and closes the
+    /// whole stream.
     pub(super) fn take(&mut self, request: RaftRequest) -> Result<(), String> {
         while self.calls.try_join_next().is_some() {}
         let stream = request.stream;
@@ -96,16 +98,22 @@ impl Demux {
             return Ok(());
         };
         if self.pending.len() >= self.pending_max {
-            // Groups come and go for as long as the connection lives.
+            // A connection outlives many Raft groups, so drop the entries of idle ones.
             self.pending.retain(|_, calls| Arc::strong_count(calls) > 1);
             self.pending_max = (self.pending.len() * 2).max(PENDING_MIN);
         }
         let pending = Arc::clone(self.pending.entry(group).or_default());
-        // The caller gives up and asks again, while an engine that waits for room keeps each question, for
-        // however long. A disk that is slow is another matter: there each question renews a lease.
+        // While openraft waits for free space it queues every request, and callers keep timing out
+        // and retrying, so the queue would grow without bound. Don't limit a disk that is merely
+        // slow: there each request renews the leader's lease.
         let many = Arc::strong_count(&pending) > CALLS_PER_GROUP_MAX + 1;
         if many && self.groups.is_full() && !self.streams.contains_key(&stream) {
-            self.answer(stream, Answer::Unavailable(format!("group {group} answers nothing here")));
+            self.answer(
+                stream,
+                Answer::Unavailable(format!(
+                    "the replica of {group} is blocked by a full or hanging disk"
+                )),
+            );
             return Ok(());
         }
         self.dispatch(port, stream, ask, pending).map_err(|err| err.to_string())
@@ -125,16 +133,17 @@ impl Demux {
         }
         match ask {
             Ask::Append(append) => match wire::append_in(append) {
-                // As if it were down. What is small goes on while there is room at all, a new leader's
-                // first entry or a trim, and so does what is here already, by which that leader finds out
-                // how far this log is.
+                // When the disk is nearly full, act as if this follower were down. Still accept
+                // small entries, such as a new leader's no-op or a trim, while there is any space.
+                // Also accept entries that we already have, which the leader uses to find where our
+                // log ends.
                 Ok(append) if self.lacks_room_for(&append, &port) => {
                     self.streams.remove(&stream);
-                    let reason = "the disk of the follower is nearly full".to_owned();
+                    let reason = "the follower's disk is nearly full".to_owned();
                     self.answer(stream, Answer::Unavailable(reason));
                 }
                 Ok(append) => self.append(&port, stream, append, pending),
-                // One damaged message ends one group's stream, not everybody's.
+                // A corrupt message closes only this Raft group's append stream.
                 Err(err) => {
                     self.streams.remove(&stream);
                     self.answer(stream, Answer::Unavailable(err.to_string()));
@@ -172,7 +181,8 @@ impl Demux {
         Ok(())
     }
 
-    /// Tells which of the caller's sleeping groups do not sleep here.
+    /// Handles a coalesced heartbeat. The response lists the caller's quiesced Raft groups that are
+    /// awake on this node.
     fn beat(&self, beat: v1::Beat) -> v1::BeatReply {
         let (pulse, list) = (self.groups.pulse(), beat.list);
         if beat.groups.is_empty() {
@@ -190,8 +200,8 @@ impl Demux {
         v1::BeatReply { awake, holds: false }
     }
 
-    /// Whether the request has entries that are not in the log yet, and there is no room for them: for
-    /// records where the disk is nearly full, for any where the log waits for room.
+    /// Whether the request has new entries that the disk has no space for. Records are rejected
+    /// when the disk is nearly full, and all entries when the log is already waiting for space.
     fn lacks_room_for(
         &self,
         append: &AppendEntriesRequest<TypeConfig>,
@@ -211,7 +221,7 @@ impl Demux {
     }
 
     fn answer(&self, stream: u64, body: Answer) {
-        // The caller is gone when this fails, and so is its interest.
+        // This fails only if the caller has disconnected.
         let _ = self.answers.send(RaftResponse { stream, body: Some(body) });
     }
 
@@ -225,7 +235,7 @@ impl Demux {
         self.calls.spawn(async move {
             let body = reply.await.unwrap_or_else(Answer::Unavailable);
             drop(pending);
-            // As in `answer`.
+            // This fails only if the caller has disconnected.
             let _ = answers.send(RaftResponse { stream, body: Some(body) });
         });
     }
@@ -247,11 +257,11 @@ impl Demux {
             });
             sender
         });
-        // Full or closed: the caller overran its window or has not yet seen the error that ended
-        // the stream. Either way the stream is over, and the caller learns by its answers.
+        // If the queue is full, the caller exceeded its window. If it is closed, the caller has not
+        // yet seen the error that ended the stream. Either way, tell it that the stream is closed.
         if sender.try_send(request).is_err() {
             self.streams.remove(&stream);
-            self.answer(stream, Answer::Unavailable("append stream is over".to_owned()));
+            self.answer(stream, Answer::Unavailable("the append stream is closed".to_owned()));
         }
     }
 }

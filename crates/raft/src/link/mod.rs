@@ -1,8 +1,14 @@
-//! Broker to broker: one connection per ordered pair, two multiplexed streams on it, all groups.
+//! Raft traffic between brokers.
 //!
-//! [`peer`] dials and keeps a [`session`] per stream; [`server`] takes the other end, where [`demux`] hands each
-//! group its messages; [`network`] is what openraft sees, [`appends`] its way for entries; [`wire`] converts;
-//! [`reading`] is for logs that have lost something.
+//! A node opens one HTTP/2 connection to each peer, and all Raft groups share it. The connection
+//! carries two multiplexed gRPC streams: one for appends, and one for heartbeats, votes and probes,
+//! so that these never queue behind large entries. Snapshots and repair reads are separate calls.
+//!
+//! - Sending: openraft calls [`network`], which pipelines entries through [`appends`] onto a
+//!   [`session`]. Each [`peer`] maintains its connection and detects failures.
+//! - Receiving: [`server`] checks the caller's identity, and [`demux`] routes each request to its
+//!   Raft group.
+//! - [`wire`] converts between openraft's messages and protobuf.
 
 mod appends;
 pub(crate) mod connector;
@@ -18,19 +24,19 @@ pub(crate) mod server;
 pub(crate) mod session;
 pub(crate) mod wire;
 
-/// The largest message of the stream in bytes: one entry of the largest size, and its envelope.
+/// The maximum size of a stream message: the largest entry plus its envelope.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Requests gathered into one message of the stream.
+/// The maximum number of requests batched into one stream message.
 const REQUESTS_PER_MESSAGE: usize = 256;
 
-/// Bytes of payload after which a message of the stream is sent.
+/// The payload size at which a stream message is sent without adding more requests.
 const MESSAGE_BYTES_SOON: usize = 1024 * 1024;
 
-/// Requests that one append stream may have unanswered.
+/// The maximum number of outstanding requests on one append stream.
 pub(crate) const STREAM_WINDOW: usize = 32;
 
-/// Payload bytes that one connection may have queued and not yet handed to HTTP/2.
+/// The maximum payload bytes that a session may queue before handing them to HTTP/2.
 const LINK_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// HTTP/2 flow-control window of one stream in bytes.

@@ -1,4 +1,4 @@
-//! What openraft sees of the other brokers: one [`Link`] per group, target and purpose.
+//! Implements openraft's network traits, with one [`Link`] per Raft group, target node and lane.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,22 +30,22 @@ use super::wire;
 use crate::config::{Snapshot, TypeConfig, Vote};
 use crate::peers::Peers;
 
-/// How long to leave an unreachable follower alone, first and at most. Each try reads up to a
-/// message of entries before it is made, so a dead follower must not be tried often; one that
-/// returns is tried at once all the same, see `Member::peer_returned`.
+/// The initial and maximum backoff for an unreachable follower. Each attempt first reads a
+/// message's worth of entries, so a dead follower must not be retried often. The backoff is reset
+/// as soon as the follower returns: see `Member::peer_returned`.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// How long a dead follower is waited for before the engine begins anew: until then it keeps the log from being purged that
-/// it reads from.
+/// How long an append stream waits for a dead follower before it fails and openraft restarts it.
+/// While it waits, the stream prevents the log from being purged.
 const DEAD_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Bytes of a snapshot in one message.
+/// The maximum number of snapshot bytes in one message.
 const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
 pub(super) type RpcError = RPCError<TypeConfig>;
 
-/// Makes the links of one group.
+/// Creates the links of one Raft group.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
     pub(crate) group: GroupId,
@@ -73,14 +73,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// Which of the two streams of a connection.
+/// Selects one of a connection's two streams.
 #[derive(Clone, Copy, Debug)]
 enum Lane {
     Appends,
     Control,
 }
 
-/// One group's way to one peer.
+/// One Raft group's client for one peer.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(super) group: GroupId,
@@ -96,28 +96,28 @@ impl Link {
     fn connection(&self) -> Result<Connection, RpcError> {
         self.peer
             .connection()
-            .ok_or_else(|| unreachable(format!("no connection to {}", self.peer.node())))
+            .ok_or_else(|| unreachable(format!("no connection to node {}", self.peer.node())))
     }
 
-    /// Notes that the follower has acked everything up to `last`.
+    /// Records that the follower has acked everything up to `last`.
     pub(super) fn note_ack(&self, last: LogPosition) {
         let mut acked = self.acked.lock().unwrap_or_else(PoisonError::into_inner);
         *acked = (*acked).max(Some(last));
     }
 
-    /// The last entry that the follower has acked to this leader, if it is to be told with a request that follows
-    /// `prev`: it may have come back without that entry.
+    /// Returns the follower's last acked entry, if the request that follows `prev` should carry it.
+    /// A follower that restarted without that entry learns this way that its disk lost data.
     pub(super) fn acked(&self, prev: Option<LogPosition>, is_first: bool) -> Option<LogPosition> {
         match self.lane {
-            // The engine sends each heartbeat from behind the last entry that was acked.
+            // openraft sets each heartbeat's previous entry to the last acked entry.
             Lane::Control => prev,
             Lane::Appends if is_first => *self.acked.lock().unwrap_or_else(PoisonError::into_inner),
             Lane::Appends => None,
         }
     }
 
-    /// Waits while the follower is dead, before entries are asked for: the engine reads some for each try, and holds them
-    /// while it backs off.
+    /// Waits while the follower is dead. Call this before asking openraft for entries, because it
+    /// reads a batch for each attempt and keeps it in memory during the backoff.
     pub(super) async fn is_there(&self) -> Result<(), RpcError> {
         if matches!(self.lane, Lane::Control) {
             return Ok(());
@@ -126,7 +126,7 @@ impl Link {
         let lives = status.wait_for(|now| *now != PeerStatus::Dead);
         match timeout(DEAD_PATIENCE, lives).await {
             Ok(_) => Ok(()),
-            Err(_) => Err(unreachable(format!("{} is dead", self.peer.node()))),
+            Err(_) => Err(unreachable(format!("node {} is down", self.peer.node()))),
         }
     }
 
@@ -143,12 +143,12 @@ impl Link {
         let call = control.call(self.group.to_bytes().to_vec(), ask);
         let answer = timeout(option.hard_ttl(), call)
             .await
-            .map_err(|_| unreachable(format!("no answer from {} in time", self.peer.node())))?
+            .map_err(|_| unreachable(format!("request to node {} timed out", self.peer.node())))?
             .map_err(|err| unreachable(err.to_string()))?;
         match answer.body {
             Some(Answer::Unavailable(reason)) => Err(unreachable(reason)),
             Some(answer) => Ok(answer),
-            None => Err(unreachable("empty answer".to_owned())),
+            None => Err(unreachable("empty response".to_owned())),
         }
     }
 
@@ -171,7 +171,7 @@ pub(super) fn unreachable(reason: String) -> RpcError {
 }
 
 fn unexpected(answer: &Answer) -> RpcError {
-    unreachable(format!("unexpected answer {answer:?}"))
+    unreachable(format!("unexpected response {answer:?}"))
 }
 
 impl NetBackoff<TypeConfig> for Link {
@@ -251,9 +251,7 @@ impl NetSnapshot<TypeConfig> for Link {
             let mut client = v1::raft_service_client::RaftServiceClient::new(channel);
             let reply = timeout(option.hard_ttl(), client.install_snapshot(requests))
                 .await
-                .map_err(|_| {
-                    streaming(unreachable("snapshot was not answered in time".to_owned()))
-                })?
+                .map_err(|_| streaming(unreachable("snapshot transfer timed out".to_owned())))?
                 .map_err(|status| streaming(unreachable(status.message().to_owned())))?;
             let vote = wire::vote_in(reply.into_inner().vote)
                 .map_err(|err| streaming(unreachable(err.to_string())))?;

@@ -1,7 +1,7 @@
-//! One other broker: its connection, kept open, and whether it lives.
+//! The connection to one peer, and its failure detector.
 //!
-//! The node finds out about a death faster than any group's election timeout would: a process that
-//! died closes its connections and its port refuses; one that froze or was cut off misses probes.
+//! The node detects a failure sooner than an election timeout would. A crashed process closes its
+//! connections and refuses new ones. A frozen or partitioned process stops responding to probes.
 
 use std::borrow::Cow;
 use std::io;
@@ -25,51 +25,51 @@ use super::server;
 use super::session::Session;
 use crate::cadence::Cadence;
 
-/// Whether a peer answers.
+/// The liveness of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerStatus {
-    /// Not reached yet since this node started.
+    /// This node has not contacted the peer since it started.
     Unknown,
-    /// Its probes are answered.
+    /// The peer responds to probes.
     Live,
-    /// Its port refuses, or it missed its probes.
+    /// The peer refuses connections or has stopped responding to probes.
     Dead,
 }
 
-/// A step of a peer's clock, against the time that passed, that is news.
+/// A peer's clock has jumped if it differs from its predicted value by this much.
 const CLOCK_NEWS_MS: i64 = 60 * 1000;
 
-/// How the peer's task behaves in time.
+/// The timing of the failure detector.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Probing {
-    /// Pause between two probes, and the longest pause between two dials.
+    /// The interval between probes.
     pub(crate) every: Duration,
-    /// Silence after which a connected peer counts as dead.
+    /// A connected peer is considered dead after this much silence.
     pub(crate) missed: Duration,
-    /// All peers are probed at the same moments.
+    /// Aligns the probes to all peers, so that they share one wakeup.
     pub(crate) cadence: Cadence,
 }
 
-/// The shortest pause between two dials.
+/// The minimum backoff between connection attempts.
 const REDIAL_MIN: Duration = Duration::from_millis(10);
 
-/// The longest pause between two dials of a dead peer.
+/// The maximum backoff between connection attempts.
 const REDIAL_MAX: Duration = Duration::from_millis(200);
 
-/// How long a connection must have lasted for the next dial to be made at once.
+/// If a connection lasted this long before it broke, the node reconnects without a backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// How long what a process has sent may be on its way after its end was noticed.
+/// How long messages from a dead process may keep arriving after its death was detected.
 const LAST_WORDS: Duration = Duration::from_millis(200);
 
-/// Why a peer is not reached.
+/// Why a connection attempt failed.
 #[derive(Debug, thiserror::Error)]
 enum DialError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
     Refused(Status),
-    /// It has shut this node out.
+    /// The peer has fenced this node.
     #[error("{0}")]
     CastOut(String),
 }
@@ -83,7 +83,7 @@ impl From<Status> for DialError {
     }
 }
 
-/// The two streams of a live connection, and the connection for snapshots.
+/// A live connection: its two multiplexed streams, and the channel for snapshots and other calls.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     pub(crate) appends: Arc<Session>,
@@ -91,7 +91,7 @@ pub(crate) struct Connection {
     pub(crate) channel: Channel,
 }
 
-/// One other broker.
+/// Another broker, as this node sees it.
 #[derive(Debug)]
 pub(crate) struct Peer {
     hello: StreamHello,
@@ -99,23 +99,24 @@ pub(crate) struct Peer {
     connection: watch::Sender<Option<Connection>>,
     status: watch::Sender<PeerStatus>,
     address: watch::Sender<Option<String>>,
-    /// Where it said itself that it listens, when it called.
+    /// The address that the peer advertised when it connected to this node.
     said: Mutex<Option<String>>,
-    /// Whether it said that its disk is nearly full.
+    /// Whether the peer reported that its disk is nearly full.
     low_on_space: AtomicBool,
-    /// Whether it said that its clock is in doubt.
+    /// Whether the peer reported that its clock may be skewed.
     clock_in_doubt: AtomicBool,
-    /// When it was taken for dead last, or was found to have restarted.
+    /// When the peer was last found dead or restarted.
     lost: Mutex<Option<Instant>>,
-    /// What its wall clock showed, and when.
+    /// The peer's last reported wall clock, and when it was received.
     clock: Mutex<Option<(Timestamp, Instant)>>,
-    /// Counts when that is another one than the time that passed makes it.
+    /// Incremented whenever a peer's clock jumps. All peers share it.
     clock_news: Arc<AtomicU64>,
-    /// Whether it said on this connection that it understands beats, or does not.
+    /// Whether the peer supports coalesced heartbeats. `None` until it reports that on the current
+    /// connection.
     takes_beats: Mutex<Option<bool>>,
-    /// Told why the peer has shut this node out.
+    /// Receives the reason if the peer has fenced this node.
     cast_out: watch::Sender<Option<String>>,
-    /// Told of each death, which a watch could swallow when the peer is back at once.
+    /// Receives every failure. A watch channel could miss one if the peer returns immediately.
     deaths: mpsc::UnboundedSender<NodeId>,
     reachability: Arc<Reachability>,
     /// Whether its last probe reply said that it cannot connect to this node.
@@ -123,7 +124,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// A peer that its task has yet to reach.
+    /// Creates a peer that is not connected yet. [`Peer::run`] connects it.
     pub(crate) fn new(
         hello: StreamHello,
         node: NodeId,
@@ -152,17 +153,18 @@ impl Peer {
         })
     }
 
-    /// The peer's node.
+    /// The peer's node id.
     pub(crate) fn node(&self) -> NodeId {
         self.node
     }
 
-    /// What this node says of itself when it opens a stream to the peer.
+    /// The identity that this node sends when it opens a stream to the peer.
     pub(crate) fn hello(&self) -> StreamHello {
         self.hello.clone()
     }
 
-    /// Ends the connection; whoever calls has stopped the task, or taken the address away.
+    /// Closes the connection. The caller must first stop the task or clear the address, or the peer
+    /// reconnects.
     pub(crate) fn close(&self) {
         if let Some(connection) = self.connection() {
             connection.control.close();
@@ -171,7 +173,7 @@ impl Peer {
         self.set_connection(None);
     }
 
-    /// Tells where the peer listens.
+    /// Sets the peer's registered address. `None` stops connection attempts.
     pub(crate) fn set_address(&self, address: Option<String>) {
         self.address.send_if_modified(|known| {
             let news = *known != address;
@@ -180,12 +182,13 @@ impl Peer {
         });
     }
 
-    /// It says itself where it listens.
+    /// Records the address that the peer advertised.
     pub(crate) fn said(&self, address: &str) {
         *self.said.lock().unwrap_or_else(PoisonError::into_inner) = Some(address.to_owned());
     }
 
-    /// Where to dial, `tries` times after it was reached last: every other time where it said itself.
+    /// Picks the address for a connection attempt, alternating between the registered and the
+    /// advertised address.
     fn place<'a>(&self, told: &'a str, tries: u32) -> Cow<'a, str> {
         let said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         match &*said {
@@ -194,7 +197,7 @@ impl Peer {
         }
     }
 
-    /// Whether it lives, as it changes.
+    /// Watches the peer's liveness.
     pub(crate) fn status(&self) -> watch::Receiver<PeerStatus> {
         self.status.subscribe()
     }
@@ -204,7 +207,7 @@ impl Peer {
         self.connection.borrow().clone()
     }
 
-    /// The same, as soon as there is one.
+    /// Waits for a live connection.
     pub(crate) async fn connected(&self) -> Option<Connection> {
         self.connection.subscribe().wait_for(Option::is_some).await.ok()?.clone()
     }
@@ -213,7 +216,7 @@ impl Peer {
         self.connection.send_replace(connection);
     }
 
-    /// Dials, serves the connection until it breaks, and dials again; ends when dropped.
+    /// Connects, probes the connection until it breaks, and reconnects. Runs until dropped.
     pub(crate) async fn run(self: Arc<Self>, connector: Arc<dyn Connector>, probing: Probing) {
         let mut addresses = self.address.subscribe();
         let mut pause = REDIAL_MIN;
@@ -222,11 +225,11 @@ impl Peer {
         loop {
             let Some(address) = addresses.borrow_and_update().clone() else {
                 if *self.status.borrow() == PeerStatus::Live {
-                    // It was shut out.
+                    // The peer was fenced or removed.
                     self.mark(PeerStatus::Dead);
                 }
                 self.reachability.set_unreachable(self.node, false);
-                // The sender lives in `self`, so this ends only with a new address.
+                // `self` owns the sender, so this returns only when the address changes.
                 if addresses.changed().await.is_err() {
                     return;
                 }
@@ -235,14 +238,14 @@ impl Peer {
             let address = self.place(&address, tries);
             tries += 1;
             match timeout(probing.missed, self.dial(&*connector, &address)).await {
-                // It was shut out meanwhile, or is elsewhere.
+                // The peer was fenced or moved while we were connecting.
                 Ok(Ok(_)) if addresses.has_changed().unwrap_or(true) => {}
                 Ok(Ok(connection)) => {
-                    // Where it was found it is looked for first, if the connection breaks.
+                    // If the connection breaks, try the address that worked first.
                     tries -= 1;
                     let began = Instant::now();
                     self.serve(connection, probing, &mut run).await;
-                    // A connection that breaks as soon as it is made is not dialled in a loop.
+                    // Back off if the connection broke right away, to avoid a tight reconnect loop.
                     if began.elapsed() >= STABLE_AFTER {
                         pause = REDIAL_MIN;
                     } else {
@@ -252,10 +255,13 @@ impl Peer {
                 }
                 Ok(Err(err)) => {
                     if let DialError::CastOut(reason) = &err {
-                        let told = format!("broker {} says: {reason}", self.node.broker);
+                        let told = format!(
+                            "broker {} rejected the connection: {reason}",
+                            self.node.broker
+                        );
                         self.cast_out.send_replace(Some(told));
                     }
-                    debug!(node = %self.node, %address, %err, "peer not reached");
+                    debug!(node = %self.node, %address, %err, "cannot connect to peer");
                     self.mark(PeerStatus::Dead);
                     sleep(pause).await;
                     pause = (pause * 2).min(REDIAL_MAX);
@@ -281,7 +287,7 @@ impl Peer {
     async fn serve(&self, connection: Connection, probing: Probing, run: &mut Option<u64>) {
         let control = Arc::clone(&connection.control);
         let appends = Arc::clone(&connection.appends);
-        // It may be another version by now.
+        // The peer may have restarted with another version.
         *self.takes_beats.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.set_connection(Some(connection));
         self.mark(PeerStatus::Live);
@@ -293,9 +299,10 @@ impl Peer {
                 let probe = control.call(Vec::new(), Ask::Probe(probe));
                 match timeout(probing.missed, probe).await {
                     Ok(Ok(answer)) => self.note(&answer, run),
-                    // The stream has ended, which the other arms see.
+                    // The stream has ended. The `select!` below handles that.
                     Ok(Err(_)) => {}
-                    // This process may itself have stood still: then answers wait to be read.
+                    // The timer fired late, so this process was paused. The response may be waiting
+                    // unread.
                     Err(_) if asked.elapsed() > probing.missed * 3 / 2 => {}
                     Err(_) => {
                         let heard = control.last_heard().max(appends.last_heard());
@@ -316,32 +323,35 @@ impl Peer {
         self.set_connection(None);
         control.close();
         appends.close();
-        // A broken connection alone is no death: the next dial tells, at once.
+        // A broken connection doesn't prove that the peer is dead. The next connection attempt
+        // decides.
     }
 
-    /// Whether it said that its disk is nearly full, when it was heard of last.
+    /// Whether the peer's last probe response reported a nearly full disk.
     pub(crate) fn is_low_on_space(&self) -> bool {
         self.low_on_space.load(Ordering::Relaxed)
     }
 
-    /// Whether it said that, or that its clock is in doubt.
+    /// Whether the peer reported a nearly full disk or a possibly skewed clock.
     pub(crate) fn is_unfit_to_lead(&self) -> bool {
         self.is_low_on_space() || self.clock_in_doubt.load(Ordering::Relaxed)
     }
 
-    /// What its wall clock shows now, if it has told.
+    /// Estimates the peer's wall clock from its last report, if any.
     pub(crate) fn clock(&self) -> Option<Timestamp> {
         let (told, at) = (*self.clock.lock().unwrap_or_else(PoisonError::into_inner))?;
         Some(Timestamp(told.0.saturating_add(at.elapsed().as_millis() as i64)))
     }
 
-    /// Whether it understands beats; `None` until it has said so, each time that it is reached.
+    /// Whether the peer supports coalesced heartbeats. `None` unless it is live and has reported
+    /// that on the current connection.
     pub(crate) fn takes_beats(&self) -> Option<bool> {
         let said = *self.takes_beats.lock().unwrap_or_else(PoisonError::into_inner);
         said.filter(|_| *self.status.borrow() == PeerStatus::Live)
     }
 
-    /// A peer that answers as another run has died in between, however short that was.
+    /// Processes a probe response. A new run id means that the peer restarted, which counts as a
+    /// failure however brief it was.
     fn note(&self, answer: &RaftResponse, run: &mut Option<u64>) {
         let Some(Answer::Probe(reply)) = &answer.body else { return };
         self.low_on_space.store(reply.low_on_space, Ordering::Relaxed);
@@ -370,12 +380,12 @@ impl Peer {
         }
     }
 
-    /// Whether the peer has died or lost its connection to this node since it was `heard` as a
+    /// Whether the peer has died or lost its connection to this node since it was last `heard` as a
     /// leader, or has been silent for `patience`.
     pub(crate) fn is_gone(&self, heard: Option<Instant>, patience: Duration) -> bool {
         let is_dead = *self.status.borrow() == PeerStatus::Dead;
         let lost = *self.lost.lock().unwrap_or_else(PoisonError::into_inner);
-        // What a process has sent is read after it has ended, too.
+        // Messages that the peer sent before it died can arrive after we detect the death.
         let grace = if is_dead { LAST_WORDS } else { Duration::ZERO };
         let has_died = lost.is_some_and(|lost| match heard {
             Some(heard) => lost + grace > heard,
@@ -386,13 +396,14 @@ impl Peer {
             last.elapsed() >= patience
         };
         let is_cut_off = self.reachability.reported_us_unreachable(self.node) > heard;
-        // Without a connection it is dialled, which tells soon.
+        // If there is no connection, the attempt in progress will soon show whether the peer is
+        // dead.
         has_died || is_cut_off || self.connection().is_some_and(is_silent)
     }
 
     fn tell_death(&self) {
         *self.lost.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-        // Nobody listens when the node is stopping.
+        // This fails only while the node is stopping.
         let _ = self.deaths.send(self.node);
     }
 
@@ -404,7 +415,7 @@ impl Peer {
             news
         });
         if changed {
-            info!(node = %self.node, ?status, "peer changed");
+            info!(node = %self.node, ?status, "peer status changed");
             if status == PeerStatus::Dead {
                 self.tell_death();
             }

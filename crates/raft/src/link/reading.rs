@@ -1,4 +1,5 @@
-//! Entries of a log for a replica that has lost some of them to damage: both ends of the call.
+//! The client and server of the `ReadLog` call, which copies log entries to a replica that is being
+//! repaired.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,32 +23,33 @@ use super::wire;
 use crate::config::Vote;
 use crate::executor::{self, Executor};
 
-/// Bytes of bodies, or of a start point, in one message; one entry always passes.
+/// The maximum bytes of entries or checkpoint data in one message. A message always fits at least
+/// one entry.
 const MESSAGE_BYTES: usize = 1024 * 1024;
 
-/// The largest message that is taken: an entry of the largest size, and what goes around it.
+/// The maximum size of a received message: the largest entry plus its envelope.
 const MESSAGE_BYTES_MAX: usize = super::MESSAGE_BYTES_MAX;
 
-/// Messages that are read ahead of what the caller has taken.
+/// The number of messages that the server reads ahead of the client.
 const MESSAGES_AHEAD: usize = 2;
 
-/// How long the first answer is waited for: whoever gives it may have a disk that hangs. Longer: others that have the same
-/// are asked later, and who needs it stays out longer.
+/// The timeout for the first response, since the server's disk may hang. A longer timeout delays
+/// asking another replica, so the repair takes longer.
 const OPEN_PATIENCE: Duration = Duration::from_secs(10);
 
-/// The same for each message behind it. An entry may be of 16 MiB, and the link slow.
+/// The timeout for each later message, which may be a 16 MiB entry on a slow link.
 const MESSAGE_PATIENCE: Duration = Duration::from_secs(60);
 
 async fn within<T>(patience: Duration, message: impl Future<Output = T>) -> Result<T, Status> {
-    let late = |_| Status::deadline_exceeded("another replica does not go on sending its log");
+    let late = |_| Status::deadline_exceeded("timed out while reading the log of another replica");
     timeout(patience, message).await.map_err(late)
 }
 
-/// Where the answer to one call goes.
+/// The sending end of a response stream.
 type Answer = mpsc::Sender<Result<v1::ReadLogResponse, Status>>;
 
-/// Answers one call with what `log` holds; `place` is held until all of it is sent. Who asks for everything
-/// needs a `port`, which confirms that it leads.
+/// Serves one call from `log`, holding `place` until the response is sent. A request without an end
+/// index needs a `port`, to confirm that this replica is the leader.
 pub(super) fn answer(
     port: Option<Arc<dyn Port>>,
     log: Arc<Log>,
@@ -60,7 +62,7 @@ pub(super) fn answer(
     tokio::spawn(async move {
         let _place = place;
         if let Err(status) = send(port.as_deref(), &log, &executor, from, until, &sender).await {
-            // The caller may be gone, and its interest with it.
+            // The caller may have disconnected.
             let _ = sender.send(Err(status)).await;
         }
     });
@@ -79,7 +81,8 @@ async fn send(
         Some(port) => Some(port.confirm().await.map_err(Status::failed_precondition)?),
         None => None,
     };
-    // After the confirmation: all that a quorum may have committed until then is in the log.
+    // Read the log's end after confirming leadership, so that it covers every entry committed so
+    // far.
     let (first, last) = (log.first_index(), log.frontier().next_index());
     let end = until.map_or(last, |until| until.min(last));
     let start =
@@ -93,7 +96,7 @@ async fn send(
         first: first.0,
     };
     let header = v1::ReadLogResponse { header: Some(header), ..v1::ReadLogResponse::default() };
-    let gone = |_| Status::cancelled("the caller is gone");
+    let gone = |_| Status::cancelled("the caller disconnected");
     to.send(Ok(header)).await.map_err(gone)?;
     for part in bytes.chunks(MESSAGE_BYTES) {
         let start = bytes.slice_ref(part);
@@ -104,7 +107,7 @@ async fn send(
     while next < end {
         let entries = load(log, executor, next..end).await?;
         let Some(last) = entries.last() else {
-            return Err(Status::aborted("the log was cut while it was read"));
+            return Err(Status::aborted("the log was truncated during the read"));
         };
         next = LogIndex(last.index + 1);
         let message = v1::ReadLogResponse { entries, ..v1::ReadLogResponse::default() };
@@ -133,7 +136,7 @@ async fn load(
         entries.into_iter().map(entry_out).collect::<Result<_, log::Error>>()
     });
     read.await?.map_err(|err| match err {
-        // Whoever asks for it tells that from all other trouble.
+        // The caller must be able to tell purged entries from other failures.
         log::Error::Purged { .. } => Status::out_of_range(err.to_string()),
         _ => Status::internal(err.to_string()),
     })
@@ -156,7 +159,7 @@ fn entry_out(entry: log::Entry) -> Result<v1::RaftEntry, log::Error> {
     })
 }
 
-/// An entry as it came: nothing in it is believed before the log has compared its chain value.
+/// Converts a received entry. It is unverified until the log checks its chained checksum.
 fn entry_in(entry: v1::RaftEntry) -> Result<NewEntry, Status> {
     let malformed = || Status::data_loss("malformed entry");
     let original = wire::original_in(&entry);
@@ -176,23 +179,24 @@ fn entry_in(entry: v1::RaftEntry) -> Result<NewEntry, Status> {
     })
 }
 
-/// What another replica sends of its log.
+/// A stream of log entries from another replica.
 pub(crate) struct LogReading {
-    /// The vote of the leader, if everything was asked for.
+    /// The leader's vote, if the request had no end index.
     pub(crate) vote: Option<Vote>,
-    /// Where the entries begin, when the log does not reach back to what was asked for.
+    /// The checkpoint at which the entries start, if the requested ones were already purged.
     pub(crate) start: Option<StartPoint>,
-    /// The first entry of that log.
+    /// The first index of the source log.
     pub(crate) first: LogIndex,
     /// The index after the last entry.
     pub(crate) end: LogIndex,
-    /// How far the log is compacted from which they come.
+    /// The offset up to which the source log is compacted.
     pub(crate) compacted_to: Offset,
     stream: Streaming<v1::ReadLogResponse>,
 }
 
 impl LogReading {
-    /// Asks `peer` for the entries of `group` from `from` on.
+    /// Requests the entries `from..until` of `group` from `peer`. Without `until`, the peer must be
+    /// the leader and sends the rest of its log.
     pub(crate) async fn open(
         peer: &Peer,
         group: GroupId,
@@ -201,8 +205,8 @@ impl LogReading {
     ) -> Result<Self, Status> {
         let node = peer.node();
         let connection = peer.connection();
-        let connection =
-            connection.ok_or_else(|| Status::unavailable(format!("no connection to {node}")))?;
+        let connection = connection
+            .ok_or_else(|| Status::unavailable(format!("no connection to node {node}")))?;
         let mut client =
             RaftServiceClient::new(connection.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let request = v1::ReadLogRequest {
@@ -214,7 +218,7 @@ impl LogReading {
         let mut stream = within(OPEN_PATIENCE, client.read_log(request)).await??.into_inner();
         let first =
             within(OPEN_PATIENCE, stream.next()).await?.transpose()?.and_then(|first| first.header);
-        let header = first.ok_or_else(|| Status::data_loss("an answer without a header"))?;
+        let header = first.ok_or_else(|| Status::data_loss("the response has no header"))?;
         let malformed = |err: &dyn std::fmt::Display| Status::data_loss(err.to_string());
         let vote = header.vote.map(|vote| wire::vote_in(Some(vote))).transpose();
         let start = read_start(&mut stream, header.start_bytes).await?;
@@ -228,7 +232,7 @@ impl LogReading {
         })
     }
 
-    /// The next entries; `None` at the end.
+    /// Returns the next entries, or `None` at the end of the stream.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<NewEntry>>, Status> {
         let Some(message) = within(MESSAGE_PATIENCE, self.stream.next()).await?.transpose()? else {
             return Ok(None);
@@ -245,13 +249,13 @@ async fn read_start(
         return Ok(None);
     }
     if bytes > SNAPSHOT_BYTES_MAX {
-        return Err(Status::data_loss("start point is too large"));
+        return Err(Status::data_loss("the checkpoint is too large"));
     }
     let mut start = BytesMut::new();
     while (start.len() as u64) < bytes {
         let part = within(MESSAGE_PATIENCE, stream.next()).await?.transpose()?;
         let part = part.filter(|part| !part.start.is_empty());
-        let part = part.ok_or_else(|| Status::data_loss("start point is cut short"))?;
+        let part = part.ok_or_else(|| Status::data_loss("the checkpoint is incomplete"))?;
         start.extend_from_slice(&part.start);
     }
     let start = StartPoint::decode(&start.freeze());

@@ -1,12 +1,12 @@
-//! Who has turned a replica down that asked whether it would be elected. The engine does not tell, and until it is a
-//! candidate one that waits for answers looks like one that got none.
+//! Tracks which voters rejected a replica's pre-vote. openraft doesn't report this, so a pre-vote
+//! that failed would look the same as one that is still in progress.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tidelog_types::NodeId;
 
-/// The voters that have refused a pre-vote, or could not be asked for it.
+/// The voters that rejected a pre-vote or could not be reached.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals(Mutex<BTreeSet<NodeId>>);
 
@@ -15,12 +15,12 @@ impl Refusals {
         self.voters().insert(voter);
     }
 
-    /// Forgets them all, before the voters are asked anew.
+    /// Forgets all rejections. Call this before starting a new pre-vote.
     pub(crate) fn clear(&self) {
         self.voters().clear();
     }
 
-    /// Whether those who are `live` and have not refused are no majority of `voters`.
+    /// Whether the `live` voters that have not rejected the pre-vote are too few for a majority.
     pub(crate) fn leave_no_majority(
         &self,
         voters: &BTreeSet<NodeId>,

@@ -1,4 +1,4 @@
-//! Requests that come once more, and late, when a test wants it so; see [`tidelog_types::repeats`].
+//! Fault injection: sends late duplicates of requests. See [`tidelog_types::repeats`].
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use tokio::time::sleep;
 
 use super::session::Queued;
 
-/// How late they are, each in its turn.
+/// The delays of the duplicates, used in rotation.
 const DELAYS_MS: [u64; 7] = [1, 400, 5, 3_000, 30, 1_000, 100];
 
-/// Sends `request` again later, on `stream`, to whose answers nobody listens.
+/// Sends `request` again later on `stream`, whose responses are ignored.
 pub(super) fn repeat(queue: &mpsc::UnboundedSender<Queued>, request: &RaftRequest, stream: u64) {
     let is_asked = !matches!(request.body, Some(Ask::End(_) | Ask::Probe(_)) | None);
     let Some(number) = is_asked.then(repeats::is_due).flatten() else { return };
@@ -25,7 +25,7 @@ pub(super) fn repeat(queue: &mpsc::UnboundedSender<Queued>, request: &RaftReques
         let Some(queue) = queue.upgrade() else { return };
         let end = RaftRequest { group, stream, body: Some(Ask::End(EndStream {})) };
         for request in [request, end] {
-            // The connection may be gone, as the first of them was.
+            // The connection may have closed in the meantime.
             drop(queue.send(Queued::small(request)));
         }
     });

@@ -1,4 +1,4 @@
-//! The other end of the streams: the gRPC service, whom it lets in, and what it needs of the groups.
+//! The gRPC service that receives Raft traffic, and the traits through which it reaches the node.
 
 use std::fmt;
 use std::pin::Pin;
@@ -28,120 +28,126 @@ use crate::config::{TypeConfig, Vote};
 use crate::executor::Executor;
 use crate::pulse::Pulse;
 
-/// Messages of answers handed to HTTP/2 ahead of what it has sent.
+/// The maximum number of response messages queued for HTTP/2.
 const MESSAGES_AHEAD: usize = 4;
 
-/// The largest start point in bytes that is taken from the wire.
+/// The maximum size of a checkpoint received from a peer.
 pub(super) const SNAPSHOT_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// Calls of `ReadLog` that are answered at a time: repair must not take the disk from everybody else.
+/// The maximum number of concurrent `ReadLog` calls, so that repairs cannot saturate the disk.
 const READINGS_MAX: usize = 4;
 
-/// What the refusal of a node that was shut out carries: on hearing it, that node ends.
+/// The gRPC metadata key that tells a caller that it is fenced. The fenced broker then shuts down.
 pub(super) const SHUT_OUT: &str = "tidelog-shut-out";
 
-/// One group, as the streams reach it.
+/// Handles the incoming requests of one Raft group.
 pub(crate) trait Port: Send + Sync + fmt::Debug {
-    /// Appends in order; answers in order; ends after an error.
+    /// Handles a stream of append requests and responds in order. The stream ends after an error.
     fn append(
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>>;
-    /// The leader by `vote` was told that the entry at `acked` is here.
+    /// Checks that the log still has `acked`, which the leader with `vote` says that this replica
+    /// acked.
     fn must_hold(&self, vote: Vote, acked: LogPosition);
-    /// Answers a vote.
+    /// Handles a vote request.
     fn vote(
         &self,
         request: VoteRequest<TypeConfig>,
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>>;
-    /// Answers a pre-vote.
+    /// Handles a pre-vote request.
     fn pre_vote(
         &self,
         request: VoteRequest<TypeConfig>,
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>>;
-    /// Takes leadership over from a leader that agrees.
+    /// Handles a leadership transfer request (`TimeoutNow` in the Raft thesis, section 3.10).
     fn transfer(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> BoxFuture<'static, Result<(), String>>;
-    /// Stands for election past the lease of the present leader.
+    /// Starts an election without waiting for the current leader's lease to expire.
     fn campaign(&self) -> BoxFuture<'static, Result<(), String>>;
-    /// Installs a start point.
+    /// Installs a checkpoint as a snapshot.
     fn install(&self, vote: Vote, start: StartPoint) -> BoxFuture<'static, Result<Vote, String>>;
-    /// The vote by which this replica leads, once a quorum has confirmed that it does.
+    /// Confirms with a quorum that this replica is the leader, and returns its vote.
     fn confirm(&self) -> BoxFuture<'static, Result<Vote, String>>;
-    /// The log.
+    /// The replica's log.
     fn log(&self) -> Arc<Log>;
-    /// Sleeps under `leader` of `term`, whose last entry is at `last` and whose `list` names the group, or sleeps on;
-    /// `false` when it does not.
+    /// Quiesces, or stays quiesced, under `leader` in `term`. `last` is the leader's last index,
+    /// and `list` identifies the coalesced heartbeat's list. Returns `false` if the replica stays
+    /// awake.
     fn sleep_under(&self, leader: NodeId, term: Term, last: LogIndex, list: u64) -> bool;
 }
 
-/// Finds the groups of this node.
+/// The node, as the gRPC service sees it.
 pub(crate) trait Groups: Send + Sync + fmt::Debug + 'static {
-    /// The group's port; `None` when it is not served here.
+    /// Returns the Raft group's request handler, or `None` if its replica is not open on this node.
     fn port(&self, group: GroupId) -> Option<Arc<dyn Port>>;
 
-    /// The log of a replica that is out because it has to catch up, if it is open.
+    /// Returns the log of a replica that is offline while it catches up after a power loss, if that
+    /// log is open.
     fn log_behind(&self, group: GroupId) -> Option<Arc<Log>>;
 
-    /// A node that calls says where it listens.
+    /// Records the address that a calling node advertised.
     fn met(&self, node: NodeId, address: &str);
 
-    /// Where logs are read for others.
+    /// The executor for log reads on behalf of peers.
     fn executor(&self) -> Arc<dyn Executor>;
 
-    /// Whether `node` was declared lost for good.
+    /// Whether `node` was declared permanently lost.
     fn is_shut_out(&self, node: NodeId) -> bool;
 
-    /// How far replicas are here, after nodes were shut out.
+    /// Reports the log positions of the local replicas. Fences the lost nodes first if the request
+    /// says so.
     fn survey(&self, asked: v1::SurveyRequest)
     -> BoxFuture<'_, Result<v1::SurveyResponse, Status>>;
 
-    /// What is known of the beats with other nodes.
+    /// The state of the coalesced heartbeats with other nodes.
     fn pulse(&self) -> &Pulse;
 
     /// Which nodes cannot connect to which.
     fn reachability(&self) -> &Reachability;
 
-    /// The wall clock.
+    /// This node's own wall clock, uncorrected.
     fn clock(&self) -> Timestamp;
 
-    /// Whether it is far ahead of others, and nobody can tell whose is right.
+    /// Whether this node's clock is far ahead of other brokers' and no majority shows which is
+    /// right.
     fn is_clock_in_doubt(&self) -> bool;
 
-    /// Whether the disk is nearly full, hangs or fails.
+    /// Whether the disk is nearly full or hangs, or the metadata replica has failed.
     fn is_low_on_space(&self) -> bool;
 
-    /// Whether there is room for more records, of whichever group.
+    /// Whether the disk has enough free space to accept records from leaders.
     fn takes_records(&self) -> bool;
 
-    /// Whether something here waits for room on the disk, the votes maybe.
+    /// Whether any write, possibly of a vote, is blocked by a full or hanging disk.
     fn is_full(&self) -> bool;
 }
 
-/// Answers who this broker is, in every phase of its life.
+/// Responds to handshakes, whether or not the broker has joined a cluster.
 pub trait Introduce: Send + Sync + fmt::Debug + 'static {
-    /// Who this broker is, told to a broker that asks.
+    /// Returns this broker's identity to the broker that asks.
     fn introduce(&self, asker: &v1::IntroduceRequest) -> v1::IntroduceResponse;
 }
 
-/// The gRPC service of the streams.
+/// The gRPC service for Raft traffic between brokers.
 #[derive(Clone, Debug)]
 pub struct RaftServer {
     me: Option<(NodeId, String)>,
     groups: Option<Arc<dyn Groups>>,
     introduce: Arc<dyn Introduce>,
-    /// Drawn at start; tells a restart from a broken connection.
+    /// A random id chosen at startup, which lets peers tell a restart from a broken connection.
     run: u64,
-    /// Turns true when the node stops: streams end, so that no peer takes it for alive.
+    /// Becomes true when the node stops. The streams then close, so peers don't consider it alive.
     stopped: watch::Receiver<bool>,
-    /// Places of calls that read a log.
+    /// Limits concurrent `ReadLog` calls.
     reading: Arc<Semaphore>,
 }
 
 impl RaftServer {
-    /// A service that introduces itself and refuses everything else: before formation.
+    /// Creates a service for a broker that has not joined a cluster. It responds to handshakes and
+    /// rejects everything else.
     #[must_use]
     pub fn unformed(introduce: Arc<dyn Introduce>) -> Self {
         let (stopped, reading) = (watch::channel(false).1, Arc::new(Semaphore::new(0)));
@@ -160,10 +166,11 @@ impl RaftServer {
         Self { me: Some((me, cluster_id)), groups: Some(groups), introduce, run, stopped, reading }
     }
 
-    /// Serves one call of `Exchange`, however its messages were framed.
+    /// Serves one `Exchange` call, independently of how its messages were decoded.
     ///
     /// # Errors
-    /// The caller means another cluster or another node, or this one serves no groups.
+    /// The caller addressed another cluster or node, or is fenced, or this broker has not joined a
+    /// cluster or is stopping.
     pub async fn converse(
         &self,
         mut incoming: impl Stream<Item = Result<v1::ExchangeRequest, Status>> + Send + Unpin + 'static,
@@ -175,6 +182,9 @@ impl RaftServer {
 
         let run = self.run;
         let mut stopped = self.stopped.clone();
+        // Bounded by the caller's outstanding requests, which get one response each. An append
+        // stream has at most `STREAM_WINDOW` of them. Other calls are small, and a caller that
+        // stops reading stops seeing probe responses and closes the connection.
         let (answers, answered) = mpsc::unbounded_channel();
         let (messages, outgoing) = mpsc::channel(MESSAGES_AHEAD);
         tokio::spawn(gather(answered, messages));
@@ -183,7 +193,7 @@ impl RaftServer {
             loop {
                 let message = tokio::select! {
                     biased;
-                    // The sender is gone only when the node is.
+                    // The sender is dropped only when the node is.
                     _ = stopped.wait_for(|stopped| *stopped) => return,
                     message = incoming.next() => message,
                 };
@@ -193,7 +203,7 @@ impl RaftServer {
                 }
                 for request in message.requests {
                     if let Err(reason) = demux.take(request) {
-                        debug!(%reason, "stream refused");
+                        debug!(%reason, "closing a peer's stream after a protocol violation");
                         return;
                     }
                 }
@@ -202,10 +212,12 @@ impl RaftServer {
         Ok(Box::pin(ReceiverStream::new(outgoing)))
     }
 
-    /// Refuses a caller that means another cluster or another node.
+    /// Checks the caller's identity. Rejects a caller that is fenced or that addressed another
+    /// cluster or node.
     fn admit(&self, hello: Option<&v1::StreamHello>) -> Result<Arc<dyn Groups>, Status> {
-        let hello =
-            hello.ok_or_else(|| Status::invalid_argument("the stream begins without hello"))?;
+        let hello = hello.ok_or_else(|| {
+            Status::invalid_argument("the stream does not begin with a hello message")
+        })?;
         let (Some((me, cluster_id)), Some(groups)) = (&self.me, &self.groups) else {
             return Err(Status::unavailable("this broker has not joined a cluster yet"));
         };
@@ -214,20 +226,20 @@ impl RaftServer {
         }
         if hello.cluster_id != *cluster_id {
             return Err(Status::failed_precondition(format!(
-                "caller belongs to cluster {}, this broker to {cluster_id}",
+                "the caller belongs to cluster {}, but this broker belongs to cluster {cluster_id}",
                 hello.cluster_id
             )));
         }
         if hello.to != me.to_u64() {
             return Err(Status::failed_precondition(format!(
-                "caller looks for node {}, this is node {me}",
+                "the caller expected node {}, but this is node {me}",
                 NodeId::from_u64(hello.to)
             )));
         }
         let from = NodeId::from_u64(hello.from);
         if groups.is_shut_out(from) {
             let mut status = Status::permission_denied(format!(
-                "broker {} was declared lost for good, and the cluster goes on without it",
+                "broker {} was declared lost for good and cannot rejoin the cluster with its old data",
                 from.broker
             ));
             status.metadata_mut().insert(SHUT_OUT, MetadataValue::from_static("1"));
@@ -268,12 +280,15 @@ impl RaftService for RaftServer {
         let group = wire::group(&request.group);
         let group = group.map_err(|err| Status::invalid_argument(err.to_string()))?;
         let port = groups.port(group);
-        // What a replica out of service holds is given to who asks for so much of it, and not for the leader.
+        // A replica that is catching up may serve a bounded range. It must not serve an open-ended
+        // request, which only the leader can answer.
         let behind = || groups.log_behind(group).filter(|_| request.until.is_some());
         let log = port.as_ref().map(|port| port.log()).or_else(behind);
         let log = log.ok_or_else(|| Status::unavailable(not_here(group)))?;
         let place = Arc::clone(&self.reading).try_acquire_owned();
-        let busy = |_| Status::resource_exhausted("this broker sends enough logs already");
+        let busy = |_| {
+            Status::resource_exhausted("this broker is serving too many log reads; retry later")
+        };
         let answer = reading::answer(port, log, groups.executor(), place.map_err(busy)?, &request);
         Ok(Response::new(ReceiverStream::new(answer)))
     }
@@ -294,7 +309,8 @@ impl RaftService for RaftServer {
         let mut incoming = request.into_inner();
         let malformed = |what: &dyn fmt::Display| Status::invalid_argument(what.to_string());
         let first = incoming.next().await.transpose()?.and_then(|first| first.header);
-        let header = first.ok_or_else(|| malformed(&"the snapshot begins without header"))?;
+        let header =
+            first.ok_or_else(|| malformed(&"the snapshot does not begin with a header"))?;
         let groups = self.admit(header.hello.as_ref())?;
         let group = wire::group(&header.group).map_err(|err| malformed(&err))?;
         let vote = wire::vote_in(header.vote).map_err(|err| malformed(&err))?;
@@ -316,10 +332,10 @@ impl RaftService for RaftServer {
 }
 
 pub(super) fn not_here(group: GroupId) -> String {
-    format!("group {group} is not served here")
+    format!("this broker has no open replica of {group}")
 }
 
-/// Gathers answers into messages.
+/// Batches responses into stream messages.
 async fn gather(
     mut answered: mpsc::UnboundedReceiver<RaftResponse>,
     messages: mpsc::Sender<Result<ExchangeResponse, Status>>,

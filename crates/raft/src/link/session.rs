@@ -1,4 +1,4 @@
-//! One multiplexed stream on a live connection, seen from the caller's side.
+//! The client side of one multiplexed stream to a peer.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,29 +19,29 @@ use tonic::transport::Channel;
 
 use super::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_SOON, REQUESTS_PER_MESSAGE};
 
-/// Messages handed to HTTP/2 ahead of what it has sent.
+/// The maximum number of request messages queued for HTTP/2.
 const MESSAGES_AHEAD: usize = 2;
 
-/// How long the other side may take to accept a stream.
+/// How long the peer may take to accept a stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The stream is gone; whoever waited on it asks again on the next one.
+/// The stream has closed. The caller should retry on the next connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("connection to the broker was lost")]
 pub(crate) struct Lost;
 
-/// Where the answers to one stream id go.
+/// The recipient of the responses for one stream id.
 #[derive(Debug)]
 enum Waiter {
     Call(oneshot::Sender<RaftResponse>),
     Stream(mpsc::UnboundedSender<RaftResponse>),
 }
 
-/// One multiplexed stream. Dropping the last handle ends it.
+/// One multiplexed stream. Dropping the last handle closes it.
 #[derive(Debug)]
 pub(crate) struct Session {
     queue: mpsc::UnboundedSender<Queued>,
-    /// `None` once the stream has ended: who registers later is lost at once.
+    /// `None` after the stream has closed, so that later calls fail immediately.
     waiters: Mutex<Option<HashMap<u64, Waiter>>>,
     next_stream: AtomicU64,
     budget: Arc<Semaphore>,
@@ -54,7 +54,7 @@ pub(crate) struct Session {
 pub(super) struct Queued {
     request: RaftRequest,
     bytes: usize,
-    /// Returned to the budget once the request is in HTTP/2's hands.
+    /// Released to the session's budget when the request is handed to HTTP/2.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -66,22 +66,24 @@ impl Queued {
 }
 
 impl Session {
-    /// Opens a stream on `channel` and starts its reader and writer. They end with the stream and
-    /// then fail everything that waits; [`Session::ended`] tells.
+    /// Opens a stream on `channel` and starts its reader and writer tasks. When the stream closes,
+    /// all outstanding calls fail and [`Session::ended`] completes.
     pub(crate) async fn open(
         channel: Channel,
         hello: StreamHello,
     ) -> Result<Arc<Self>, tonic::Status> {
+        // `budget` bounds the queued entries to `LINK_BYTES_MAX`. Other requests are small, and if
+        // the queue stops draining, the probes time out and the connection is closed.
         let (queue, queued) = mpsc::unbounded_channel();
         let (messages, outgoing) = mpsc::channel(MESSAGES_AHEAD);
         let first = ExchangeRequest { hello: Some(hello), requests: Vec::new() };
-        // The channel was made one line above and has room.
+        // This cannot fail: the channel is new and empty.
         let _ = messages.try_send(first);
 
         let exchange = EXCHANGE.call(channel, ReceiverStream::new(outgoing), MESSAGE_BYTES_MAX);
-        let answers = timeout(OPEN_TIMEOUT, exchange)
-            .await
-            .map_err(|_| tonic::Status::deadline_exceeded("stream was not accepted in time"))??;
+        let answers = timeout(OPEN_TIMEOUT, exchange).await.map_err(|_| {
+            tonic::Status::deadline_exceeded("timed out while opening the stream")
+        })??;
 
         let session = Arc::new(Self {
             queue,
@@ -98,17 +100,17 @@ impl Session {
         Ok(session)
     }
 
-    /// When the last answer of any group came.
+    /// When the last response arrived, for any Raft group.
     pub(crate) fn last_heard(&self) -> Instant {
         *self.last_heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Completes when the stream has ended. One waiter at most: the peer's task.
+    /// Completes when the stream has closed. Only the peer's task may wait on this.
     pub(crate) async fn ended(&self) {
         self.ended.notified().await;
     }
 
-    /// Sends one request and waits for its answer. Cancelling forgets the answer.
+    /// Sends one request and waits for its response. If cancelled, the response is discarded.
     pub(crate) async fn call(
         self: &Arc<Self>,
         group: Vec<u8>,
@@ -121,8 +123,9 @@ impl Session {
         answered.await.map_err(|_| Lost)
     }
 
-    /// Opens an append stream of one group.
+    /// Opens an append stream for one Raft group.
     pub(crate) fn stream(self: &Arc<Self>, group: Vec<u8>) -> AppendStream {
+        // Bounded by `STREAM_WINDOW`: the peer sends one response per outstanding request.
         let (answers, answered) = mpsc::unbounded_channel();
         let stream = self.register(Waiter::Stream(answers));
         let registered = Registered { session: Arc::clone(self), stream };
@@ -131,7 +134,7 @@ impl Session {
 
     fn register(&self, waiter: Waiter) -> u64 {
         let stream = self.next_stream.fetch_add(1, Ordering::Relaxed);
-        // Dropping the waiter of an ended stream tells it at once.
+        // If the stream has closed, dropping the waiter fails its call immediately.
         if let Some(waiters) = self.waiters().as_mut() {
             waiters.insert(stream, waiter);
         }
@@ -157,7 +160,7 @@ impl Session {
         self.queue.send(Queued { request, bytes, _permit: permit }).map_err(|_| Lost)
     }
 
-    /// Fails everything that waits and everything that will.
+    /// Fails all outstanding and future calls.
     pub(crate) fn close(&self) {
         self.budget.close();
         *self.waiters() = None;
@@ -174,9 +177,10 @@ impl Drop for Session {
     }
 }
 
-/// Tells answers to those who wait for them. It does not keep the session: whoever drops it ends it.
+/// Delivers responses to their waiters. It holds the session weakly, so that dropping the last
+/// handle closes the stream.
 async fn read(session: Weak<Session>, mut answers: tonic::Streaming<ExchangeResponse>) {
-    // A broken stream and an ended one are the same to the waiters.
+    // Waiters treat a stream error and a clean close the same way.
     while let Some(Ok(message)) = answers.next().await {
         let Some(session) = session.upgrade() else { return };
         *session.last_heard.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
@@ -184,7 +188,7 @@ async fn read(session: Weak<Session>, mut answers: tonic::Streaming<ExchangeResp
         let Some(waiters) = waiters.as_mut() else { return };
         for answer in message.responses {
             match waiters.get(&answer.stream) {
-                // A waiter that went away meanwhile is no error.
+                // The waiter may have been dropped in the meantime.
                 Some(Waiter::Stream(answers)) => drop(answers.send(answer)),
                 Some(Waiter::Call(_)) => {
                     if let Some(Waiter::Call(call)) = waiters.remove(&answer.stream) {
@@ -200,7 +204,7 @@ async fn read(session: Weak<Session>, mut answers: tonic::Streaming<ExchangeResp
     }
 }
 
-/// Gathers what is queued into messages, as many requests as are there.
+/// Batches queued requests into stream messages, without waiting for more to arrive.
 async fn write(
     mut queued: mpsc::UnboundedReceiver<Queued>,
     messages: mpsc::Sender<ExchangeRequest>,
@@ -225,7 +229,7 @@ async fn write(
     }
 }
 
-/// A registered stream id; forgotten on drop.
+/// A stream id that is unregistered on drop.
 #[derive(Debug)]
 struct Registered {
     session: Arc<Session>,
@@ -240,7 +244,7 @@ impl Drop for Registered {
     }
 }
 
-/// The appends of one group to one follower: requests out, answers in, both in order.
+/// An ordered stream of one Raft group's append requests to one follower, and their responses.
 #[derive(Debug)]
 pub(crate) struct AppendStream {
     registered: Registered,
@@ -249,7 +253,7 @@ pub(crate) struct AppendStream {
 }
 
 impl AppendStream {
-    /// Reserves room for `bytes` of payload on the connection.
+    /// Waits until the session's budget has capacity for `bytes` of payload.
     pub(crate) fn reserve(
         &self,
         bytes: usize,
@@ -274,7 +278,7 @@ impl AppendStream {
         self.registered.session.push(request, bytes, Some(permit))
     }
 
-    /// The next answer; `Lost` when the connection is gone. Cancel safe.
+    /// Returns the next response, or `Lost` if the connection has closed. Cancel safe.
     pub(crate) async fn answer(&mut self) -> Result<RaftResponse, Lost> {
         self.answered.recv().await.ok_or(Lost)
     }
@@ -287,7 +291,7 @@ impl Drop for AppendStream {
             stream: self.registered.stream,
             body: Some(Ask::End(tidelog_proto::v1::EndStream {})),
         };
-        // On a lost connection the other side forgets the stream by itself.
+        // If the connection has closed, the peer has already dropped the stream.
         let _ = self.registered.session.push(end, 0, None);
     }
 }

@@ -1,4 +1,4 @@
-//! Conversions between openraft's messages and the stream's.
+//! Conversions between openraft's messages and their protobuf form.
 
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteResponse};
@@ -11,16 +11,16 @@ use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term, Timestamp};
 use crate::config::{Entry, LogId, Payload, Proposal, Records, TypeConfig, Vote, log_id, position};
 use crate::membership;
 
-/// The kind of an entry of records that was compacted.
+/// The entry kind that marks a compacted records entry on the wire.
 pub(super) const COMPACTED: u32 = 4;
 
-/// A message that breaks the contract of the stream.
+/// A message that violates the protocol.
 #[derive(Debug, thiserror::Error)]
 #[error("malformed message: {0}")]
 pub(crate) struct Malformed(&'static str);
 
 pub(crate) fn group(bytes: &[u8]) -> Result<GroupId, Malformed> {
-    bytes.try_into().map(GroupId::from_bytes).map_err(|_| Malformed("group id"))
+    bytes.try_into().map(GroupId::from_bytes).map_err(|_| Malformed("Raft group id"))
 }
 
 pub(crate) fn vote_out(vote: &Vote) -> v1::RaftVote {
@@ -57,7 +57,7 @@ pub(crate) fn log_id_in(id: v1::RaftLogId) -> LogId {
     log_id(position_in(id))
 }
 
-/// The request for the wire, and its bytes of payload.
+/// Converts an append request to protobuf, and also returns its payload size.
 pub(crate) fn append_out(request: AppendEntriesRequest<TypeConfig>) -> (v1::AppendRequest, usize) {
     let entries: Vec<v1::RaftEntry> = request.entries.into_iter().map(entry_out).collect();
     let bytes = entries.iter().flat_map(|entry| &entry.parts).map(bytes::Bytes::len).sum();
@@ -119,12 +119,12 @@ fn entry_out(entry: Entry) -> v1::RaftEntry {
     }
 }
 
-/// A part as it was appended, of an entry that was compacted.
+/// Converts the original size and checksum of a batch in a compacted entry.
 pub(super) const fn part_out(part: &log::Part) -> v1::RaftPart {
     v1::RaftPart { bytes: part.bytes, crc: part.crc }
 }
 
-/// The parts as they were appended, if the entry was compacted.
+/// Returns the original size and checksum of each batch, if the entry was compacted.
 pub(super) fn original_in(entry: &v1::RaftEntry) -> Option<SmallVec<[log::Part; 1]>> {
     let part = |part: &v1::RaftPart| log::Part { bytes: part.bytes, crc: part.crc };
     (entry.kind == COMPACTED).then(|| entry.original.iter().map(part).collect())
@@ -160,7 +160,8 @@ fn entry_in(entry: v1::RaftEntry) -> Result<Entry, Malformed> {
     Ok(received)
 }
 
-/// The head of a batch whose checksum holds: a follower takes no byte on trust.
+/// Verifies a batch's checksum and returns its header. A follower verifies every batch that it
+/// receives.
 fn checked(part: &bytes::Bytes) -> Result<Info, Malformed> {
     batch::verify_crc(part).map_err(|_| Malformed("record batch fails its checksum"))?;
     Info::read(part).map_err(|_| Malformed("record batch"))
@@ -197,7 +198,7 @@ pub(crate) fn vote_reply_in(reply: v1::VoteReply) -> Result<VoteResponse<TypeCon
     Ok(VoteResponse::new(vote_in(reply.vote)?, reply.last.map(log_id_in), reply.granted))
 }
 
-/// The answer to one append request.
+/// Converts the result of one append request to protobuf.
 pub(crate) fn append_answer_out(
     answer: Result<Option<LogId>, StreamAppendError<TypeConfig>>,
 ) -> v1::raft_response::Body {

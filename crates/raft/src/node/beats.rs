@@ -1,4 +1,8 @@
-//! The beats of a node: one message to each other node for all groups that sleep under this one.
+//! Sends coalesced heartbeats: one message to each peer covers all quiesced Raft groups that this
+//! node leads.
+//!
+//! A heartbeat lists those Raft groups under a list id. As long as no Raft group quiesces or wakes,
+//! later heartbeats repeat only the id, so their cost doesn't depend on the number of Raft groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,55 +19,59 @@ use super::Shared;
 use crate::quiescence::Led;
 use crate::replica::{Member, SleepAfter};
 
-/// Pause between two beats.
+/// The interval between coalesced heartbeats.
 const BEAT_EVERY: Duration = Duration::from_millis(500);
 
-/// How long an answer is waited for before the next beat goes out to the same node.
+/// How long to wait for a response before sending the same peer another heartbeat.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Before every so many beats all groups are looked at, though none has stirred: the idle fall asleep, and those that
-/// were left alone wake.
+/// Scan all Raft groups every this many heartbeats, even if none has changed. The scan quiesces
+/// idle ones and wakes those that have lost contact with their leader or quorum.
 const LOOK_EVERY_BEATS: u32 = 4;
 
-/// Beats in a row that may say that nothing has changed. Then the groups are named all the same.
+/// The maximum number of consecutive heartbeats that repeat only the list id. The next one sends
+/// the full list.
 const REPEATS_MAX: u32 = 19;
 
-/// Among so many groups one that was just founded sleeps early: where many are founded, the heartbeats of the first would
-/// hold up the last. Among fewer they cost little, and a first write is near.
+/// On a node with this many Raft groups, a newly bootstrapped one quiesces early. Otherwise, when
+/// many are created, the heartbeats of the first would delay the last. With fewer Raft groups,
+/// heartbeats are cheap and a first write is likely to follow soon.
 const CROWD: usize = 100;
 
-/// How long nothing must have happened in it: a first proposal is in the log by then.
+/// How long such a new Raft group must be idle. A write that was already waiting reaches the log
+/// within this time.
 const UNUSED_AFTER: Duration = Duration::from_millis(100);
 
-/// One beat on its way.
+/// A heartbeat that was sent, and its response.
 struct Sent {
     node: NodeId,
     at: Instant,
     list: u64,
-    /// What it names, in its order; nothing if it says that the last list still holds.
+    /// The listed Raft groups, in order. Empty if the heartbeat only repeated the list id.
     groups: Vec<(Arc<dyn Member>, Term)>,
-    /// `None` when nothing was answered in time.
+    /// `None` if the peer did not respond in time.
     reply: Option<v1::BeatReply>,
 }
 
-/// Which nodes have said whether they understand beats.
+/// Whether each live peer supports coalesced heartbeats.
 type Said = BTreeMap<NodeId, bool>;
 
-/// The lists of groups that were sent last, and what has become of them.
+/// The state of the lists that were last sent to the peers.
 #[derive(Default)]
 struct Lists {
-    /// Their number.
+    /// The list id.
     list: u64,
-    /// How many groups had stirred before they were made.
+    /// The tracker's change count before the lists were built.
     stirs: u64,
     said: Said,
-    /// The nodes that were told of groups, and whether all of these sleep there, by the last answer.
+    /// For each peer that got a list, whether its last response said that all listed Raft groups
+    /// are quiesced.
     asleep: BTreeMap<NodeId, bool>,
     repeats: u32,
 }
 
 impl Lists {
-    /// Whether new ones would say the same.
+    /// Whether rebuilding the lists would produce the same ones.
     fn holds(&self, stirs: u64, said: &Said) -> bool {
         self.repeats < REPEATS_MAX
             && self.stirs == stirs
@@ -71,12 +79,12 @@ impl Lists {
             && self.asleep.values().all(|asleep| *asleep)
     }
 
-    /// What each other node is to be told now: new lists, or nothing but that these hold.
+    /// Returns what to send to each peer: a new list, or an empty one to repeat the previous list.
     fn next(&mut self, shared: &Shared) -> BTreeMap<NodeId, Due> {
         let (stirs, said) = (shared.pulse.stirs(), shared.peers.taking_beats());
         if !self.holds(stirs, &said) || (self.repeats + 1).is_multiple_of(LOOK_EVERY_BEATS) {
             let resting = look(shared, &said);
-            // The look may have stirred some.
+            // The scan may have quiesced or woken some Raft groups.
             if !self.holds(shared.pulse.stirs(), &said) {
                 let beats = due(resting, &said);
                 *self = Self { list: self.list.wrapping_add(1), stirs, said, ..Self::default() };
@@ -88,18 +96,19 @@ impl Lists {
     }
 }
 
-/// Sends beats for as long as the node runs.
+/// Sends coalesced heartbeats until the node stops.
 pub(super) async fn beat(shared: Arc<Shared>) {
     let mut due = Instant::now();
     let mut sent: JoinSet<Sent> = JoinSet::new();
     let mut waiting = BTreeSet::new();
-    // Another run of this node must not seem to repeat what this one has said.
+    // Start from the random run id, so that peers don't mistake a list for one from before a
+    // restart.
     let mut lists = Lists { list: shared.run, repeats: REPEATS_MAX, ..Lists::default() };
     loop {
         tokio::select! {
             biased;
             Some(answered) = sent.join_next() => {
-                let answered = answered.expect("nothing in it panics");
+                let answered = answered.expect("sending a heartbeat does not panic");
                 waiting.remove(&answered.node);
                 let (node, list) = (answered.node, answered.list);
                 let asleep = take(&shared, answered);
@@ -122,10 +131,10 @@ pub(super) async fn beat(shared: Arc<Shared>) {
 
 type Due = Vec<(Arc<dyn Member>, v1::SleepingGroup)>;
 
-/// The groups that sleep under this node, or are to.
+/// The Raft groups that this node leads and that are quiesced or about to be.
 type Resting = Vec<(GroupId, Arc<dyn Member>, Led)>;
 
-/// Has each group fall asleep or wake, if it is time for that.
+/// Quiesces or wakes each Raft group that is due for it, and returns those to list in heartbeats.
 fn look(shared: &Shared, said: &Said) -> Resting {
     let able: BTreeSet<_> = said.iter().filter(|(_, says)| **says).map(|(node, _)| *node).collect();
     let mut resting = Resting::new();
@@ -137,7 +146,8 @@ fn look(shared: &Shared, said: &Said) -> Resting {
     for (group, hosted) in groups.iter() {
         let Some(led) = hosted.member.rest(after, &able) else { continue };
         if led.others.iter().any(|node| said.get(node) == Some(&false)) {
-            // It came back as a version that does not know beats, and is to hear of its leader.
+            // A follower restarted with a version that lacks coalesced heartbeats. It needs regular
+            // ones.
             hosted.member.wake();
         } else {
             resting.push((*group, Arc::clone(&hosted.member), led));
@@ -146,7 +156,7 @@ fn look(shared: &Shared, said: &Said) -> Resting {
     resting
 }
 
-/// The list of each other node.
+/// Builds the list for each peer.
 fn due(resting: Resting, said: &Said) -> BTreeMap<NodeId, Due> {
     let mut beats: BTreeMap<NodeId, Due> = BTreeMap::new();
     for (group, member, led) in resting {
@@ -177,11 +187,11 @@ async fn send(shared: Arc<Shared>, node: NodeId, list: u64, due: Due) -> Sent {
     Sent { node, at, list, groups, reply: answer.await }
 }
 
-/// Takes an answer, and says whether all groups that the node was told of sleep there.
+/// Processes a heartbeat response. Returns whether all listed Raft groups are quiesced on the peer.
 fn take(shared: &Shared, sent: Sent) -> bool {
     let named = !sent.groups.is_empty();
     let Some(reply) = sent.reply.filter(|reply| named || reply.holds) else { return false };
-    // Before the answer counts: of these groups it confirms nothing.
+    // Wake these before recording the response, which must not confirm their leadership.
     for place in &reply.awake {
         if let Some((member, _)) = sent.groups.get(*place as usize) {
             member.wake();

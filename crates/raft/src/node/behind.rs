@@ -1,11 +1,12 @@
-//! Replicas whose machine has lost power while their acks ran ahead of its disk.
+//! Recovery after a power loss, for topics that ack writes before fsync.
 //!
-//! Such a replica may lack the end of what it has acked, so it takes part in nothing before it has caught up,
-//! below the engine, with a leader that a quorum has confirmed since then: all that was acked is there.
+//! Such a replica may have lost entries that it acked. It therefore stays out of its Raft group
+//! until it has copied the rest of the log from a leader that a quorum has confirmed since the
+//! restart. That leader has every committed entry. The copy bypasses openraft.
 //!
-//! If a majority of a group has lost power at once, nobody can lead. Then records may be lost: that is what the
-//! topic's durability says. But no more than need be: once every voter can be asked, the longest log is the one
-//! that all go on with.
+//! If a majority loses power at once, no leader can be elected and acked records may be lost, as
+//! the topic's durability setting allows. To lose as few as possible, the replicas wait until every
+//! voter is reachable and then all continue from the most up-to-date log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,16 +25,16 @@ use crate::link::reading::LogReading;
 use crate::membership;
 use crate::store::entry::from_log;
 
-/// How much of a log is read at a time in search of its members.
+/// The read size when scanning a log for membership entries.
 const SEARCH_BYTES: usize = 1024 * 1024;
 
-/// The file that tells in which life of the operating system the node ran last.
+/// The file that stores the operating system's boot id from the node's last run.
 const LIFE: &str = "node.boot";
 
-/// What it holds after a stop that left nothing unsynced.
+/// The contents of that file after a clean shutdown that left nothing unsynced.
 const STOPPED: &[u8] = b"stopped";
 
-/// Logs that are open though their replicas are out: others may ask how far they are.
+/// The open logs of replicas that are offline while they catch up. Peers may query and read them.
 #[derive(Debug, Default)]
 pub(super) struct Behind(Mutex<BTreeMap<GroupId, Arc<Log>>>);
 
@@ -42,7 +43,7 @@ impl Behind {
         self.logs().get(&group).cloned()
     }
 
-    /// Ends all work on a log, if it is open; blocks.
+    /// Closes the log if it is open. Blocks until its I/O has finished.
     fn close(&self, group: GroupId) {
         let log = self.logs().remove(&group);
         if let Some(log) = log {
@@ -56,8 +57,9 @@ impl Behind {
 }
 
 impl Node {
-    /// Finds out whether the machine has lost power since this node last ran. If so, logs whose acks ran
-    /// ahead of the disk do not open before they have caught up. Before any group is opened.
+    /// Detects whether the machine has rebooted since the node last ran without a clean shutdown.
+    /// If so, marks the logs that ack before fsync, so that they must catch up before they open.
+    /// Call this before opening any Raft group.
     pub(super) async fn begin_life(&self) -> Result<(), Error> {
         let (env, boot) = (self.log_env(), self.shared.env.boot.clone());
         let path = self.shared.config.data_dir.join(LIFE);
@@ -75,7 +77,7 @@ impl Node {
             }
             if last != boot.as_bytes() {
                 match log::disk::replace(&*env.disk, &path, boot.as_bytes()) {
-                    // Without the file a power loss is assumed, and that is safe.
+                    // If the file is missing, the next start assumes a power loss, which is safe.
                     Err(err) if is_full(&err) => {
                         forget_life(&*env.disk, &path).map_err(io)?;
                     }
@@ -87,13 +89,16 @@ impl Node {
         let begun = executor::run(&*self.shared.env.executor, begin).await?;
         match begun.map_err(|source| Error::Log { what: "the node".to_owned(), source })? {
             0 => {}
-            groups => warn!(groups, "power was lost: replicas whose acks ran ahead must catch up"),
+            groups => warn!(
+                groups,
+                "unclean reboot detected: replicas that ack before fsync must catch up"
+            ),
         }
         Ok(())
     }
 
-    /// Notes that nothing is unsynced of what ran ahead, if so. `logs` are all that were open: nobody uses them
-    /// any more.
+    /// Records a clean shutdown if every log that acks before fsync is fully synced. `logs` are all
+    /// the logs that were open, and must no longer be in use.
     pub(super) async fn end_life(&self, logs: Vec<Arc<Log>>) {
         if !is_all_synced(&logs, &self.shared.votes.groups()) {
             return;
@@ -102,11 +107,11 @@ impl Node {
             (Arc::clone(&self.shared.env.disk), self.shared.config.data_dir.join(LIFE));
         let note = move || log::disk::replace(&*disk, &path, STOPPED);
         if let Err(err) = executor::run(&*self.shared.env.executor, note).await.and_then(|it| it) {
-            info!(%err, "that all is synced is not noted");
+            info!(%err, "cannot record the clean shutdown");
         }
     }
 
-    /// Has a log catch up that lacks nothing but an end which it may have acked.
+    /// Catches up a log that is intact but may lack acked entries at its end.
     pub(super) async fn catch_up(
         &self,
         group: GroupId,
@@ -114,10 +119,10 @@ impl Node {
     ) -> Result<Refilled, RepairError> {
         let log = self.open_behind(group).await?;
         let last = log.frontier().last;
-        // Its last entry is compared: another log may have another one there.
+        // Fetch our last entry too, to check that the other log has the same entry at that index.
         let from = last.map_or(LogIndex::ZERO, |last| last.index).max(log.first_index());
 
-        // Members may have changed without a word to whoever names the voters.
+        // Prefer the membership in the log, because the caller's `voters` may be out of date.
         let configs =
             self.configs_of(&log).await?.unwrap_or_else(|| vec![voters.iter().copied().collect()]);
         let mut others: BTreeSet<NodeId> =
@@ -125,33 +130,35 @@ impl Node {
         others.remove(&self.id());
         for voter in &others {
             let peer = self.shared.peers.get(*voter);
-            // Whoever does not lead refuses.
+            // Only the leader accepts an open-ended read.
             let Ok(reading) = LogReading::open(&peer, group, from, None).await else { continue };
             if reading.start.is_some() {
                 self.close_behind(group).await?;
                 let env = self.log_env();
                 let mark = move || Log::mark_damaged(&env, group);
                 executor::run(&*self.shared.env.executor, mark).await??;
-                let reason = "the leader's log begins later: all of it is fetched".to_owned();
+                let reason =
+                    "the leader has purged the missing entries, so its whole log will be copied"
+                        .to_owned();
                 return Err(RepairError::NoHelp(reason));
             }
             self.follow_vote(group, reading.vote.as_ref()).await?;
             return self.take_end(&log, &peer, reading, None).await;
         }
         let Some((node, last)) = self.furthest(group, last, &others, &configs).await? else {
-            warn!(%group, ?last, "a majority has lost power: the group goes on with the log here");
+            warn!(%group, ?last, "a majority of replicas lost power: continuing from the local log");
             self.finish(&log).await?;
             return Ok(Refilled::default());
         };
-        warn!(%group, %node, ?last, "a majority has lost power: the group goes on with another's log");
+        warn!(%group, %node, ?last, "a majority of replicas lost power: continuing from another replica's log");
         let peer = self.shared.peers.get(node);
         let until = Some(last.index.next());
         let reading = LogReading::open(&peer, group, from, until).await?;
         self.take_end(&log, &peer, reading, until).await
     }
 
-    /// The voters of a group by its log: two sets of them while they change, of each of which a majority is needed.
-    /// `None` if it does not tell.
+    /// Returns the voters according to the log, or `None` if it has no membership. During a
+    /// membership change there are two sets, and a quorum needs a majority of each.
     async fn configs_of(
         &self,
         log: &Arc<Log>,
@@ -188,15 +195,15 @@ impl Node {
         let (env, config) = (self.log_env(), self.commands_log_config());
         let open = move || -> Result<Option<Arc<Log>>, log::OpenError> {
             let salvaged = Log::salvage(&env, group, &config)?;
-            // Damage may have been met, too: then more is missing than the end.
+            // If the log is also corrupt, it may lack more than its end.
             Ok(match salvaged {
                 Salvaged::Prefix(log) if Log::is_behind(&env, group)? => Some(log),
                 _ => None,
             })
         };
         let opened = executor::run(&*self.shared.env.executor, open).await??;
-        let log =
-            opened.ok_or_else(|| RepairError::NoHelp("the log is damaged, too".to_owned()))?;
+        let log = opened
+            .ok_or_else(|| RepairError::NoHelp("the local log is also corrupt".to_owned()))?;
         self.shared.behind.logs().insert(group, Arc::clone(&log));
         Ok(log)
     }
@@ -210,10 +217,12 @@ impl Node {
         executor::run(&*self.shared.env.executor, move || shared.behind.close(group)).await
     }
 
-    /// Takes what another replica has behind the last entry here, up to `until`, and declares the log whole.
+    /// Appends another replica's entries after our last one, up to `until`, and marks the log as
+    /// complete.
     ///
-    /// Nothing is cut off that the other one has as well: until the rest is here, this copy may be needed. Only
-    /// where the two differ the log here is cut, to what is known to be committed, which is the same everywhere.
+    /// Entries that both logs share are never truncated, because our copy may be needed until the
+    /// catch-up finishes. If the logs diverge, ours is truncated to the last entry known to be
+    /// committed, which is the same on all replicas.
     async fn take_end(
         &self,
         log: &Arc<Log>,
@@ -242,12 +251,14 @@ impl Node {
             }
         }
         if until.is_some_and(|until| reading.end != until) {
-            return Err(RepairError::NoHelp("the longest log was cut meanwhile".to_owned()));
+            return Err(RepairError::NoHelp(
+                "the most up-to-date log was truncated during the catch-up".to_owned(),
+            ));
         }
         let refilled = match self.append_all(log, first, reading).await {
             Ok(refilled) => refilled,
             Err(err) => {
-                // It is open no more where its history was another one.
+                // The log may have been set aside because it diverged, so don't keep it open.
                 self.close_behind(group).await?;
                 return Err(err);
             }
@@ -262,10 +273,12 @@ impl Node {
         Ok(self.close_behind(log.group()).await?)
     }
 
-    /// Who else has a longer log than the one here, which ends at `mine`; `None`: nobody.
+    /// Returns the voter with the most up-to-date log, or `None` if no log is ahead of ours, which
+    /// ends at `mine`.
     ///
     /// # Errors
-    /// A voter cannot be asked that is not lost for good, or enough of them are in service to elect a leader.
+    /// A voter that was not declared lost is unreachable, or enough replicas are online to elect a
+    /// leader.
     async fn furthest(
         &self,
         group: GroupId,
@@ -283,11 +296,13 @@ impl Node {
             let standings = self.survey(*voter, &BTreeSet::new(), None, &[group]).await;
             let standings = standings.map_err(|err| RepairError::NoHelp(err.to_string()))?;
             let standing = standings.get(&group).ok_or_else(|| {
-                RepairError::NoHelp(format!("{voter} does not tell how far its replica is"))
+                RepairError::NoHelp(format!("node {voter} did not report its log position"))
             })?;
-            // It is damaged, or not open yet: it may hold more than all others.
+            // That replica is corrupt or not open yet, and it may have the most up-to-date log.
             if standing.is_out && !standing.is_behind {
-                return Err(RepairError::NoHelp(format!("what {voter} holds is not known yet")));
+                return Err(RepairError::NoHelp(format!(
+                    "the replica on node {voter} is offline, so its log position is unknown"
+                )));
             }
             if !standing.is_out {
                 serving.insert(*voter);
@@ -303,12 +318,13 @@ impl Node {
     }
 }
 
-/// Whether everything is on stable storage of each log that runs ahead; `false` where none does.
+/// Whether every log that acks before fsync is fully synced. Returns `false` if there is no such
+/// log.
 fn is_all_synced(open: &[Arc<Log>], groups: &[(GroupId, GroupRecord)]) -> bool {
     let is_synced = |log: &&Arc<Log>| log.unsynced() == 0 && log.poisoned().is_none();
     let synced: BTreeSet<GroupId> = open.iter().filter(is_synced).map(|log| log.group()).collect();
     let mut ahead = groups.iter().filter(|(_, it)| it.runs_ahead && !it.deleted).peekable();
-    // One that was not open may have been left unsynced by the process before this one.
+    // A log that this process never opened may have unsynced writes from the previous process.
     ahead.peek().is_some() && ahead.all(|(group, _)| synced.contains(group))
 }
 

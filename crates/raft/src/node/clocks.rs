@@ -1,5 +1,7 @@
-//! The time of day that the brokers agree on. Records are stamped with it, and deleted by it: one wrong clock must
-//! neither delete them early nor keep them for ever.
+//! Guards against clock skew by comparing the brokers' wall clocks.
+//!
+//! Records are timestamped and expired by the wall clock, so a single wrong clock must neither
+//! delete them early nor keep them forever.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -14,25 +16,27 @@ use super::Shared;
 use crate::clock::Clock;
 use crate::peers::Peers;
 
-/// How far a clock may be from those of most brokers. Shorter: clocks that are kept badly are corrected to and fro.
-/// Longer: so much is deleted too early, or too late.
+/// The maximum tolerated skew from the other brokers' clocks. With a lower limit, poorly
+/// synchronized clocks would flap between corrected and uncorrected. A higher limit lets retention
+/// be wrong by that much more.
 const OFF_MAX_MS: i64 = 60 * 60 * 1000;
 
-/// How long a comparison serves at most: clocks drift apart slowly, too.
+/// How long a comparison is cached. It expires because clocks also drift slowly.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// A step of the clock here, against the time that passed, after which it is compared anew.
+/// A jump of the local clock by this much invalidates the cached comparison.
 const LEAP_MS: i64 = 60 * 1000;
 
-/// How a clock stands among those of all brokers.
+/// How one clock compares with those of all brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
-    /// Most are near it, or it is the earlier one of two.
+    /// It agrees with most clocks, or it is on the earlier side of a tie.
     Right,
-    /// As many are much earlier as agree with it, and nobody can tell who is right. It stamps and deletes nothing: what
-    /// it stamped too late would stay so for ever, while the earlier one goes on from the last stamp.
+    /// It is on the later side of a tie, so either side could be right. The broker avoids leading
+    /// and expires nothing. A timestamp in the future would be permanent, whereas a clock that is
+    /// behind just reuses the last timestamp.
     Doubtful,
-    /// It is far from most of them, and lacks so many milliseconds to the one in the middle.
+    /// It is far from most clocks. Adding `lacks_ms` gives the median clock.
     Wrong { lacks_ms: i64 },
 }
 
@@ -49,10 +53,11 @@ fn judge(own: Timestamp, others: &[Timestamp]) -> Standing {
     }
 }
 
-/// The clock here; while it is far from those of most brokers, the one in their middle.
+/// The local clock, or the median of all brokers' clocks while the local one is far from most of
+/// them.
 ///
-/// Others count from when they first told their time, on. A machine that was suspended finds them late until they tell it
-/// again, a moment later.
+/// A peer's clock counts from its first report. After this machine resumes from suspension, the
+/// peers' clocks appear to be behind until their next reports arrive a moment later.
 #[derive(Debug)]
 pub(super) struct AgreedClock {
     own: Arc<dyn Clock>,
@@ -60,11 +65,11 @@ pub(super) struct AgreedClock {
     look: Mutex<Option<Look>>,
 }
 
-/// A comparison. It serves for a while, for the time is asked for each batch.
+/// A comparison of the clocks. It is cached because every batch reads the time.
 #[derive(Clone, Copy, Debug)]
 struct Look {
     at: Instant,
-    /// The others' clocks, by [`Peers::clock_news`].
+    /// The value of [`Peers::clock_news`] at the time of the comparison.
     news: u64,
     own: Timestamp,
     standing: Standing,
@@ -75,12 +80,12 @@ impl AgreedClock {
         Self { own, peers, look: Mutex::default() }
     }
 
-    /// What the clock here shows, right or wrong.
+    /// The local clock, uncorrected.
     pub(super) fn own(&self) -> Timestamp {
         self.own.now()
     }
 
-    /// Whether nobody can tell what time it is, and the clock here is later than others.
+    /// Whether the local clock is far ahead of others and no majority shows which is right.
     pub(super) fn is_doubtful(&self) -> bool {
         self.look().standing == Standing::Doubtful
     }
@@ -114,7 +119,7 @@ impl Clock for AgreedClock {
 }
 
 impl Shared {
-    /// Live nodes whose clock is far from those of most, or much later than as many others, as far as is known here.
+    /// Returns the live nodes whose clocks this node considers wrong or suspect.
     pub(super) fn clocks_off(&self) -> BTreeSet<NodeId> {
         let mut clocks: BTreeMap<NodeId, Timestamp> = self.peers.clocks();
         clocks.insert(self.config.node, self.clocks.own());
@@ -126,7 +131,7 @@ impl Shared {
         self.peers.live().into_iter().filter(is_off).collect()
     }
 
-    /// Tells people when the clock here goes wrong or right.
+    /// Logs when the local clock becomes skewed or recovers.
     pub(super) fn watch_clock(&self) {
         let standing = self.clocks.look().standing;
         let is_off = standing != Standing::Right;
@@ -134,12 +139,16 @@ impl Shared {
             return;
         }
         match standing {
-            Standing::Right => info!("the clock here agrees with the other brokers' again"),
+            Standing::Right => info!("the local clock agrees with the other brokers again"),
             Standing::Wrong { .. } => {
-                error!("the clock here is far off the other brokers': theirs count");
+                error!(
+                    "the local clock is far from the other brokers' clocks: using their time until it is fixed"
+                );
             }
             Standing::Doubtful => {
-                error!("the clock here is far ahead of others: they lead, nothing expires");
+                error!(
+                    "the local clock is far ahead of other brokers: avoiding leadership and pausing retention until the clocks agree"
+                );
             }
         }
     }

@@ -1,9 +1,11 @@
-//! Compacts the logs of topics that want it.
+//! Drives log compaction.
 //!
-//! The leader of a partition raises the goal, which is part of the partition's state, and every replica
-//! compacts its own log up to it: one log of a node at a time, at a pace. Before the tombstones below a
-//! goal begin to wait for their end, the leader asks all replicas of the group whether they have come so
-//! far: a replica that is gone, or behind, keeps them where they are.
+//! A partition's leader advances the compaction goal, which is replicated state. Each replica then
+//! compacts its own log up to the goal. A node compacts one log at a time, at a limited rate.
+//!
+//! The retention period of tombstones starts only after every replica has reported that it
+//! compacted past them. A replica that is down or lagging therefore keeps tombstones from being
+//! removed, so it can never miss a deletion.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,25 +24,26 @@ use crate::executor;
 use crate::link::reading::LogReading;
 use crate::partition::{Newest, Partition};
 
-/// Bytes that are read at a time.
+/// The number of bytes read per step.
 const STEP_BYTES: usize = 512 * 1024;
 
-/// What a batch may inflate to; one that is larger stays as it is. The memory of a pass is about three
-/// times this, and its keys.
+/// The maximum decompressed size of a batch that compaction rewrites. Larger batches are left
+/// unchanged. A pass uses about three times this much memory, plus its key map.
 pub const COMPACT_INFLATE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// How long nothing was appended before a leader adds an entry so that others can close a segment.
+/// After the log has been idle for this long, the leader appends an entry so that replicas can roll
+/// their active segments.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// How long a leader waits for a replica to say how far it has come.
+/// How long the leader waits for a replica to report its progress, or for a new goal to commit.
 const ASK_PATIENCE: Duration = Duration::from_secs(1);
 
-/// How logs are compacted.
+/// The settings of log compaction.
 #[derive(Clone, Copy, Debug)]
 pub struct Compacting {
-    /// Bytes a second that are read for it at most; zero turns it off.
+    /// The maximum bytes per second that compaction reads. 0 disables compaction.
     pub rate_max: u64,
-    /// Bytes of keys that are held in memory for it. With more keys than that a log is read more than
+    /// The maximum size of the key map in bytes. If the keys don't fit, the log is read more than
     /// once.
     pub keys_bytes_max: usize,
 }
@@ -51,24 +54,24 @@ impl Default for Compacting {
     }
 }
 
-/// How far the other replicas of a partition have come.
+/// Whether all replicas of a partition have compacted up to an offset.
 enum Others {
-    /// All have come so far.
+    /// All of them have.
     Have,
-    /// One says that it has not.
+    /// At least one has not.
     MayNot,
-    /// Not all could be asked.
+    /// Some replicas could not be asked.
     Unknown,
 }
 
-/// What compaction has done since the node started.
+/// The bytes and records that compaction has removed since the node started.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) bytes: AtomicU64,
     pub(super) records: AtomicU64,
 }
 
-/// Compacts for as long as the node runs.
+/// Runs compaction until the node stops.
 pub(super) async fn compact(shared: Arc<Shared>) {
     if shared.config.compacting.rate_max == 0 {
         return std::future::pending().await;
@@ -82,7 +85,8 @@ pub(super) async fn compact(shared: Arc<Shared>) {
             if let Some(policy) = partition.config().compaction {
                 shared.lead_compaction(partition, &policy, &newest).await;
             }
-            // Also when the topic is not to be compacted any more: what was agreed on holds for every replica.
+            // Do this even if compaction was turned off since: every replica must reach a committed
+            // goal.
             if partition.progress.borrow().compaction.to > Offset::ZERO {
                 shared.compact_log(partition).await;
             }
@@ -91,7 +95,7 @@ pub(super) async fn compact(shared: Arc<Shared>) {
 }
 
 impl Shared {
-    /// On the leader of a partition: raises its goal when that is due.
+    /// Advances the partition's compaction goal if that is due. Does nothing on a follower.
     async fn lead_compaction(
         &self,
         partition: &Partition,
@@ -104,7 +108,8 @@ impl Shared {
         let mature_to = match state.to_mature() {
             Some(to) => match self.has_compacted(partition, to).await {
                 Others::Have => Some(to),
-                // They have closed a segment each, perhaps, which an idle topic gives no entry to end.
+                // A replica may be waiting for one more entry to roll its active segment. An idle
+                // topic won't get one, so append a goal that changes nothing.
                 Others::MayNot if is_idle(&partition.replica.log, now) => Some(Offset::ZERO),
                 Others::MayNot | Others::Unknown => None,
             },
@@ -114,7 +119,7 @@ impl Shared {
         if to.is_none() && mature_to.is_none() && tombstones_to.is_none() {
             return;
         }
-        // What is compacted is gone for good, too.
+        // Compaction is irreversible, so check the policy against the latest metadata.
         if newest.of(partition).await.is_none_or(|newest| newest.compaction != Some(*policy)) {
             return;
         }
@@ -126,31 +131,31 @@ impl Shared {
         };
         let group = partition.group();
         match timeout(ASK_PATIENCE, partition.command(Command::Compact(goal))).await {
-            Ok(Ok(())) => debug!(%group, ?goal, "compaction is due"),
-            // The next round asks again, here or on the next leader.
-            Ok(Err(err)) => debug!(%group, %err, "compaction was not asked for"),
-            Err(_) => debug!(%group, "compaction was not agreed on in time"),
+            Ok(Ok(())) => debug!(%group, ?goal, "advanced the compaction goal"),
+            // The next round retries, on this leader or the next.
+            Ok(Err(err)) => debug!(%group, %err, "cannot advance the compaction goal"),
+            Err(_) => debug!(%group, "timed out while advancing the compaction goal"),
         }
     }
 
-    /// Whether every replica that there is has compacted its log up to `to`.
+    /// Checks whether every replica has compacted its log up to `to`.
     async fn has_compacted(&self, partition: &Partition, to: Offset) -> Others {
         if !partition.config().is_settled {
             return Others::Unknown;
         }
-        // This one waits for an entry to close its segment, perhaps, as the others may.
+        // Like the followers, the leader may be waiting for an entry to roll its active segment.
         if partition.replica.log.compacted().to < to {
             return Others::MayNot;
         }
         let status = partition.raft_status();
         let others: BTreeSet<NodeId> = status.voters.into_iter().chain(status.learners).collect();
-        // Before anybody is waited for: the logs of all other partitions wait, too.
+        // Don't wait for a dead replica, which would delay the compaction of all other partitions.
         if !others.is_subset(&self.peers.live()) {
             return Others::Unknown;
         }
         for node in others.into_iter().filter(|node| *node != self.config.node) {
             let peer = self.peers.get(node);
-            // No entries, only what stands before them.
+            // Request an empty range, because we only need the response header.
             let (from, until) = (LogIndex::ZERO, Some(LogIndex::ZERO));
             let asked = LogReading::open(&peer, partition.group(), from, until);
             match timeout(ASK_PATIENCE, asked).await {
@@ -162,7 +167,7 @@ impl Shared {
         Others::Have
     }
 
-    /// Compacts the log of a partition as far as its state and its closed segments allow.
+    /// Compacts a partition's closed segments up to its committed goal.
     async fn compact_log(&self, partition: &Partition) {
         let log = Arc::clone(&partition.replica.log);
         let state = partition.progress.borrow().compaction;
@@ -183,11 +188,12 @@ impl Shared {
                 let CompactReport { read, freed, removed: records, .. } = report;
                 info!(%group, offset = %to, records, read, bytes = freed, "log was compacted");
             }
-            // Cut, purged or mended under the pass: the next round begins anew.
+            // The log was truncated, purged or repaired during the pass. The next round starts
+            // over.
             Err(err) if err.kind() == log::ErrorKind::Retry => {}
             Err(err) => {
                 super::Suspect::tell(&self.scrubber.suspects(), group, &err);
-                warn!(%group, %err, "log is not compacted");
+                warn!(%group, %err, "compaction failed");
             }
         }
     }
@@ -217,7 +223,7 @@ impl Shared {
     }
 }
 
-/// Whether nothing was appended for a while.
+/// Whether nothing has been appended for `IDLE`.
 fn is_idle(log: &Log, now: Timestamp) -> bool {
     let idle = now.0.saturating_sub(log.frontier().append_time.0);
     idle >= i64::try_from(IDLE.as_millis()).unwrap_or(i64::MAX)
@@ -225,7 +231,7 @@ fn is_idle(log: &Log, now: Timestamp) -> bool {
 
 fn closed(log: &Log) -> Vec<Closed> {
     let mut segments = log.segments();
-    // The last one takes entries.
+    // The last segment is the active one.
     segments.pop();
     let closed = segments.into_iter().map(|segment| Closed {
         end: segment.end_offset,
@@ -235,7 +241,7 @@ fn closed(log: &Log) -> Vec<Closed> {
     closed.collect()
 }
 
-/// Closes the segment that takes entries when it is older than the topic's configuration allows.
+/// Rolls the active segment if it is older than the topic's configuration allows.
 pub(super) async fn roll(shared: &Shared, partition: &Partition, now: Timestamp) {
     let config = partition.config();
     let lag_max = config.compaction.and_then(|policy| policy.lag_max);
@@ -247,7 +253,7 @@ pub(super) async fn roll(shared: &Shared, partition: &Partition, now: Timestamp)
     let roll = move || log.roll_after(age, now);
     match executor::run(&*shared.env.executor, roll).await {
         Ok(Ok(())) => {}
-        Ok(Err(err)) => debug!(group = %partition.group(), %err, "segment was not closed"),
-        Err(err) => debug!(group = %partition.group(), %err, "segment was not closed"),
+        Ok(Err(err)) => debug!(group = %partition.group(), %err, "cannot roll the active segment"),
+        Err(err) => debug!(group = %partition.group(), %err, "cannot roll the active segment"),
     }
 }

@@ -1,4 +1,4 @@
-//! Logs that are created at the same time share the syncs that put them in place (decision record 0032).
+//! Batches log creation, so that logs created at the same time share their fsyncs.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,16 +8,16 @@ use tokio::sync::oneshot;
 
 use crate::executor::{self, Executor};
 
-/// A log that was created, or why it was not.
+/// The result of creating one log.
 type Created = Result<Arc<Log>, OpenError>;
 
-/// The logs that are built and wait for their places, each with who waits for it.
+/// The logs that are built but not yet moved into place, each with the caller that waits for it.
 #[derive(Debug, Default)]
 pub(super) struct Creating(Mutex<Vec<(NewLog, oneshot::Sender<Created>)>>);
 
 impl Creating {
-    /// Has a log built, and put in place together with all that are built by then. Nothing waits for company: the job that
-    /// places it only stands behind those that were queued while it was built.
+    /// Builds a log, then moves it into place together with all other logs that are built by then.
+    /// There is no batching delay: batches form because the second job queues behind other builds.
     pub(super) async fn create(
         self: &Arc<Self>,
         executor: &dyn Executor,
@@ -31,14 +31,14 @@ impl Creating {
         self.built().push((new, done));
         let creating = Arc::clone(self);
         executor.run(Box::new(move || creating.place_all()));
-        created.await.map_err(|_| io::Error::other("the creation of a log has panicked"))
+        created.await.map_err(|_| io::Error::other("log creation panicked"))
     }
 
     fn place_all(&self) {
         let built = std::mem::take(&mut *self.built());
         let (logs, waiting): (Vec<_>, Vec<_>) = built.into_iter().unzip();
         for (created, done) in NewLog::place_all(logs).into_iter().zip(waiting) {
-            // Whoever has given up finds the log on disk.
+            // If the caller was cancelled, its next attempt finds the log on disk.
             drop(done.send(created));
         }
     }
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
     use crate::executor::Job;
 
-    /// Runs its jobs when it is told to.
+    /// An executor whose jobs the test runs explicitly.
     #[derive(Default)]
     struct Queue(Mutex<VecDeque<Job>>);
 

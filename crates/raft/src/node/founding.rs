@@ -1,8 +1,8 @@
-//! How a group comes to life: its first membership, and its first election.
+//! Bootstraps a Raft group: its initial membership and its first election.
 //!
-//! Every voter writes the first membership by itself, before it takes part in anything: the same
-//! entry at the same position on each, so it is as if a leader had sent it to all. Any majority of
-//! the voters can then elect a leader, whichever of them die on the way.
+//! Each voter writes the initial membership to its own log before it starts. The entry and its
+//! position are the same on all voters, as if a leader had replicated it. Any majority can
+//! therefore elect a leader, even if other voters crash during the bootstrap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,46 +21,47 @@ use crate::config::Entry;
 use crate::replica::{Member, Replica};
 use crate::store::entry;
 
-/// What a node does for a group as it opens its replica.
+/// A node's part in bootstrapping a Raft group when it opens its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Founding {
-    /// Nothing: the group has had a leader, which tells its members whatever they lack.
+    /// The bootstrap is over. The Raft group has had a leader, and the replica gets its entries by
+    /// replication.
     Over,
-    /// The group is being created: writes the first membership into a log that is empty.
+    /// The Raft group is being created. The node writes the initial membership if its log is empty.
     Follows,
-    /// The same, and stands for the first election at once, while the others would wait for theirs.
+    /// Like `Follows`, but the node also starts the first election without waiting for a timeout.
     Leads,
 }
 
-/// Pause after the first try of the first election: the other voters open their replicas meanwhile. Each
-/// pause is twice the one before.
+/// The delay after the first election attempt, while the other voters open their replicas. It
+/// doubles with each attempt.
 const FIRST_ELECTION_PAUSE: Duration = Duration::from_millis(20);
 
-/// Tries of the first election that follow each other so soon.
+/// The number of quick attempts at the first election.
 const FIRST_ELECTION_TRIES: u32 = 6;
 
-/// How long an opened replica waits to hear of a leader at first, how much longer with each voter before it, and
-/// how long at most: each pause is twice the one before, for a new try ends an election that is only slow.
+/// How long a newly opened replica waits for a leader before it campaigns: the initial wait, the
+/// extra wait per voter with a lower id, and the maximum. The wait doubles each time, because a new
+/// attempt aborts an election that is merely slow.
 const LEADERLESS_FIRST: Duration = Duration::from_secs(1);
 const LEADERLESS_STEP: Duration = Duration::from_millis(200);
 const LEADERLESS_MAX: Duration = Duration::from_secs(8);
 
-/// The entry with which the log of each of the first `voters` begins.
+/// Builds the first entry of every initial voter's log.
 pub(super) fn first_membership(voters: BTreeSet<NodeId>) -> io::Result<NewEntry> {
     let nodes: BTreeMap<NodeId, ()> = voters.iter().map(|node| (*node, ())).collect();
     let members = Membership::new(vec![voters], nodes).map_err(io::Error::other)?;
     entry::into_new(Entry::at(LogPosition::default(), EntryPayload::Membership(members)))
 }
 
-/// Writes the `first` entry into a log that was created without it, unless that holds or held something, and waits for
-/// the disk.
+/// Appends the `first` entry to a log that has never had an entry, and waits for the fsync.
 pub(super) async fn write_if_missing(log: &Arc<Log>, first: NewEntry) -> io::Result<()> {
     if log.frontier().last.is_some() || log.purged().is_some() {
         return Ok(());
     }
     let (done, written) = oneshot::channel();
     let done = Box::new(move |result| drop(done.send(result)));
-    // Whoever opens the group holds up all others, and tries again.
+    // Fail on a full disk instead of waiting. Our caller blocks other work, and will retry.
     log.be_patient(false);
     log.append(vec![first], done).map_err(io::Error::other)?;
     let written = written.await.map_err(|_| io::Error::other("flusher stopped"))?;
@@ -69,19 +70,20 @@ pub(super) async fn write_if_missing(log: &Arc<Log>, first: NewEntry) -> io::Res
     Ok(())
 }
 
-/// Stands for the first election until somebody leads, by asking first: no vote is spent on voters that are
-/// not there yet.
+/// Campaigns in the first election until there is a leader. Pre-vote avoids using up terms while
+/// the other voters are still opening their replicas.
 pub(super) async fn stand_first(replica: Replica) {
     stand(&replica, iter::once(Duration::ZERO), || true).await;
     let pauses = (1..FIRST_ELECTION_TRIES).map(|tried| FIRST_ELECTION_PAUSE * (1 << (tried - 1)));
-    // Where many groups are founded answers take longer than this, and a new try ends an election that is only slow.
+    // Retry quickly only if the pre-vote failed. When many Raft groups bootstrap at once, responses
+    // are slow, and a new attempt would abort an election that is about to succeed.
     stand(&replica, pauses, || replica.is_turned_down()).await;
-    // Busy nodes open their replicas late.
+    // A busy node may open its replica much later.
     stand_without_a_leader(replica).await;
 }
 
-/// Stands for election until somebody leads: where all voters come back at once nobody has died that others
-/// could stand in for, and election timeouts are long.
+/// Campaigns until there is a leader. When all voters restart together, no leader failure triggers
+/// a fast failover, and the election timeouts are long.
 pub(super) async fn stand_without_a_leader(replica: Replica) {
     let before = replica.voters().iter().take_while(|voter| **voter != replica.me).count();
     let first = LEADERLESS_FIRST + LEADERLESS_STEP * before as u32;
@@ -89,7 +91,7 @@ pub(super) async fn stand_without_a_leader(replica: Replica) {
     stand(&replica, pauses, || true).await;
 }
 
-/// Stands for election, by asking first, after each of the pauses in which nobody was heard to lead, if it `wants` to then.
+/// Starts a pre-vote after each pause, if `wants` returns true, until there is a leader.
 async fn stand(
     replica: &Replica,
     pauses: impl Iterator<Item = Duration>,
@@ -101,13 +103,14 @@ async fn stand(
         if timeout(pause, led).await.is_ok() {
             return;
         }
-        // Who was voted for a moment ago may lead already, and would be deposed by another election.
+        // A candidate that we just voted for may already have won. Another election would depose
+        // it.
         if !wants() || replica.may_stand().is_err() || replica.is_electing() {
             continue;
         }
         replica.refusals.clear();
         if let Err(err) = replica.raft.trigger().elect(true).await {
-            debug!(group = %replica.group, %err, "an election is off");
+            debug!(group = %replica.group, %err, "cannot start an election");
             return;
         }
     }

@@ -1,4 +1,4 @@
-//! The groups of a node: opened, given up, and closed.
+//! Opens, closes and deletes a node's replicas.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,8 +31,8 @@ use crate::store::machines::{CoordinatorMachine, MetadataMachine, PartitionMachi
 use crate::throttle::ReadShare;
 
 impl Node {
-    /// Opens the metadata group, creating it on an empty disk. `founders`, which exactly one node of
-    /// a new cluster is given, are its first members.
+    /// Opens the metadata replica, and creates it if the disk is empty. `founders` is the initial
+    /// membership. Pass it on exactly one node of a new cluster.
     ///
     /// # Errors
     /// See [`Error`].
@@ -61,11 +61,11 @@ impl Node {
         Ok(metadata)
     }
 
-    /// Opens a partition's replica, creating it when this node never had it. Opening it twice gives
-    /// the same.
+    /// Opens a partition's replica, and creates it if this node has none. If it is already open,
+    /// updates its configuration and returns it.
     ///
     /// # Errors
-    /// See [`Error`]; a quarantined replica stays out of its group.
+    /// See [`Error`]. A quarantined replica stays out of its Raft group.
     pub async fn open_partition(
         &self,
         group: GroupId,
@@ -92,12 +92,14 @@ impl Node {
         let sequencing = tokio::spawn(sequencing.run());
         let (member, shared) = (replica.clone(), Arc::clone(&self.shared));
         tokio::spawn(async move {
-            // A partition without its sequencer must not look alive: the engine goes with it.
+            // If the sequencer panics, stop the replica too. It must not look healthy while it
+            // cannot write.
             if let Err(err) = sequencing.await
                 && err.is_panic()
             {
-                error!(%group, "sequencer broke an invariant, the replica stops");
-                // While the engine can: the others would wait for its heartbeats.
+                error!(%group, "sequencer panicked: stopping the replica");
+                // Transfer leadership first, so that the followers don't have to wait for a
+                // timeout.
                 member.hand_over(&shared.peers.live(), &*shared).await;
                 call_heir(group, member.heirs(), &*shared).await;
                 drop(member.raft.shutdown().await);
@@ -124,7 +126,7 @@ impl Node {
         Ok(partition)
     }
 
-    /// The partition's replica, if it is open here.
+    /// Returns the partition's replica if it is open on this node.
     #[must_use]
     pub fn partition(&self, group: GroupId) -> Option<Partition> {
         match &self.shared.groups().get(&group)?.kind {
@@ -133,10 +135,10 @@ impl Node {
         }
     }
 
-    /// Opens a coordinator's replica, as [`Node::open_partition`] opens a partition's.
+    /// Opens a coordinator's replica, and creates it if this node has none.
     ///
     /// # Errors
-    /// See [`Error`]; a quarantined replica stays out of its group.
+    /// See [`Error`]. A quarantined replica stays out of its Raft group.
     pub async fn open_coordinator(
         &self,
         group: GroupId,
@@ -167,48 +169,50 @@ impl Node {
         Ok(coordinator)
     }
 
-    /// Whether this node holds the group's replica, open or not.
+    /// Whether this node stores a replica of the Raft group, open or not.
     #[must_use]
     pub fn holds(&self, group: GroupId) -> bool {
         self.shared.votes.get(group).is_some_and(|record| !record.deleted)
     }
 
-    /// Forgets what this node has voted in groups that it has given up and that will never be again, as `is_gone` tells.
+    /// Discards the votes of deleted replicas whose Raft groups, according to `is_gone`, will never
+    /// exist again.
     pub fn forget(&self, is_gone: impl Fn(GroupId) -> bool) {
         self.shared.votes.forget(is_gone);
     }
 
-    /// Stops a replica and deletes its files: only for a topic whose deletion is committed, with
-    /// `released` 0, or when the group has done without this node, by the membership at `released`. What
-    /// it has voted stays known. Giving up what is not there is no error.
+    /// Stops a replica and deletes its files, but keeps its vote. Does nothing if there is no
+    /// replica. Call this only when the topic's deletion is committed, with `released` 0, or when
+    /// the membership entry at `released` has removed this node.
     ///
-    /// If the replica is made anew, this node takes part in no election before it holds everything up to
-    /// `released` again: others may not have heard of that membership yet, and count it as a voter still.
+    /// If the replica is later recreated, it stays out of elections until its log reaches
+    /// `released`. Other replicas may not have seen that membership and may still count it as a
+    /// voter.
     ///
     /// # Errors
     /// The disk failed.
     pub async fn give_up(&self, group: GroupId, released: LogIndex) -> Result<(), Error> {
         let _opening = self.shared.opening.lock(group).await;
         if self.shared.votes.waits_for_room() {
-            // Its record could not be written now, and everybody would wait for that.
+            // The deletion could not be recorded now, and waiting for that would block other work.
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         self.close_group(group).await;
-        // Whoever fills the replica up has its log open.
+        // A repair in progress has the log open, so exclude repairs.
         let filled_up = repair::Turn::take(&self.shared, group);
         let _filled_up = filled_up.map_err(|err| io::Error::other(err.to_string()))?;
         self.close_behind(group).await?;
         let env = self.log_env();
         if env.votes.get(group).is_none() {
-            // A node that was to have a replica and never came to it has nothing to delete; a directory
-            // without a record is another matter, and refused below.
+            // The node was assigned a replica but never created it, so there is nothing to delete.
+            // A directory without a vote record is unexpected and is handled below.
             let (disk, data) = (Arc::clone(&env.disk), env.data.clone());
             let dir = data.join(group.to_string());
             if !executor::run(&*self.shared.env.executor, move || disk.exists(&dir)).await?? {
                 return Ok(());
             }
         }
-        // The record goes first: without it nothing takes the directory for a replica.
+        // Record the deletion first, so that a half-deleted directory is never opened as a replica.
         let (done, deleted) = oneshot::channel();
         let done = Box::new(move |result| drop(done.send(result)));
         self.shared.votes.give_up(group, released, done);
@@ -218,9 +222,9 @@ impl Node {
         delete.await?.map_err(|source| Error::Log { what: group.to_string(), source })
     }
 
-    /// Takes a damaged replica out of its group: hands leadership over, if it has it, and stops it. Its
-    /// files stay, marked as damaged: see [`Node::refill`]. `false` when the group is not open here: it
-    /// is out already, and may be on its way back.
+    /// Quarantines a corrupt replica: transfers leadership if it is the leader, stops it, and marks
+    /// its files as damaged for [`Node::refill`]. Returns `false` if the replica is not open, in
+    /// which case it is already offline and may be under repair.
     ///
     /// # Errors
     /// The disk failed.
@@ -230,10 +234,12 @@ impl Node {
         let Some(member) = member else { return Ok(false) };
         let live = self.live();
         drop(timeout(CAMPAIGN_PATIENCE, member.hand_over(&live, &*self.shared)).await);
-        // Who leads still was not relieved in time; the others would wait for its heartbeats.
+        // If the transfer timed out, ask a follower to campaign now instead of waiting for its
+        // election timeout.
         call_heir(group, member.heirs(), &*self.shared).await;
         self.close_group(group).await;
-        // What was found may look torn to the one who opens it next, and must not be cut as such.
+        // Without the marker, the next open could mistake the corruption for a torn write and
+        // truncate it.
         let env = self.log_env();
         let mark = move || Log::mark_damaged(&env, group);
         let marked = executor::run(&*self.shared.env.executor, mark).await?;
@@ -248,25 +254,26 @@ impl Node {
         };
         let Some(hosted) = hosted else { return };
         hosted.member.stop().await;
-        // A compaction or a repair may be at work on the files, which somebody may open anew.
+        // Wait for any compaction or repair to release the files before they can be reopened.
         let log = hosted.port.log();
         if let Err(err) = executor::run(&*self.shared.env.executor, move || log.retire()).await {
-            warn!(%group, %err, "log was not closed in order");
+            warn!(%group, %err, "cannot close the log cleanly");
         }
     }
 
-    /// Lets the other nodes reach a replica, and has it stand for the group's first election.
+    /// Registers a replica so that peers can reach it, and starts an election if needed.
     fn host(&self, replica: &Replica, kind: Kind, founding: Founding) {
         let hosted =
             Hosted { port: Arc::new(replica.clone()), member: Arc::new(replica.clone()), kind };
         let mut groups = self.shared.groups.write().unwrap_or_else(PoisonError::into_inner);
         groups.insert(replica.group, Arc::new(hosted));
         drop(groups);
-        // No timeout is near, and as a rule a leader is there before the timers are needed.
+        // Pause the timers during a bootstrap. A leader is usually elected long before any timeout.
         replica.quiescence.doze(founding != Founding::Over);
         match founding {
             Founding::Leads => drop(tokio::spawn(founding::stand_first(replica.clone()))),
-            // Whoever leads it stands.
+            // The designated leader starts the first election, so the replicas don't split the
+            // vote.
             Founding::Follows => {}
             Founding::Over => {
                 tokio::spawn(founding::stand_without_a_leader(replica.clone()));
@@ -299,7 +306,7 @@ impl Node {
         voters: BTreeSet<NodeId>,
     ) -> Result<Replica, Error> {
         let shared = &self.shared;
-        // Who had a replica once and gave it up is no founder, whatever old news says.
+        // Never bootstrap a replica that this node has had before, even if stale metadata says to.
         let was_here = shared.votes.get(group).is_some_and(|record| {
             record.deleted || record.owed > LogIndex::ZERO || record.vote.is_some()
         });
@@ -338,7 +345,8 @@ impl Node {
         let (damage, timers) = (store.damage(), Arc::clone(&store.timers));
         let raft: Raft<TypeConfig, Applier> =
             Raft::new(me, settings, network, store, applier).await.map_err(|err| {
-                // The engine looks at entries which recovery has not read, for it needs none of them.
+                // openraft reads entries that log recovery skipped, so it can be the first to find
+                // corruption.
                 match damage.get().cloned() {
                     Some(reason) => self.found_damaged(group, reason),
                     None => Error::Engine { group, reason: err.to_string() },
@@ -358,9 +366,9 @@ impl Node {
         Ok(replica)
     }
 
-    /// Opens the group's log, or creates it, with its `first` entry, when this node has no trace of it. Anything between
-    /// is a lost replica: it may have voted and forgotten. Also returns whether the log has an
-    /// unverified torn tail.
+    /// Opens the Raft group's log, or creates it with its `first` entry if this node has no trace
+    /// of it. A replica that is only partly present is quarantined, because it may have forgotten a
+    /// vote. Also returns whether the log has an unverified torn tail.
     async fn open_log(
         &self,
         group: GroupId,
@@ -389,12 +397,12 @@ impl Node {
             Err(err @ log::OpenError::Corrupt { .. }) => {
                 Err(self.found_damaged(group, err.to_string()))
             }
-            // Whoever marked it so has counted what was found.
+            // The corruption was already counted when the log was marked.
             Err(err @ log::OpenError::Unfinished { .. }) => quarantined(&err, true),
             Err(err @ (log::OpenError::Missing { .. } | log::OpenError::Exists { .. })) => {
                 quarantined(&err, false)
             }
-            // To be tried again.
+            // The caller should retry.
             Err(full @ log::OpenError::Full { .. }) => {
                 Err(io::Error::new(io::ErrorKind::StorageFull, full).into())
             }
@@ -402,21 +410,22 @@ impl Node {
         }
     }
 
-    /// Counts damage that keeps a replica from being opened: it is back too soon for anything else to be seen by monitoring.
+    /// Counts corruption that prevents a replica from opening. The repair is often so quick that
+    /// monitoring sees only this counter.
     fn found_damaged(&self, group: GroupId, reason: String) -> Error {
         self.shared.scrubber.counters.found();
         Error::Quarantined { group, reason, is_repairable: true }
     }
 }
 
-/// Tells what recovery had to do to a log.
+/// Logs and counts the repairs that recovery made to a log.
 fn recovered(opened: log::Opened, counters: &Counters) -> Arc<Log> {
     let group = opened.log.group();
     if opened.torn_bytes > 0 {
         warn!(%group, bytes = opened.torn_bytes, "discarded a torn tail; checking it against the other replicas");
     }
     for segment in opened.damaged_starts {
-        error!(%group, %segment, "damage was found on disk, in a start point that is done without");
+        error!(%group, %segment, "discarded a corrupt checkpoint");
         counters.found();
         counters.repaired();
     }

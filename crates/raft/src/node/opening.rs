@@ -1,4 +1,4 @@
-//! Groups that are being opened, closed or deleted: each by one caller at a time.
+//! A per-Raft-group lock that serializes opening, closing and deleting its replica.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use tidelog_types::GroupId;
 use tokio::sync::Notify;
 
-/// The groups that somebody is at work on. One log must never be open twice.
+/// The locked Raft groups. The lock ensures that a log is never open twice.
 #[derive(Debug, Default)]
 pub(super) struct Opening {
     busy: Mutex<BTreeSet<GroupId>>,
@@ -14,10 +14,10 @@ pub(super) struct Opening {
 }
 
 impl Opening {
-    /// Waits until nobody else is at work on `group`, in no particular order. Cancel safe.
+    /// Locks `group`. Waiters are served in no particular order. Cancel safe.
     pub(super) async fn lock(&self, group: GroupId) -> Held<'_> {
         loop {
-            // Made before the look: it hears of whatever is freed from then on.
+            // Subscribe before checking, so that an unlock in between is not missed.
             let freed = self.freed.notified();
             if self.busy.lock().unwrap_or_else(PoisonError::into_inner).insert(group) {
                 return Held { opening: self, group };
@@ -27,7 +27,7 @@ impl Opening {
     }
 }
 
-/// One group, for as long as this lives.
+/// Unlocks the Raft group on drop.
 #[derive(Debug)]
 pub(super) struct Held<'a> {
     opening: &'a Opening,
@@ -58,7 +58,7 @@ mod tests {
         let group = |partition| GroupId::new(TopicId(1), PartitionId(partition));
         let first = opening.lock(group(0)).await;
         let other = opening.lock(group(1)).now_or_never();
-        assert!(other.is_some(), "another group is not held up");
+        assert!(other.is_some(), "another Raft group is not blocked");
         let again = timeout(Duration::from_secs(1), opening.lock(group(0))).await;
         assert!(again.is_err());
         let (second, ()) = tokio::join!(opening.lock(group(0)), async { drop(first) });

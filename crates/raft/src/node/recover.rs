@@ -1,12 +1,14 @@
-//! The worst day: a majority of a group is lost for good, and one replica goes on with what it holds.
+//! Unsafe recovery: a Raft group has permanently lost its majority, and one surviving replica
+//! continues with the entries that it has. Like Kafka's unclean leader election, this can lose
+//! acked records.
 //!
-//! To Raft it is as if one of the lost nodes had led once more, in a term far above all that are known: the
-//! replica is sent a last entry by it, a membership of itself alone, with everything before it committed.
-//! Then it stands for election and has its own vote. Nothing in the engine is bent for it.
+//! openraft needs no special support. We simulate an append from one of the lost nodes, in a term
+//! far above any known term. It commits the whole log and a membership that contains only the
+//! survivor, which then elects itself.
 //!
-//! It is safe only as long as the lost stay lost: they may hold what was acked and is missing here, and as a
-//! majority of the old members they would elect a leader. So they are shut out first, durably, by every
-//! broker that is left.
+//! The lost nodes must never return. They may hold acked entries that the survivor lacks, and as a
+//! majority of the old membership they could elect a second leader. So every remaining broker
+//! durably fences them first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,7 +30,7 @@ use crate::config::{log_id, position};
 use crate::link::wire;
 use crate::replica::Member;
 
-/// Why a group does not go on alone; nothing was changed.
+/// Why an unsafe recovery was rejected or failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct RecoverError(String);
@@ -39,49 +41,51 @@ impl From<io::Error> for RecoverError {
     }
 }
 
-/// How far a replica is.
+/// The log position and availability of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Standing {
-    /// Its last entry. Of several replicas, the one with the greatest holds all that any of them knows to
-    /// be committed.
+    /// The last entry. Among several replicas, the one with the highest has every entry that any of
+    /// them knows to be committed.
     pub last: Option<LogPosition>,
-    /// The offset after its last record; of another node's replica it is not told.
+    /// The offset after the last record. Reported only for a local replica.
     pub next_offset: Offset,
-    /// When its last entry was appended; of another node's replica it is not told.
+    /// The append time of the last entry. Reported only for a local replica.
     pub append_time: Timestamp,
-    /// The term of its last vote.
+    /// The term of the replica's last vote.
     pub term: Term,
-    /// It takes no part in its group, and what it holds is not known, unless it `is_behind`.
+    /// Whether the replica is offline. Its log position is then unknown, unless `is_behind` is set.
     pub is_out: bool,
-    /// It has to catch up after a power loss.
+    /// Whether the replica must catch up after a power loss.
     pub is_behind: bool,
 }
 
 impl Node {
-    /// How far the replica here is; `None` when there is none.
+    /// Returns the status of the local replica, or `None` if there is none.
     #[must_use]
     pub fn standing(&self, group: GroupId) -> Option<Standing> {
         self.shared.standing(group)
     }
 
-    /// Who takes part in the group, by the membership in force here; nobody, when it is not open here.
+    /// Returns the voters and learners in the local replica's membership. Empty if the replica is
+    /// not open.
     #[must_use]
     pub fn members(&self, group: GroupId) -> BTreeSet<NodeId> {
         self.shared.member(group).map(|member| member.all()).unwrap_or_default()
     }
 
-    /// Whether the group still has a majority when `lost` are gone, by the membership in force here.
+    /// Whether the local replica's membership still has a quorum without the `lost` nodes.
     #[must_use]
     pub fn has_majority(&self, group: GroupId, lost: &BTreeSet<NodeId>) -> bool {
         self.shared.member(group).is_some_and(|member| member.has_majority(lost))
     }
 
-    /// Asks `node` how far its replicas are. With `fence` it shuts `lost` out, and for so long lets no other
-    /// node than this one go on with any group; with no time, this one is through.
+    /// Asks `node` for the status of its replicas. With `fence`, `node` also fences `lost` and
+    /// grants this node the recovery lock for that duration. A zero duration releases the lock.
     ///
     /// # Errors
-    /// It does not answer, one of `lost` answers it, or it is another node's turn.
+    /// `node` does not respond, can still reach one of `lost`, or has granted the lock to another
+    /// node.
     pub async fn survey(
         &self,
         node: NodeId,
@@ -92,7 +96,7 @@ impl Node {
         let peer = self.shared.peers.get(node);
         let connection = peer.connection();
         let connection =
-            connection.ok_or_else(|| RecoverError(format!("no connection to {node}")))?;
+            connection.ok_or_else(|| RecoverError(format!("no connection to node {node}")))?;
         let request = v1::SurveyRequest {
             hello: Some(peer.hello()),
             lost: lost.iter().map(|node| node.to_u64()).collect(),
@@ -102,7 +106,8 @@ impl Node {
         };
         let mut client = RaftServiceClient::new(connection.channel);
         let answer = timeout(SURVEY_PATIENCE, client.survey(request)).await;
-        let answer = answer.map_err(|_| RecoverError(format!("no answer from {node}")))?;
+        let answer =
+            answer.map_err(|_| RecoverError(format!("request to node {node} timed out")))?;
         let answer = answer.map_err(|status| RecoverError(status.message().to_owned()))?;
         let read = |standing: v1::GroupStanding| {
             let group =
@@ -114,87 +119,93 @@ impl Node {
         answer.into_inner().standings.into_iter().map(read).collect()
     }
 
-    /// Shuts nodes out for good: from then on, after restarts too, this node talks to none of them.
+    /// Fences nodes permanently. This node never talks to them again, even after a restart.
     ///
     /// # Errors
-    /// One of them answers, or is this node; or the disk failed.
+    /// One of the nodes is alive or is this node, or the disk failed.
     pub async fn shut_out(&self, lost: &BTreeSet<NodeId>) -> Result<(), RecoverError> {
         self.shared.shut_out(lost).await
     }
 
-    /// Takes the turn to go on with groups, for `within` at most, and keeps other nodes from it: of two
-    /// that go on with one group, each would take writes.
+    /// Takes this node's recovery lock for at most `within`. If two nodes recovered the same Raft
+    /// group at once, both would accept writes.
     ///
     /// # Errors
-    /// Somebody else has it.
+    /// Another recovery holds the lock.
     pub fn take_turn(&self, within: Duration) -> Result<Turn, RecoverError> {
-        let busy =
-            || RecoverError("this broker is at it already: wait until it is through".to_owned());
+        let busy = || {
+            RecoverError(
+                "an unsafe recovery is already running on this broker; wait for it to finish"
+                    .to_owned(),
+            )
+        };
         let place = Arc::clone(&self.shared.recovery.here).try_lock_owned().map_err(|_| busy())?;
         self.shared.hold(self.id(), within)?;
         Ok(Turn { shared: Arc::clone(&self.shared), _place: place })
     }
 
-    /// Who was shut out.
+    /// Returns the fenced nodes.
     #[must_use]
     pub fn lost(&self) -> BTreeSet<NodeId> {
         self.shared.fence.out()
     }
 
-    /// Why another broker has shut this node out, if one has.
+    /// Watches for another broker to report that it has fenced this node, and gives the reason.
     #[must_use]
     pub fn cast_out(&self) -> watch::Receiver<Option<String>> {
         self.shared.peers.cast_out()
     }
 
-    /// Has the replica here go on alone, in a term above `above`, and waits until it leads. All that it
-    /// holds counts as committed from then on. Gives the entry in which the group begins anew.
+    /// Makes the local replica the only member of its Raft group, in a term above `above`, and
+    /// waits until it is the leader. Its whole log becomes committed. Returns the position of the
+    /// new membership entry.
     ///
-    /// The others of its members must have been shut out ([`Node::shut_out`]) by whoever else has a replica,
-    /// and none of those may be further than this one.
+    /// Every surviving node with a replica must have fenced the lost members ([`Node::shut_out`]),
+    /// and no surviving replica may be more up to date than this one.
     ///
     /// # Errors
-    /// The group is not open here, has a majority without `lost`, or a member that is neither lost nor shut
-    /// out; or this replica may not take part in elections.
+    /// The replica is not open, its Raft group still has a quorum, none of its members is fenced,
+    /// or the replica was recreated and has not caught up.
     pub async fn recover(&self, group: GroupId, above: Term) -> Result<LogPosition, RecoverError> {
         let shared = &self.shared;
         let lost = self.lost();
-        let not_here = || RecoverError(format!("group {group} is not open here"));
+        let not_here = || RecoverError(format!("this broker has no open replica of {group}"));
         let member = shared.member(group).ok_or_else(not_here)?;
         let members = member.all();
-        // An empty replica, made in the place of those that are lost, has yet to hear of any member.
+        // An empty replica that was created to replace the lost ones has no membership yet.
         if !members.is_empty() && member.has_majority(&lost) {
-            return Err(RecoverError("the group has its majority".to_owned()));
+            return Err(RecoverError("the Raft group still has a quorum".to_owned()));
         }
-        // A vote of this node too may be ahead of what the survey told.
+        // The local term may have advanced since the survey.
         let (term, last) = member.foundation().await.map_err(RecoverError)?;
         let term = Term(term.0.max(above.0) + TERMS_AHEAD);
         let index = last.map_or(LogIndex::ZERO, |last| last.index.next());
         let at = LogPosition { term, index };
         let of_members = members.iter().find(|node| lost.contains(node));
         let stand_in = of_members.or_else(|| lost.first().filter(|_| members.is_empty())).copied();
-        let stand_in = stand_in
-            .ok_or_else(|| RecoverError("no member of the group was declared lost".to_owned()))?;
+        let stand_in = stand_in.ok_or_else(|| {
+            RecoverError("no member of the Raft group was declared lost".to_owned())
+        })?;
         shared.fence.note(group, at, shared.env.clock.now()).await?;
-        warn!(%group, ?last, %term, ?lost, "a group goes on with what this node holds of it");
+        warn!(%group, ?last, %term, ?lost, "unsafe recovery: continuing from the local replica");
         member.go_on_alone(stand_in, last, at).await.map_err(RecoverError)?;
         Ok(at)
     }
 }
 
-/// How long another node may take to tell how far its replicas are.
+/// How long a node may take to report the status of its replicas.
 const SURVEY_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Whose turn it is to go on with groups.
+/// The lock that allows only one unsafe recovery at a time.
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
-    /// Held by a call of this node.
+    /// Excludes concurrent recoveries on this node.
     here: Arc<tokio::sync::Mutex<()>>,
-    /// The node, this one or another, and until when.
+    /// The node that holds the lock, possibly this one, and when the lock expires.
     turn: Mutex<Option<(NodeId, Instant)>>,
 }
 
-/// The turn to go on with groups; given back when dropped.
+/// Holds the recovery lock and releases it on drop.
 #[derive(Debug)]
 pub struct Turn {
     shared: Arc<Shared>,
@@ -207,7 +218,7 @@ impl Drop for Turn {
     }
 }
 
-/// Terms that are passed over: those that lost nodes may have been elected in without a word to this one.
+/// The number of terms to skip. The lost nodes may have held elections that this node never saw.
 const TERMS_AHEAD: u64 = 1_000;
 
 impl Shared {
@@ -233,7 +244,7 @@ impl Shared {
         let mut turn = self.recovery.turn.lock().unwrap_or_else(PoisonError::into_inner);
         match *turn {
             Some((other, until)) if other != by && now < until => Err(RecoverError(format!(
-                "broker {} goes on with groups at the moment: one broker after the other",
+                "broker {} is running an unsafe recovery; wait for it to finish",
                 other.broker
             ))),
             _ => {
@@ -262,7 +273,7 @@ impl Shared {
         match lost.intersection(&live).next() {
             None => Ok(()),
             Some(node) => Err(RecoverError(format!(
-                "broker {} answers broker {}: it is not lost; stop it first",
+                "broker {} is not lost: broker {} can still reach it; stop it first",
                 node.broker, self.config.node.broker
             ))),
         }

@@ -1,12 +1,12 @@
-//! Bringing back what a replica has lost to damage, from the other replicas of its group.
+//! Repairs a corrupt replica from the other replicas of its Raft group.
 //!
-//! - A closed segment is mended while the group goes on, with entries of any replica: the chain vouches
-//!   for them ([`Log::mend`]).
-//! - Damage elsewhere takes the replica out of its group. Then [`Node::refill`] keeps what is whole and
-//!   does below the engine what a leader's append would do: it takes over the vote of a leader that a
-//!   quorum has just confirmed, and all that this leader holds. It must be all: the replica may have
-//!   acked what it has lost, so that a shorter log here could elect a leader that lacks it. A vote for
-//!   a later term than the leader's is kept: it may never have won, and then nobody else knows of it.
+//! - A closed segment is repaired online, with entries from any replica. The chained checksums
+//!   prove that they are the right entries ([`Log::mend`]).
+//! - Other corruption quarantines the replica. [`Node::refill`] then keeps the intact prefix and,
+//!   bypassing openraft, copies the vote and the rest of the log from a leader that a quorum has
+//!   just confirmed. It must copy the whole log: the replica may have acked the entries that it
+//!   lost, and with a shorter log it could elect a leader that lacks them. If the replica had voted
+//!   in a later term than the leader's, it keeps that vote, which other nodes may never have seen.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -24,24 +24,24 @@ use crate::config::{Vote, stored_vote};
 use crate::executor;
 use crate::link::reading::LogReading;
 
-/// Bytes that are read again at a time.
+/// The number of bytes verified per step.
 const SCRUB_BYTES: usize = 1024 * 1024;
 
-/// Why a log is not whole again. Trying again goes on where it was.
+/// Why a repair failed. A retry continues where it stopped.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RepairError {
-    /// None of the other replicas could help; the last one's reason.
-    #[error("no other replica can help: {0}")]
+    /// No other replica could supply the entries. Holds the reason from the last attempt.
+    #[error("cannot repair from another replica: {0}")]
     NoHelp(String),
-    /// None of the other replicas has it any more.
-    #[error("all other replicas have given it up: {0}")]
+    /// The other replicas have already deleted the entries.
+    #[error("the other replicas have already deleted the entries: {0}")]
     GivenUp(String),
-    /// The log here refuses.
-    #[error("log here")]
+    /// An operation on the local log failed.
+    #[error("cannot update the local log")]
     Log(#[from] log::Error),
-    /// The log here does not open.
-    #[error("log here")]
+    /// The local log cannot be opened.
+    #[error("cannot open the local log")]
     Open(#[from] log::OpenError),
     /// The disk or a thread failed.
     #[error("{0}")]
@@ -58,19 +58,19 @@ impl From<Status> for RepairError {
     }
 }
 
-/// What came from another replica.
+/// The amount of data that a repair copied from another replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Refilled {
-    /// Entries.
+    /// The number of entries.
     pub entries: u64,
-    /// Bytes of their bodies.
+    /// The total size of their bodies.
     pub bytes: u64,
 }
 
 impl Node {
-    /// Makes the log of a quarantined replica whole again; it can be opened then. The group must not be
-    /// open here.
+    /// Repairs the log of a quarantined replica so that it can be opened again. The replica must be
+    /// closed.
     ///
     /// # Errors
     /// See [`RepairError`].
@@ -86,8 +86,8 @@ impl Node {
             return self.catch_up(group, voters).await;
         }
         if voters.iter().all(|voter| *voter == self.id()) {
-            // What is here is all there is: it stays as it is. A disk that could not be read may come round.
-            return Err(RepairError::NoHelp("the group has no other voter".to_owned()));
+            // This is the only copy, so leave it untouched. The read error may be temporary.
+            return Err(RepairError::NoHelp("the Raft group has no other voter".to_owned()));
         }
         let salvage = {
             let (env, config) = (env.clone(), config.clone());
@@ -110,7 +110,8 @@ impl Node {
             };
             self.follow_vote(group, reading.vote.as_ref()).await?;
             let begin = match (reading.start.take(), salvaged) {
-                // The leader has nothing of before its start point, so neither need this replica.
+                // The leader has purged everything before its checkpoint, so we don't need those
+                // entries either.
                 (Some(start), _) => Some(Some(start)),
                 (None, Salvaged::Nothing) => Some(None),
                 (None, Salvaged::Prefix(log)) => return self.fill(&log, reading, voters).await,
@@ -125,36 +126,37 @@ impl Node {
         Err(RepairError::NoHelp(problem))
     }
 
-    /// Dials the nodes that have called this one, too, until [`Node::set_addresses`] says otherwise: while its metadata are
-    /// damaged it knows in no other way of those that joined later, and one of them may lead.
+    /// Also connects to unknown nodes that have called this one, until the next
+    /// [`Node::set_addresses`]. While its metadata log is corrupt, this node has no other way to
+    /// learn of newer brokers, and one of them may be the leader.
     pub fn call_back(&self) {
         self.shared.peers.call_back();
     }
 
-    /// Takes the leader's vote over, as its append would, unless the one here is for a later term.
+    /// Adopts the leader's vote, as an append would, unless the local vote is for a later term.
     ///
-    /// Then nobody was elected in that term before this replica stepped out: one of its voters would have
-    /// refused to confirm the leader that gives us its log. So whatever this replica has acked is in that
-    /// log. What it promised stands: it acks nothing to that leader, which hears of the later term as soon
-    /// as the replica takes part again.
+    /// Keeping a later vote is safe. No leader was elected in that term before the quarantine, or
+    /// one of its voters would have refused to confirm the current leader. So the current leader's
+    /// log has everything that this replica acked. The replica still honors its vote: it acks
+    /// nothing to that leader, which learns of the later term when the replica rejoins.
     pub(super) async fn follow_vote(
         &self,
         group: GroupId,
         vote: Option<&Vote>,
     ) -> Result<(), RepairError> {
         let vote = vote.filter(|vote| vote.is_committed()).map(stored_vote);
-        let vote =
-            vote.ok_or_else(|| RepairError::NoHelp("an answer without a vote".to_owned()))?;
+        let vote = vote
+            .ok_or_else(|| RepairError::NoHelp("the leader's response has no vote".to_owned()))?;
         let votes = &self.shared.votes;
         let held = votes.get(group).and_then(|record| record.vote);
-        // Also one that is held already: an earlier try may have left it in memory only.
+        // Save the vote even if it is unchanged. An earlier attempt may have failed to sync it.
         let vote = held.filter(|held| !vote.may_replace(held)).unwrap_or(vote);
         let (done, saved) = oneshot::channel();
         votes.save_vote(group, vote, Box::new(move |result| drop(done.send(result))));
         settled(saved.await)
     }
 
-    /// Appends all that comes, and declares the log whole. Whoever opens it then finds nobody else at work there.
+    /// Completes the log from `reading` and then closes it, so that it can be reopened safely.
     async fn fill(
         &self,
         log: &Arc<Log>,
@@ -178,18 +180,20 @@ impl Node {
         self.forget_before(log, first).await?;
         let mended = self.mend_all(log, &voters.iter().copied().collect()).await;
         if matches!(&mended, Err(RepairError::GivenUp(_))) {
-            // A segment here of which the others have no more than the end.
+            // The other replicas have deleted the start of a corrupt segment, so it cannot be
+            // repaired. Start over.
             self.discard(log).await?;
         }
         mended?;
         let (whole, group) = (Arc::clone(log), log.group());
         executor::run(&*self.shared.env.executor, move || whole.finish_salvage()).await??;
         self.shared.scrubber.counters.repaired();
-        info!(%group, entries = refilled.entries, bytes = refilled.bytes, "a replica is whole again");
+        info!(%group, entries = refilled.entries, bytes = refilled.bytes, "replica repaired");
         Ok(refilled)
     }
 
-    /// Appends `first` and all that comes. Where another history is found here, it is set aside.
+    /// Appends `first` and the rest of `reading`. If the local log diverges from the source, it is
+    /// set aside.
     pub(super) async fn append_all(
         &self,
         log: &Arc<Log>,
@@ -203,8 +207,9 @@ impl Node {
             let (done, flushed) = oneshot::channel();
             let appended = log.append(entries, Box::new(move |result| drop(done.send(result))));
             if let Err(err) = appended {
-                // The entries here are not the leader's: none of them was ever committed for good.
-                debug!(group = %log.group(), %err, "another history is left here, it begins anew");
+                // The local log diverges from the leader's, so its conflicting entries were never
+                // committed.
+                debug!(group = %log.group(), %err, "the local log diverges from the leader's: discarding it");
                 self.discard(log).await?;
                 return Err(err.into());
             }
@@ -213,25 +218,27 @@ impl Node {
         }
         let end = log.frontier().next_index();
         if end > reading.end {
-            // Of a leader that was, and never committed: this one has all that was.
+            // The extra entries came from an earlier leader and were never committed.
             self.discard(log).await?;
-            let reason = format!("the log here ends at {end}, the leader's at {}", reading.end);
-            return Err(RepairError::NoHelp(format!("{reason}: it begins anew")));
+            let reason =
+                format!("the local log ends at {end}, but the leader's ends at {}", reading.end);
+            return Err(RepairError::NoHelp(format!("{reason}; discarded the local log")));
         }
         if end < reading.end {
-            return Err(RepairError::NoHelp("the leader's log came cut short".to_owned()));
+            return Err(RepairError::NoHelp("received only part of the leader's log".to_owned()));
         }
         Ok(refilled)
     }
 
-    /// Drops the segments of which the leader has nothing any more: nobody could mend them, and nobody needs them.
+    /// Purges the segments that the leader has already purged. They cannot be repaired and are not
+    /// needed.
     async fn forget_before(&self, log: &Arc<Log>, first: LogIndex) -> Result<(), RepairError> {
         let Some(upto) = first.0.checked_sub(1).map(LogIndex) else { return Ok(()) };
         let log = Arc::clone(log);
         Ok(executor::run(&*self.shared.env.executor, move || log.purge(upto)).await??)
     }
 
-    /// Reads the whole log, and mends what recovery does not look at.
+    /// Scrubs the whole log and repairs corruption in the segments that recovery doesn't read.
     async fn mend_all(&self, log: &Arc<Log>, voters: &BTreeSet<NodeId>) -> Result<(), RepairError> {
         let mut pass = Scrub::new(Arc::clone(log));
         loop {
@@ -257,7 +264,7 @@ impl Node {
                 }) => {
                     self.shared.mend(log, segment, voters).await?;
                 }
-                // Damaged since it was salvaged: the next try sees to it.
+                // This corruption appeared after the salvage. The next attempt handles it.
                 Scrubbed::Damaged(Damage { reason, .. }) => {
                     return Err(RepairError::NoHelp(reason));
                 }
@@ -265,7 +272,7 @@ impl Node {
         }
     }
 
-    /// Sets everything aside: the next try begins with nothing.
+    /// Moves the whole log aside, so that the next attempt starts from an empty one.
     async fn discard(&self, log: &Arc<Log>) -> Result<(), RepairError> {
         let (env, group) = (self.log_env(), log.group());
         let discard = move || Log::set_aside(&env, group);
@@ -273,7 +280,7 @@ impl Node {
     }
 }
 
-/// The right to fill a group's log up, given back when dropped.
+/// The exclusive right to repair a Raft group's log. It is released on drop.
 pub(super) struct Turn<'a> {
     shared: &'a Shared,
     group: GroupId,
@@ -282,11 +289,11 @@ pub(super) struct Turn<'a> {
 impl<'a> Turn<'a> {
     pub(super) fn take(shared: &'a Shared, group: GroupId) -> Result<Self, RepairError> {
         if shared.groups().contains_key(&group) {
-            return Err(RepairError::NoHelp("the group is open here".to_owned()));
+            return Err(RepairError::NoHelp("the replica is still open".to_owned()));
         }
         let mut all = shared.refilling.lock().unwrap_or_else(PoisonError::into_inner);
         if !all.insert(group) {
-            return Err(RepairError::NoHelp("it is being filled up already".to_owned()));
+            return Err(RepairError::NoHelp("the replica is already being repaired".to_owned()));
         }
         Ok(Self { shared, group })
     }
@@ -308,8 +315,8 @@ impl Refilled {
 }
 
 impl Shared {
-    /// Mends a closed segment of an open log with entries of whichever voter has them; says where the
-    /// damaged bytes are kept.
+    /// Repairs a closed segment of an open log with entries from any voter that has them. Returns
+    /// the path where the corrupt file is kept.
     pub(super) async fn mend(
         &self,
         log: &Arc<Log>,
@@ -325,12 +332,13 @@ impl Shared {
             let mending = executor::run(&*self.env.executor, begin).await??;
             match self.mend_from(mending, log.group(), *voter).await {
                 Ok(aside) => return Ok(aside),
-                // Somebody else may still have what this one has given up.
+                // Report "deleted" only if every voter says so. Another voter may still have the
+                // entries.
                 Err(RepairError::GivenUp(_)) if problem.is_some() => {}
                 Err(err) => problem = Some(err),
             }
         }
-        let alone = || RepairError::NoHelp("the group has no other voter".to_owned());
+        let alone = || RepairError::NoHelp("the Raft group has no other voter".to_owned());
         Err(problem.unwrap_or_else(alone))
     }
 
@@ -351,14 +359,17 @@ impl Shared {
                 mending = executor::run(&*self.env.executor, push).await??;
             }
             if mending.wanted() == wanted {
-                return Err(RepairError::NoHelp(format!("{voter} lacks entry {}", wanted.start)));
+                return Err(RepairError::NoHelp(format!(
+                    "node {voter} lacks entry {}",
+                    wanted.start
+                )));
             }
         }
         Ok(executor::run(&*self.env.executor, move || mending.finish()).await??)
     }
 
-    /// Refuses entries of a replica that has not compacted them, where tombstones may be gone that
-    /// supersede what it still holds.
+    /// Rejects a source replica that is not compacted far enough. Its entries could bring back keys
+    /// whose tombstones we have already removed.
     fn has_what_tombstones_need(
         &self,
         mending: &Mending,
@@ -378,7 +389,9 @@ impl Shared {
             return Ok(());
         }
         let to = reading.compacted_to;
-        Err(RepairError::NoHelp(format!("{voter} has compacted up to {to} only, not {needed}")))
+        Err(RepairError::NoHelp(format!(
+            "node {voter} has compacted up to offset {to}, but {needed} is required"
+        )))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Reads every byte of every log again, slowly, so that rot is found while other replicas can still
-//! mend it.
+//! The scrubber slowly rereads every log, to find silent corruption while other replicas can still
+//! repair it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -17,33 +17,34 @@ use super::Shared;
 use crate::executor;
 use crate::sources::with_sources;
 
-/// Bytes that are read at a time.
+/// The number of bytes read per step.
 const STEP_BYTES: usize = 256 * 1024;
 
-/// Bytes a second below which no pass is slowed down, unless it is told to be: a small log is read in a moment, and does
-/// not keep the large ones waiting that were opened after it.
+/// The minimum scrub rate in bytes per second, unless the configured maximum is lower. Small logs
+/// then finish quickly and don't delay larger ones.
 const RATE_MIN: u64 = 1024 * 1024;
 
-/// Pause before a look whether there is something to read, when there is nothing.
+/// The interval between checks for logs that are due for scrubbing.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Pause before another try to mend what nobody could help with; it doubles up to the longest one. Longer: a follower that
-/// needs what is damaged waits longer once there is help.
+/// The backoff before a failed repair is retried. It doubles up to the maximum. A higher maximum
+/// delays a follower that needs the corrupt entries.
 const AGAIN_MIN: Duration = Duration::from_secs(1);
 const AGAIN_MAX: Duration = Duration::from_secs(10);
 
-/// Suspects that wait to be read; who finds the queue full is passed over, the next pass comes by.
+/// The maximum number of queued suspect segments. Further reports are dropped, and the next pass
+/// finds the corruption.
 const SUSPECTS_MAX: usize = 64;
 
-/// Replicas that wait to be taken out of their groups.
+/// The maximum number of replicas that wait to be quarantined.
 const OUTS_MAX: usize = 1024;
 
-/// How a node's disk is read again.
+/// The settings of the scrubber.
 #[derive(Clone, Copy, Debug)]
 pub struct Scrubbing {
-    /// Within this time every byte is read once.
+    /// The period within which every byte is read once.
     pub every: Duration,
-    /// Bytes a second that are read at most; zero turns it off.
+    /// The maximum bytes per second to read. 0 disables periodic scrubbing.
     pub rate_max: u64,
 }
 
@@ -53,32 +54,33 @@ impl Default for Scrubbing {
     }
 }
 
-/// What one pass over a log found.
+/// The result of scrubbing one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScrubReport {
-    /// Bytes that were read.
+    /// The number of bytes read.
     pub bytes: u64,
-    /// Damage that was mended at once, in a line each.
+    /// The corruption that was repaired immediately, one line each.
     pub mended: Vec<String>,
-    /// Damage for which the replica leaves its group until it is whole again, in a line each.
+    /// The corruption that quarantines the replica until it is repaired, one line each.
     pub stepped_out: Vec<String>,
-    /// Damage that could not be mended yet: no other replica helps. It is tried again.
+    /// The corruption that could not be repaired yet, one line each. The scrubber keeps retrying.
     pub left: Vec<String>,
 }
 
-/// A replica that must leave its group, be closed and be filled up again; but for that of the metadata, by which its node
-/// lives. It is mended where it is as soon as its group has another entry.
+/// A request to quarantine and repair a corrupt replica. The metadata replica is an exception,
+/// because the node cannot run without it: it is repaired online once its Raft group appends
+/// another entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SteppedOut {
-    /// The group.
+    /// The Raft group of the corrupt replica.
     pub group: GroupId,
-    /// What is wrong, in one line.
+    /// A one-line description of the corruption.
     pub reason: String,
 }
 
-/// A segment that a reader has found damaged.
+/// A segment in which a reader found corruption.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Suspect {
     pub(crate) group: GroupId,
@@ -86,7 +88,7 @@ pub(crate) struct Suspect {
 }
 
 impl Suspect {
-    /// Has the segment read again at once in which a reader met damage.
+    /// If `err` indicates corruption, asks the scrubber to check that segment immediately.
     pub(crate) fn tell(suspects: &mpsc::Sender<Self>, group: GroupId, err: &log::Error) {
         let (log::Error::Corrupt { path, .. } | log::Error::Io { path, .. }) = err else { return };
         if !err.is_damage() {
@@ -94,34 +96,34 @@ impl Suspect {
         }
         let first = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
         if let Some(segment) = first.map(LogIndex) {
-            // A full queue, or a node that stops: the next pass comes by.
+            // If the queue is full or the node is stopping, the next pass finds the corruption.
             let _ = suspects.try_send(Self { group, segment });
         }
     }
 }
 
-/// The node's scrubber, beside the task that drives it.
+/// The scrubber's state, shared with the task that drives it.
 #[derive(Debug)]
 pub(crate) struct Scrubber {
     suspects: mpsc::Sender<Suspect>,
     outs: mpsc::Sender<SteppedOut>,
-    /// Told to the first who asks.
+    /// The receiving end of `outs`, until the first caller takes it.
     outs_told: std::sync::Mutex<Option<mpsc::Receiver<SteppedOut>>>,
-    /// One mends at a time: two may have found the same damage.
+    /// Serializes repairs, because two tasks may find the same corruption.
     turn: Mutex<()>,
-    /// Segments with damage that is not mended yet.
+    /// The corrupt segments that are not repaired yet.
     left: std::sync::Mutex<BTreeMap<(GroupId, LogIndex), Left>>,
     pub(super) counters: Counters,
 }
 
-/// When mending is tried again, and the pause before that.
+/// When to retry a repair, and the current backoff.
 #[derive(Clone, Copy, Debug)]
 struct Left {
     at: Instant,
     pause: Duration,
 }
 
-/// What was read again, found damaged and mended since the node started.
+/// The bytes scrubbed, and the corruptions found and repaired, since the node started.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(super) bytes: AtomicU64,
@@ -140,7 +142,7 @@ impl Counters {
 }
 
 impl Scrubber {
-    /// The scrubber, and what its task must follow.
+    /// Returns the scrubber and the queue of suspect segments for its task.
     pub(super) fn new() -> (Self, mpsc::Receiver<Suspect>) {
         let (suspects, suspected) = mpsc::channel(SUSPECTS_MAX);
         let (outs, told) = mpsc::channel(OUTS_MAX);
@@ -152,7 +154,7 @@ impl Scrubber {
         )
     }
 
-    /// The replicas that must step out; for the first caller only.
+    /// Takes the queue of replicas to quarantine. Only the first call returns it.
     pub(super) fn outs(&self) -> Option<mpsc::Receiver<SteppedOut>> {
         self.outs_told.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
     }
@@ -161,13 +163,14 @@ impl Scrubber {
         self.left.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Where readers tell what they have met.
+    /// Returns the channel on which readers report corruption.
     pub(crate) fn suspects(&self) -> mpsc::Sender<Suspect> {
         self.suspects.clone()
     }
 }
 
-/// Reads on for as long as the node runs: suspects at once, everything else at its pace, neither waiting for the other.
+/// Runs the scrubber until the node stops. Suspect segments are checked immediately, concurrently
+/// with the throttled periodic passes.
 pub(super) async fn scrub(shared: Arc<Shared>, suspects: mpsc::Receiver<Suspect>) {
     let Scrubbing { every, rate_max } = shared.config.scrubbing;
     tokio::select! {
@@ -182,7 +185,7 @@ async fn follow(shared: &Shared, mut suspects: mpsc::Receiver<Suspect>) {
         tokio::select! {
             suspect = suspects.recv() => {
                 let Some(Suspect { group, segment }) = suspect else { return };
-                // Whoever meets what is known to be damaged does not have it read again.
+                // Skip a segment that is already waiting for a retry.
                 if !shared.scrubber.left().contains_key(&(group, segment)) {
                     shared.look_at(group, segment).await;
                 }
@@ -202,7 +205,7 @@ async fn follow(shared: &Shared, mut suspects: mpsc::Receiver<Suspect>) {
     }
 }
 
-/// Reads each log when it is its turn: `every` after it was read last, and soon after it was opened.
+/// Scrubs each log soon after it is opened, and then once per `every`.
 async fn passes(shared: &Shared, every: Duration, rate_max: u64) {
     let mut read: HashMap<GroupId, Instant> = HashMap::new();
     loop {
@@ -211,7 +214,7 @@ async fn passes(shared: &Shared, every: Duration, rate_max: u64) {
             let groups = shared.groups();
             groups.iter().map(|(group, hosted)| (*group, hosted.port.log().bytes())).collect()
         };
-        // Twice as fast as need be: what is appended meanwhile is to be read, too.
+        // Read at twice the required rate, to also cover what is appended meanwhile.
         let needed = logs.values().sum::<u64>().saturating_mul(2) / every.as_secs().max(1);
         let rate = needed.max(RATE_MIN).min(rate_max);
         read.retain(|group, _| logs.contains_key(group));
@@ -220,7 +223,7 @@ async fn passes(shared: &Shared, every: Duration, rate_max: u64) {
         if due.is_empty() {
             continue;
         }
-        // From another one on in each life: a broker that is often restarted comes to all of them, too.
+        // Start at a random log, so that a broker that restarts often still covers all of them.
         let first = (shared.env.entropy)() % due.len() as u64;
         due.rotate_left(first as usize);
         shared.scrub_votes(&mut ScrubReport::default()).await;
@@ -238,8 +241,8 @@ impl Shared {
         self.groups().get(&group).map(|hosted| hosted.port.log())
     }
 
-    /// Reads the whole log of a group, `rate` bytes a second, and the node's votes, without which it
-    /// is worth nothing; `None` when the group is not open here.
+    /// Scrubs the vote journal and one Raft group's whole log, at `rate` bytes per second. Returns
+    /// `None` if the replica is not open.
     pub(super) async fn scrub_group(&self, group: GroupId, rate: u64) -> Option<ScrubReport> {
         let log = self.log_of(group)?;
         let mut report = ScrubReport::default();
@@ -248,28 +251,26 @@ impl Shared {
         Some(report)
     }
 
-    /// Reads the votes, which are mended with what the node remembers.
+    /// Verifies the vote journal, and rewrites it from memory if it is corrupt.
     async fn scrub_votes(&self, report: &mut ScrubReport) {
         let votes = Arc::clone(&self.votes);
         let scrubbed = executor::run(&*self.env.executor, move || votes.scrub()).await;
         match scrubbed.and_then(|scrubbed| scrubbed) {
             Ok(None) => {}
             Ok(Some(damage)) => {
-                error!(damage, "votes were damaged on disk and are written anew");
+                error!(damage, "rewrote the corrupt vote journal");
                 self.scrubber.counters.found();
                 self.scrubber.counters.repaired();
                 report.mended.push(damage);
             }
             Err(err) => {
-                error!(%err, "votes cannot be read again, or not be written anew");
-                report
-                    .left
-                    .push(format!("votes cannot be read again, or not be written anew: {err}"));
+                error!(%err, "cannot verify or rewrite the vote journal");
+                report.left.push(format!("cannot verify or rewrite the vote journal: {err}"));
             }
         }
     }
 
-    /// Reads a whole log, and has mended what is damaged.
+    /// Scrubs a whole log and repairs any corruption.
     async fn scrub_log(&self, log: &Arc<Log>, rate: u64, report: &mut ScrubReport) {
         let mut pass = Scrub::new(Arc::clone(log));
         while let Some((next, scrubbed)) = self.step(log.group(), pass).await {
@@ -297,7 +298,8 @@ impl Shared {
         }
     }
 
-    /// Has all damage mended of a segment in which somebody has met some; `true` when the replica steps out.
+    /// Repairs all corruption in a suspect segment. Returns `true` if the replica must be
+    /// quarantined.
     async fn mend_segment(
         &self,
         log: &Arc<Log>,
@@ -305,7 +307,7 @@ impl Shared {
         report: &mut ScrubReport,
     ) -> bool {
         let _turn = self.scrubber.turn.lock().await;
-        // It is looked at again: while this waited for its turn it may have been mended.
+        // Check the segment again: it may have been repaired while we waited for the lock.
         let mut pass = Scrub::of_segment(Arc::clone(log), segment);
         let mut is_whole = true;
         while let Some((next, scrubbed)) = self.step(log.group(), pass).await {
@@ -321,7 +323,7 @@ impl Shared {
                 Scrubbed::Blanked(what) => self.blanked(what, report),
                 Scrubbed::Over => {
                     if is_whole && self.scrubber.left().remove(&(log.group(), segment)).is_some() {
-                        // Nothing needs any more what was damaged.
+                        // The corrupt data has been deleted or is no longer needed.
                         self.scrubber.counters.repaired();
                     }
                     break;
@@ -331,7 +333,7 @@ impl Shared {
         false
     }
 
-    /// Reads on; `None` when that is not possible.
+    /// Scrubs the next chunk. Returns `None` if the read fails.
     async fn step(&self, group: GroupId, mut pass: Scrub) -> Option<(Scrub, Scrubbed)> {
         let step = move || pass.step(STEP_BYTES).map(|scrubbed| (pass, scrubbed));
         let stepped = match executor::run(&*self.env.executor, step).await {
@@ -346,30 +348,30 @@ impl Shared {
                 Some((pass, scrubbed))
             }
             Err(err) => {
-                warn!(%group, err, "a log is not read on");
+                warn!(%group, err, "cannot finish scrubbing the log");
                 None
             }
         }
     }
 
     fn blanked(&self, what: String, report: &mut ScrubReport) {
-        warn!(what, "damage was found on disk between entries, and is mended");
+        warn!(what, "repaired corrupt padding between entries");
         self.scrubber.counters.found();
         self.scrubber.counters.repaired();
         report.mended.push(what);
     }
 
-    /// Has damage mended; `true` when the replica steps out, or has done so.
+    /// Repairs one corruption. Returns `true` if the replica must be quarantined or was closed.
     async fn damaged(&self, log: &Arc<Log>, damage: Damage, report: &mut ScrubReport) -> bool {
         let group = log.group();
-        // It was closed while it was read: what is open now may be whole again.
+        // The log was closed during the pass. If it was reopened, it may already be repaired.
         if self.log_of(group).is_none_or(|open| !Arc::ptr_eq(&open, log)) {
             return true;
         }
         let Damage { segment, place, is_last, reason } = damage;
         let before = self.scrubber.left().get(&(group, segment)).copied();
         if before.is_none() {
-            error!(%group, %segment, reason, "damage was found on disk");
+            error!(%group, %segment, reason, "found corruption on disk");
             self.scrubber.counters.found();
         }
         let mended = match place {
@@ -391,16 +393,17 @@ impl Shared {
                     .map_err(|err| format!("{reason}; {}", with_sources(&err)))
             }
             DamagedFile::Entries | DamagedFile::FirstStart if self.is_alone(group) => {
-                Err(format!("{reason}; the group has no other replica"))
+                Err(format!("{reason}; there is no other replica to repair it from"))
             }
-            // Once it takes no more entries it is mended like others; and once another segment has a start point, the one
-            // that cannot be mended is needed no more, and goes.
+            // The metadata replica cannot go offline, so roll its active segment. Corrupt entries
+            // can then be repaired online, and a corrupt checkpoint is deleted once the next
+            // segment has one.
             DamagedFile::Entries | DamagedFile::FirstStart if group == GroupId::METADATA => {
                 if is_last {
                     log.close_last();
                     self.tell_out(SteppedOut { group, reason: reason.clone() }).await;
                 }
-                Err(format!("{reason}; it is mended behind the next change of the metadata"))
+                Err(format!("{reason}; it will be repaired after the next metadata change"))
             }
             DamagedFile::Entries | DamagedFile::FirstStart => {
                 self.scrubber.left().remove(&(group, segment));
@@ -411,13 +414,13 @@ impl Shared {
         };
         match mended {
             Ok(how) => {
-                info!(%group, %segment, how, "damage was mended");
+                info!(%group, %segment, how, "corruption repaired");
                 self.scrubber.left().remove(&(group, segment));
                 self.scrubber.counters.repaired();
                 report.mended.push(how);
             }
             Err(why) => {
-                warn!(%group, %segment, why, "damage is not mended yet");
+                warn!(%group, %segment, why, "cannot repair the corruption yet");
                 report.left.push(why);
                 let pause = before.map_or(AGAIN_MIN, |left| (left.pause * 2).min(AGAIN_MAX));
                 let left = Left { at: Instant::now() + pause, pause };
@@ -430,11 +433,11 @@ impl Shared {
     async fn tell_out(&self, out: SteppedOut) {
         let group = out.group;
         if self.scrubber.outs.send(out).await.is_err() {
-            warn!(%group, "nobody does anything about a damaged replica");
+            warn!(%group, "damaged replica is not being repaired");
         }
     }
 
-    /// Whether nobody else has a copy: then the group does with what can be read of this one.
+    /// Whether this is the only replica. If so, it stays online and serves what it can still read.
     fn is_alone(&self, group: GroupId) -> bool {
         self.voters_of(group).iter().all(|voter| *voter == self.config.node)
     }

@@ -1,4 +1,4 @@
-//! For how long logs keep the files of deleted segments (decision record 0030).
+//! Decides how long logs keep deleted segment files for recycling.
 
 use std::io;
 use std::sync::Arc;
@@ -13,22 +13,24 @@ use super::Shared;
 use crate::executor;
 use crate::space::DiskSpace;
 
-/// How long their removal is waited for. It goes on without, and what is left goes with the next start.
+/// How long to wait for the files to be removed. The removal continues in the background, and the
+/// next startup deletes any leftovers.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Has a log keep them for another round, unless the disk needs their room.
+/// Lets a log keep its recycled segments for another round, unless the disk is low on space.
 pub(super) async fn age(shared: &Shared, log: Arc<Log>) {
     let has_room = *shared.space.borrow() == DiskSpace::Enough;
     keep(shared, log, if has_room { shared.config.spares_max } else { 0 }).await;
 }
 
-/// Has all logs give them up, until their next round.
+/// Deletes the recycled segments of all logs. They keep none until their next cleaning round.
 pub(super) async fn give_up(shared: &Shared) {
     let logs: Vec<_> = shared.groups().values().map(|hosted| hosted.port.log()).collect();
     join_all(logs.into_iter().map(|log| keep(shared, log, 0))).await;
 }
 
-/// Gives them up as soon as the disk runs low: no record is to be refused for their sake.
+/// Deletes recycled segments as soon as the disk runs low, so that they never cause a write to be
+/// rejected.
 pub(super) async fn give_up_when_low(shared: Arc<Shared>) {
     let mut space = shared.space.subscribe();
     while space.changed().await.is_ok() {
@@ -46,6 +48,6 @@ async fn keep(shared: &Shared, log: Arc<Log>, max: usize) {
     let dropped = executor::run(&*shared.env.executor, move || log.drop_spares());
     let Ok(dropped) = timeout(PATIENCE, dropped).await else { return };
     if let Err(err) = dropped.and_then(|dropped| dropped.map_err(io::Error::other)) {
-        warn!(%group, %err, "files of deleted segments were not removed");
+        warn!(%group, %err, "cannot remove recycled segment files");
     }
 }

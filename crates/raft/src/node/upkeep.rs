@@ -1,5 +1,4 @@
-//! What a node does by itself, for as long as it runs: follows who lives and dies, cleans logs, saves
-//! votes, and tells how far each partition can be read.
+//! A node's background maintenance: it cleans logs and flushes the vote journal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,22 +18,24 @@ use crate::replica::Member;
 use crate::space::DiskSpace;
 use crate::store::machines::Progress;
 
-/// How long one group may take of a round of cleaning.
+/// The maximum time that each cleaning step may spend on one Raft group.
 const CLEAN_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Pause between two voters that may take over, so that the first is not disturbed: so long, and so much
-/// longer for each group that lost its leader, for their elections share the processors.
+/// How long each voter waits for the previous one to take over, so that they don't split the vote.
+/// The delay grows with the number of leaderless Raft groups, because their elections compete for
+/// CPU.
 const TAKE_OVER_STEP: Duration = Duration::from_millis(120);
 const TAKE_OVER_STEP_EACH: Duration = Duration::from_millis(2);
 const TAKE_OVER_STEP_MAX: Duration = Duration::from_secs(1);
 
-/// How often what was noted lazily of the votes is written: commits and durable marks.
+/// How often the vote journal flushes its lazily recorded commit indexes and durable marks.
 const VOTES_EVERY: Duration = Duration::from_secs(1);
 
-/// Pause between two tries to hand over what is led on a full disk.
+/// The interval between attempts to transfer leadership away from a full disk.
 const HAND_OVER_EVERY: Duration = Duration::from_millis(500);
 
-/// What can be read of a partition: moves with what is applied and with what is written here.
+/// Spawns a task that publishes a partition's watermarks as entries are applied and written
+/// locally.
 pub(super) fn follow_view(
     log: &Arc<Log>,
     mut progress: watch::Receiver<Progress>,
@@ -55,7 +56,8 @@ pub(super) fn follow_view(
             tokio::select! {
                 biased;
                 changed = progress.changed() => if changed.is_err() { return },
-                // Only a disk slower than its quorum makes the write the later of the two.
+                // The local write finishes after the commit only if this disk is slower than the
+                // quorum.
                 () = written.notified(), if behind => {}
             }
         }
@@ -63,18 +65,17 @@ pub(super) fn follow_view(
     view
 }
 
-/// When a broker dies, its groups' next live voters take over at once.
+/// Starts a failover for the affected Raft groups whenever a peer dies.
 pub(super) async fn follow_deaths(shared: Arc<Shared>, mut died: mpsc::UnboundedReceiver<NodeId>) {
     while let Some(dead) = died.recv().await {
         let groups = take_over(&shared);
         if groups > 0 {
-            info!(node = %dead, groups, "a leader died");
+            info!(node = %dead, groups, "peer failed: starting failover");
         }
     }
 }
 
-/// Has this node lead what nobody leads any more, where it is in line for that. Gives the number of groups without a
-/// leader.
+/// Starts a failover in every Raft group that has no leader, and returns their number.
 fn take_over(shared: &Shared) -> usize {
     let mut orphans = shared.members();
     orphans.retain(|member| member.misses_leader());
@@ -85,8 +86,8 @@ fn take_over(shared: &Shared) -> usize {
     orphans.len()
 }
 
-/// When a broker is back, replication to it starts at once instead of after a backoff, and groups that lacked its vote
-/// get a leader.
+/// When a peer returns, resumes replication to it without a backoff, and retries elections that
+/// lacked its vote.
 pub(super) async fn follow_returns(shared: Arc<Shared>) {
     let mut liveness = shared.peers.liveness();
     let mut before: BTreeMap<NodeId, PeerStatus> = BTreeMap::new();
@@ -121,7 +122,7 @@ pub(super) async fn clean_once(shared: &Shared) {
         if let Kind::Partition(partition) = &group.kind
             && !shared.clocks.is_doubtful()
         {
-            // A partition without a quorum must not hold up the others.
+            // Use a timeout, so that a partition without a quorum doesn't block the others.
             let now = shared.env.clock.now();
             drop(timeout(CLEAN_PATIENCE, partition.retain(&newest, now)).await);
             super::compact::roll(shared, partition, now).await;
@@ -131,9 +132,9 @@ pub(super) async fn clean_once(shared: &Shared) {
     }
 }
 
-/// While the disk is full or hangs, hands over what this node leads of commands to nodes with room, for as long as
-/// it leads some: their entries pile up here, though others write them. Partitions are handed over sooner, by
-/// whoever hosts them.
+/// While the disk is full or hangs, transfers leadership of the metadata and coordinator Raft
+/// groups to healthy nodes. Their followers keep committing, so entries would pile up in this
+/// node's memory. The broker moves partition leaders itself, at an earlier threshold.
 pub(super) async fn hand_over_when_full(shared: Arc<Shared>) {
     let mut space = shared.space.subscribe();
     while space.wait_for(|space| *space >= DiskSpace::Full).await.is_ok() {
@@ -148,7 +149,8 @@ pub(super) async fn hand_over_when_full(shared: Arc<Shared>) {
             let (shared, roomy) = (Arc::clone(&shared), &roomy);
             async move { member.hand_over(roomy, &*shared).await }
         };
-        // To its end, which each has by itself: one that is broken off refuses all writes.
+        // Don't cancel a transfer: the leader would keep rejecting writes. Each has its own
+        // timeout.
         join_all(commands.into_iter().map(hand_over)).await;
         sleep(HAND_OVER_EVERY).await;
     }

@@ -1,4 +1,4 @@
-//! Reading a partition's replica: by offset, by time and by term.
+//! Reads a partition's replica by offset, by timestamp or by term.
 
 use std::sync::Arc;
 
@@ -12,27 +12,28 @@ use crate::executor;
 use crate::node::Suspect;
 use crate::store::machines::Progress;
 
-/// Bytes that are read out of memory by the one who asks, on threads that serve others, too: they are copied.
+/// The maximum size of a read from the cache. It is copied on the caller's async worker thread,
+/// which other tasks share.
 const READ_HERE_BYTES_MAX: usize = 1 << 20;
 
-/// Why a read gave nothing.
+/// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// The offset lies outside what the partition holds.
+    /// The offset is outside the partition's range.
     #[error("offset {offset} is out of range {log_start}..{high_watermark}")]
     OutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
         /// The first offset that may be read.
         log_start: Offset,
-        /// The first offset that may not.
+        /// The end of the committed records (exclusive).
         high_watermark: Offset,
     },
-    /// Bytes on disk are not what was written; they are not served.
+    /// The data on disk is corrupt and was not returned.
     #[error("{0}")]
     Corrupt(String),
-    /// The log moved while it was read; the same may succeed at once.
+    /// The log changed during the read. An immediate retry may succeed.
     #[error("{0}")]
     Retry(String),
     /// The disk failed.
@@ -41,11 +42,12 @@ pub enum ReadError {
 }
 
 impl Partition {
-    /// Whole batches from `from` on, up to what is readable; at least one if there is any, though
-    /// it be larger than `bytes_max`. The first may begin below `from`. Every checksum was verified.
+    /// Reads whole batches, starting with the one that contains `from`, and verifies their
+    /// checksums. Returns at least one batch if any is readable, even if it exceeds `bytes_max`.
     ///
-    /// Serves whatever is committed here: only a ready leader knows that nothing newer is. From files
-    /// it may give less, and it is for the caller to wait: see [`Partition::read_due`].
+    /// Any replica serves the records that it knows to be committed, but only a ready leader knows
+    /// that there are no newer ones. A read from disk may return less than `bytes_max`. The caller
+    /// is responsible for throttling: see [`Partition::read_due`].
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -53,8 +55,8 @@ impl Partition {
         self.read_for(None, from, bytes_max).await
     }
 
-    /// As [`Partition::read`], for a reader that goes on and gives way to light writes: it takes `pause` to
-    /// [`Partition::read_due`].
+    /// Like [`Partition::read`], for a streaming reader that yields to foreground writes. Updates
+    /// `pause`, which the caller passes to [`Partition::read_due`] before its next read.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -81,7 +83,7 @@ impl Partition {
         if from >= view.readable {
             return Ok(log::Read { batches: Vec::new(), next: from });
         }
-        // Whoever reads what has just come must not queue behind those who wait for a disk.
+        // Serve recent records directly from the cache, so that they don't queue behind disk reads.
         let bytes_here = bytes_max.min(READ_HERE_BYTES_MAX);
         match self.replica.log.read_in_memory(from, view.readable, bytes_here) {
             Some(read) => Ok(read),
@@ -114,10 +116,12 @@ impl Partition {
         Ok(read)
     }
 
-    /// Until when a consumer must wait before it reads at `from`; `None` when it need not, as for all that is in memory.
+    /// Returns when a consumer may read at `from`, or `None` if it may read now. Cached records are
+    /// never throttled.
     ///
-    /// That keeps to [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max), and by the `pause` of its last read to
-    /// [`BulkLimits::read_percent`](crate::BulkLimits::read_percent). A pause may be over sooner, when more can be read.
+    /// This enforces [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max) and, through
+    /// `pause`, [`BulkLimits::read_percent`](crate::BulkLimits::read_percent). The pause may end
+    /// earlier if the partition grows.
     #[must_use]
     pub fn read_due(&self, pause: ReadPause, from: Offset) -> Option<Instant> {
         let readable = self.now().readable;
@@ -125,7 +129,8 @@ impl Partition {
         due.filter(|_| from < readable && !self.replica.log.is_in_memory(from))
     }
 
-    /// Where the records end that were written under `term` or before it, at the latest; `None` in a log that never had any.
+    /// Returns the end offset of the records written in `term` or earlier, like Kafka's
+    /// `OffsetForLeaderEpoch` (KIP-101). Returns `None` if the log has never had records.
     ///
     /// # Errors
     /// The replica has stopped.
@@ -138,7 +143,7 @@ impl Partition {
         end.await.map_err(|err| ReadError::Retry(err.to_string()))
     }
 
-    /// The first record at or after `at`, if there is one: its offset and timestamp.
+    /// Returns the offset and timestamp of the first record at or after `at`, if there is one.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -147,11 +152,11 @@ impl Partition {
         let log = Arc::clone(&self.replica.log);
         let find = move || log.offset_at(at, view.progress.log_start..view.readable);
         let found = executor::read(&*self.executor, find).await.map_err(storage)?;
-        // No offset was asked for that could be out of range.
+        // A search by timestamp has no offset that could be below the log start.
         found.map_err(|err| self.read_error(Offset(u64::MAX), &err))
     }
 
-    /// When the leader appended the record at `offset`; `None` at the end of what can be read.
+    /// Returns when the leader appended the record at `offset`, or `None` at the readable end.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -173,7 +178,7 @@ impl Partition {
                 Suspect::tell(&self.suspects, self.replica.group, err);
                 ReadError::Corrupt(err.to_string())
             }
-            // Retention passed by between the look and the read.
+            // Retention may have deleted the segment between the range check and the read.
             log::ErrorKind::Invalid | log::ErrorKind::Retry => {
                 let Progress { log_start, high_watermark, .. } = *self.progress.borrow();
                 if offset < log_start {

@@ -1,6 +1,8 @@
-//! Whether a majority follows a leader: each linearizable read has to know.
+//! Confirms with a quorum that this replica is still the leader, as every linearizable read must
+//! (Raft thesis, section 6.4).
 //!
-//! The engine asks, too, but it may take the late answer to an old entry for one to what it has sent behind that.
+//! openraft does this too, but it can mistake a late response to an older append for a response to
+//! its confirmation request. So we run a round of our own.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,17 +21,18 @@ use super::{Member, Replica};
 use crate::config::Vote;
 use crate::link::wire;
 
-/// How long a voter may take to say that it follows, its next connection included.
+/// How long a voter may take to confirm, including the time to reconnect.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The rounds in which the others were asked. One goes on at a time, and all who came before it began share it.
+/// Batches confirmations. One round runs at a time, and serves all callers that arrived before it
+/// began.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
     begun: AtomicU64,
     last: Arc<Mutex<Round>>,
 }
 
-/// What the last round that came to an end has shown.
+/// The result of the last completed round.
 #[derive(Debug, Default)]
 struct Round {
     number: u64,
@@ -37,7 +40,8 @@ struct Round {
 }
 
 impl Rounds {
-    /// What a round says that began after the call: one that others wait for, too, or what `ask` gives.
+    /// Returns the result of a round that began after this call. Starts one with `ask` unless
+    /// another caller does.
     async fn share<F: Future<Output = Result<bool, String>> + Send + 'static>(
         self: &Arc<Self>,
         ask: impl FnOnce() -> F,
@@ -49,7 +53,7 @@ impl Rounds {
         }
         let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
         let asked = ask();
-        // Whoever began it may give up, and the others wait for it all the same.
+        // Spawn the round, so that it continues for the other callers if this one is cancelled.
         let round = tokio::spawn(async move {
             let is_followed = asked.await?;
             *last = Round { number, is_followed };
@@ -60,7 +64,7 @@ impl Rounds {
 }
 
 impl Replica {
-    /// Whether a majority follows this leader after the call began.
+    /// Whether a quorum confirms this leader at some time after the call began.
     pub(super) async fn is_followed(&self) -> Result<bool, String> {
         let ask = || {
             let replica = self.clone();
@@ -72,14 +76,14 @@ impl Replica {
     async fn ask_whether_followed(&self) -> Result<bool, String> {
         let vote = self.held_vote().await?;
         let leads = vote.is_committed() && vote.leader_id.voted_for == self.me;
-        // To the others the question is a heartbeat.
+        // The request acts as a heartbeat, so a leader that has resigned must not send it.
         if !leads || self.succession.has_resigned(Term(vote.leader_id.term)) {
             return Ok(false);
         }
         Ok(self.most_agree(|voter| self.is_followed_by(voter, &vote)).await)
     }
 
-    /// `voter`, if it takes a heartbeat of this leader.
+    /// Returns `voter` if it accepts a heartbeat from this leader.
     async fn is_followed_by(&self, voter: NodeId, vote: &Vote) -> Option<NodeId> {
         let beat = AppendRequest { vote: Some(wire::vote_out(vote)), ..AppendRequest::default() };
         let answer = async {
@@ -93,7 +97,8 @@ impl Replica {
         matches!(answer.body, Some(Answer::Append(_))).then_some(voter)
     }
 
-    /// Whether this replica and the voters that agree when they are asked are a majority. `ask` gives the voter, if it does.
+    /// Whether this replica and the voters that agree form a quorum. `ask` returns the voter if it
+    /// agrees.
     pub(super) async fn most_agree<F: Future<Output = Option<NodeId>>>(
         &self,
         ask: impl Fn(NodeId) -> F,
@@ -101,7 +106,7 @@ impl Replica {
         let (mut asked, mut agreed) = (BTreeSet::from([self.me]), BTreeSet::from([self.me]));
         let mut answers = FuturesUnordered::new();
         loop {
-            // Of those who vote now: they may have become others while they were asked.
+            // Read the voters again each time, since the membership may change while we wait.
             let voters = self.voters();
             if self.has_majority(&voters.difference(&agreed).copied().collect()) {
                 return true;
@@ -123,7 +128,8 @@ mod tests {
 
     use super::*;
 
-    /// Otherwise each that waits would begin a round with less time left for it than the one before had.
+    /// If a round were cancelled with its caller, each waiter would restart it with less time left,
+    /// and none would finish.
     #[tokio::test(start_paused = true)]
     async fn a_round_outlives_who_began_it() {
         let rounds = Arc::new(Rounds::default());

@@ -1,4 +1,10 @@
-//! What a replica must hold before it takes part in elections again: it has acked that, and others count on it.
+//! The catch-up barrier restricts a replica's part in elections until it has regained the entries
+//! that it once acked.
+//!
+//! Raft's election restriction (Raft paper, section 5.4.1) assumes that a voter never loses an
+//! acked entry. A replica can lose some if it is deleted and recreated, if its disk is rolled back,
+//! or if recovery discards a torn tail. With its shorter log, it could elect a leader that lacks
+//! committed entries.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -13,42 +19,43 @@ use super::{Replica, torn_tail};
 use crate::config::{TypeConfig, Vote, position};
 use crate::store::applier::Applier;
 
-/// How often a replica that lacks something is looked at: whether it has all that it had.
+/// How often a replica checks whether it has caught up.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What is missing of what was acked.
+/// The log positions that a replica must regain.
 #[derive(Debug)]
 pub(crate) struct Owed(Mutex<Missing>);
 
 #[derive(Clone, Copy, Debug)]
 struct Missing {
-    /// The log went so far when the replica was given up; 0 stands for nothing.
+    /// The index of the membership that removed an earlier replica on this node, or 0 if there was
+    /// none.
     given_up: LogIndex,
-    /// The last entry that the disk has lost.
+    /// The last acked entry, if the disk has lost it.
     lost: Option<LogPosition>,
     /// After a torn tail, the position that a candidate's log must reach: see [`torn_tail`].
     required: Option<LogPosition>,
 }
 
 impl Missing {
-    /// Refuses a replica that was made anew and does not go as far as it did.
+    /// Fails if the replica was recreated and has not yet caught up to where it was removed.
     fn is_as_before(&self, log: &Log) -> Result<(), String> {
         if log.has_reached(self.given_up) || canary!(ForgottenLogVotes) {
             return Ok(());
         }
-        Err(format!("replica here is made anew and lacks entries up to {}", self.given_up))
+        Err(format!("this replica was recreated and has not caught up to index {}", self.given_up))
     }
 
-    /// Whether the replica may help to elect somebody whose log ends at `last`.
+    /// Fails unless the replica may vote for a candidate whose log ends at `last`.
     fn allows(&self, log: &Log, last: Option<LogPosition>) -> Result<(), String> {
         self.is_as_before(log)?;
         if log.last().max(last) < self.required {
             return Err("this replica discarded a torn tail that it may have acked".to_owned());
         }
         match self.lost {
-            // Who has that entry has all that was committed up to it.
+            // A candidate that has the lost entry also has every committed entry before it.
             Some(lost) if log.last() < Some(lost) && last < Some(lost) => {
-                Err(format!("the disk here has lost entries up to {}", lost.index))
+                Err(format!("this replica's disk lost acked entries up to index {}", lost.index))
             }
             _ => Ok(()),
         }
@@ -82,18 +89,18 @@ impl Owed {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The last entry that the disk has lost and that is not there again.
+    /// Returns the last acked entry that the disk lost, until the log has it again.
     pub(super) fn lost(&self, log: &Log) -> Option<LogIndex> {
         let lost = self.lock().lost?;
         (log.last() < Some(lost)).then_some(lost.index)
     }
 
-    /// Refuses a replica that was made anew and does not go as far as it did.
+    /// Fails if the replica was recreated and has not yet caught up to where it was removed.
     pub(super) fn is_as_before(&self, log: &Log) -> Result<(), String> {
         self.lock().is_as_before(log)
     }
 
-    /// What was lost is nowhere else either.
+    /// Stops waiting for lost entries. For unsafe recovery, where no replica has them.
     pub(super) fn forgive(&self) {
         let mut missing = self.lock();
         (missing.lost, missing.required) = (None, None);
@@ -101,26 +108,25 @@ impl Owed {
 }
 
 impl Replica {
-    /// Refuses to stand for election with less than was held when the replica was given up, or than it has acked to
-    /// the present leader.
+    /// Fails if the catch-up barrier forbids this replica to campaign.
     ///
-    /// The others did without one that was given up by a membership that this node had acked, as a voter of the one
-    /// before. Who has not heard of that membership counts it still: with its empty log it would help such a node
-    /// to lead that lacks what was acked since.
+    /// This also covers a replica that was removed and later recreated empty. A node that missed
+    /// the removal still counts it as a voter, and with its vote could become the leader without
+    /// the entries committed since.
     pub(crate) fn may_stand(&self) -> Result<(), String> {
         self.may_elect(self.log.last())
     }
 
-    /// Refuses to help somebody to lead whose log ends at `last`, as [`Self::may_stand`] does.
+    /// Fails if the catch-up barrier forbids voting for a candidate whose log ends at `last`.
     pub(super) fn may_elect(&self, last: Option<LogPosition>) -> Result<(), String> {
         self.owed.lock().allows(&self.log, last)
     }
 
-    /// The leader by `vote` has been told from here that the entry at `acked` is on disk. If it is not there any more,
-    /// though nobody else has led since, the disk has lost it.
+    /// Raises the barrier if the disk has lost `acked`, which this replica acked to the leader with
+    /// `vote`. If there has been a later leader, the entry may have been truncated legitimately.
     pub(super) async fn owe(self, vote: Vote, acked: LogPosition) {
         let is_lost = self.raft.with_raft_state(move |state| {
-            // The vote may be lost, too.
+            // Our vote can be lower than the leader's, because the disk may have lost it too.
             *state.vote_ref() <= vote && state.log_ids.last().map(position) < Some(acked)
         });
         if !matches!(is_lost.await, Ok(true)) {
@@ -135,11 +141,11 @@ impl Replica {
             self.raft.runtime_config().elect(false);
         }
         let last = self.log.last().map(|last| last.index);
-        warn!(group = %self.group, ?last, acked = %acked.index, "the disk has lost entries that were acked from here: the leader sends them again");
+        warn!(group = %self.group, ?last, acked = %acked.index, "the disk lost acked entries: waiting for the leader to resend them");
         self.stand_when_whole();
     }
 
-    /// Lets the engine stand for election by itself once the log holds what it must.
+    /// Re-enables openraft's elections once the log has passed the barrier.
     pub(super) fn stand_when_whole(&self) {
         let (raft, log) = (self.raft.clone(), Arc::downgrade(&self.log));
         tokio::spawn(stand_when_whole(raft, log, Arc::clone(&self.owed)));
@@ -149,12 +155,14 @@ impl Replica {
 async fn stand_when_whole(raft: Raft<TypeConfig, Applier>, log: Weak<Log>, owed: Arc<Owed>) {
     while let Some(log) = log.upgrade() {
         {
-            // Held until it is told, so that nothing is lost in between.
+            // Hold the lock until elections are enabled, so that we don't override a newly raised
+            // barrier.
             let mut missing = owed.lock();
             if missing.allows(&log, log.last()).is_ok() {
-                // What a later leader cuts was not committed.
+                // Clear the barrier. If a later leader truncates these entries, they were never
+                // committed.
                 (missing.lost, missing.required) = (None, None);
-                info!(group = %log.group(), "a replica has all again that it had, and stands for election");
+                info!(group = %log.group(), "replica has caught up and takes part in elections again");
                 raft.runtime_config().elect(true);
                 return;
             }

@@ -1,4 +1,5 @@
-//! How a replica falls asleep and wakes: see [`Quiescence`](crate::quiescence::Quiescence).
+//! Decides when a replica may quiesce, and renews a leader's lease when it wakes. See
+//! [`Quiescence`](crate::quiescence::Quiescence).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,20 +16,22 @@ use crate::latest::latest;
 use crate::leadership::Role;
 use crate::quiescence::Led;
 
-/// How old the last answer of a member may be to a leader that offers it to sleep.
+/// A leader offers to quiesce only if every member has responded within this time.
 const HEARD_MAX: Duration = Duration::from_secs(1);
 
-/// How long a leader that woke waits for its quorum to answer.
+/// How long a leader that woke waits for a quorum to renew its lease.
 const ROUSE_PATIENCE: Duration = Duration::from_millis(500);
 
-/// The last entry of a group that was founded and no more: its first membership is at 0, then its first leader's.
+/// The last index of a newly bootstrapped Raft group. Index 0 is the initial membership, and index
+/// 1 is the first leader's no-op.
 const FOUNDED: LogIndex = LogIndex(1);
 
-/// How long a group is idle before it sleeps.
+/// How long a Raft group must be idle before it quiesces.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SleepAfter {
     pub(crate) used: Duration,
-    /// One in which nothing has happened but its founding, not even sleep.
+    /// Applies instead of `used` to a newly bootstrapped Raft group that has had no writes and has
+    /// never quiesced.
     pub(crate) unused: Duration,
 }
 
@@ -39,11 +42,11 @@ impl Replica {
         self.quiescence.idle() >= if is_unused { after.unused } else { after.used }
     }
 
-    /// Wakes the group if it sleeps, and waits until a leader's lease is renewed: the engine refuses what
-    /// is proposed before. For whatever this replica is about to do in its group.
+    /// Wakes a quiesced leader and waits until its lease is renewed, since openraft rejects
+    /// proposals until then. Call this before any leader operation.
     pub(crate) async fn rouse(&self) {
         self.quiescence.touch();
-        // Only a leader proposes; what others are asked their engines refuse, and they sleep on.
+        // A follower can stay quiesced, because openraft rejects the operation anyway.
         if self.quiescence.is_settled() || self.leadership.borrow().role != Role::Leader {
             return;
         }
@@ -53,7 +56,7 @@ impl Replica {
         }
         let woken = Instant::now();
         self.quiescence.wake();
-        // Without a quorum the engine refuses, as it does when it is awake.
+        // On a timeout, carry on: without a quorum, openraft rejects the operation as usual.
         drop(timeout(ROUSE_PATIENCE, self.renew_lease(woken)).await);
         self.quiescence.settle();
     }
@@ -63,7 +66,7 @@ impl Replica {
             return;
         }
         let mut metrics = self.raft.metrics();
-        // An engine that has stopped refuses what comes, too.
+        // If openraft has stopped, the caller's operation reports that.
         let _ = self.raft.trigger().heartbeat().await;
         loop {
             let is_over = latest(&metrics, |now| {
@@ -81,7 +84,7 @@ impl Replica {
         tokio::spawn(async move { replica.rouse().await });
     }
 
-    /// Offers sleep to the others, if this replica leads and all have what it has.
+    /// Offers to quiesce if this replica is the leader and every member has its whole log.
     pub(super) fn fall_asleep(&self, able: &BTreeSet<NodeId>) {
         let now = *self.leadership.borrow();
         if now.role != Role::Leader || !now.ready || self.succession.has_resigned(now.term) {
@@ -105,7 +108,7 @@ impl Replica {
                 let heard = heard.and_then(|(_, at)| at.as_ref());
                 able.contains(node)
                     && known.is_some_and(|(_, at)| is_last(at))
-                    // Its replica, not only its node.
+                    // The replica itself must be responding, not just its node.
                     && heard.is_some_and(|at| at.elapsed() < HEARD_MAX)
             };
             let is_quiet = metrics.current_term == now.term.0
@@ -123,7 +126,8 @@ impl Replica {
         }
     }
 
-    /// Whether this replica follows `leader` in `term` and has applied all that it has.
+    /// Whether this replica follows `leader` in `term`, and its log ends at `last` and is fully
+    /// applied.
     pub(super) fn has_all_of(&self, leader: NodeId, term: Term, last: LogIndex) -> bool {
         let now = *self.leadership.borrow();
         let follows = matches!(now.role, Role::Follower | Role::Learner);

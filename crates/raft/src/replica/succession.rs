@@ -1,4 +1,9 @@
-//! How leadership passes from one replica to another: handed over, or taken from a leader that is gone.
+//! Fast failover: replaces a failed leader without waiting for an election timeout.
+//!
+//! When the node's probes detect a failure, the live voters take turns, starting with the one after
+//! the old leader in id order. A voter first asks the others in a pre-vote whether they have lost
+//! the leader too. If a quorum agrees, it campaigns as in a leadership transfer, which overrides
+//! the old leader's lease. That is safe because no read relies on a lease.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,28 +29,29 @@ use crate::leadership::Role;
 use crate::link::wire;
 use crate::peers::Peers;
 
-/// How long a transfer of leadership may take before another voter is made to campaign (H14).
+/// How long a leadership transfer may take before another voter is asked to campaign.
 const TRANSFER_PATIENCE: Duration = Duration::from_millis(500);
 
-/// How often the target of a transfer is looked at until it has caught up.
+/// How often the leader checks whether the target of a transfer has caught up.
 const MATCHED_CHECK: Duration = Duration::from_millis(10);
 
-/// Makes another node campaign for a group.
+/// The services that a replica needs from its node to change leaders and members.
 pub(crate) trait Campaigner: Send + Sync + fmt::Debug {
-    /// Whether `voter` was reached and agreed.
+    /// Asks `voter` to start an election. Returns whether it was reachable and agreed.
     fn campaign(&self, group: GroupId, voter: NodeId) -> BoxFuture<'_, bool>;
 
-    /// Whether this node's disk does not answer.
+    /// Whether this node's disk has stopped responding.
     fn hangs(&self) -> bool;
 
-    /// Whether `node` answers.
+    /// Whether `node` responds to probes.
     fn is_live(&self, node: NodeId) -> bool;
 
-    /// Tells which nodes have to be sent much before they can vote in a group that this node leads.
+    /// Sets the learners whose replication is throttled, in a Raft group that this node leads.
     fn learn(&self, group: GroupId, term: Term, nodes: BTreeSet<NodeId>);
 }
 
-/// Has the first of `heirs` that answers stand for election, in a group whose leader has ended here.
+/// Asks the first reachable node in `heirs` to campaign, because the local leader is stopping or
+/// has stopped.
 pub(crate) async fn call_heir(group: GroupId, heirs: Vec<NodeId>, campaigner: &dyn Campaigner) {
     for heir in heirs {
         if campaigner.is_live(heir) && campaigner.campaign(group, heir).await {
@@ -54,60 +60,63 @@ pub(crate) async fn call_heir(group: GroupId, heirs: Vec<NodeId>, campaigner: &d
     }
 }
 
-/// Pause before the others are asked again whether they miss the leader, too; it grows fourfold up to the longest one.
-/// They notice moments later that a process has ended, and a probe later that it was replaced.
+/// The backoff between failover pre-votes, which grows fourfold up to the maximum. The other voters
+/// notice a crash moments later than this one, and a restart one probe later.
 const ASK_AGAIN_MIN: Duration = Duration::from_millis(10);
 const ASK_AGAIN_MAX: Duration = Duration::from_secs(1);
 
-/// How long this is tried. Then the engine's own timers go on: they ask, too, but rarely.
+/// How long a failover keeps retrying. After that, openraft's much slower election timer takes
+/// over.
 const SUCCESSION_MAX: Duration = Duration::from_secs(15);
 
-/// How long who was voted for has to say that it leads. Shorter: it is deposed where many are elected at a time. Longer: a
-/// group whose election failed waits.
+/// How long a candidate that got our vote has to announce that it won. If this is too short, new
+/// leaders are deposed when many elections run at once. If it is too long, a failed election is
+/// retried late.
 const ELECTION_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Silence after which a leader counts as lost though its node is well: it leads no more, or was never heard of in this
-/// life. Heartbeats come every half a second.
+/// A leader that is silent for this long counts as lost even if its node is alive. It has stopped
+/// leading, or was never heard since this replica opened. Heartbeats come every 500 ms by default.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// How long a voter may take to say that it would have this replica lead.
+/// How long a voter may take to respond to a failover pre-vote.
 const BACKING_PATIENCE: Duration = Duration::from_millis(200);
 
-/// What a replica knows of who leads it, beside its engine.
+/// A replica's failover state, which is kept outside openraft.
 #[derive(Debug)]
 pub(super) struct Succession {
     pub(super) peers: Arc<Peers>,
     opened: Instant,
-    /// When the leader said something last. Groups that sleep go by its beats.
+    /// When the last append or regular heartbeat arrived. Quiesced replicas also count coalesced
+    /// heartbeats.
     heard: Mutex<Option<Instant>>,
     election: Mutex<Election>,
-    /// The last term in which this replica, as its leader, told the engine to hand over.
+    /// The last term in which this replica, as the leader, began a leadership transfer.
     resigned: AtomicU64,
-    /// Held while this replica tries to take over.
+    /// Held while this replica attempts a failover.
     turn: tokio::sync::Mutex<()>,
-    /// Somebody has died or come back, so that it is tried again at once.
+    /// Restarts the attempt in progress when a peer dies or returns.
     news: Notify,
 }
 
-/// The votes that this replica gives, to itself or to others.
+/// The votes that this replica has recently cast, for itself or others.
 #[derive(Debug, Default)]
 struct Election {
-    /// Those that are not on disk yet.
+    /// The number of votes that are not durable yet.
     open: usize,
-    /// When the last one was, and until when the winner may take to say so.
+    /// When the last vote was cast, and the deadline for the winner to announce itself.
     cast: Option<(Instant, Instant)>,
 }
 
-/// A vote on its way to the disk.
+/// A vote that is being written to disk.
 pub(super) struct Voting {
     succession: Arc<Succession>,
     began: Instant,
 }
 
 impl Voting {
-    /// It is on disk: whoever got it may lead any moment.
+    /// Records that the vote is durable, so its candidate may win at any moment.
     pub(super) fn cast(self) {
-        // The winner has to save its votes, too: its own, and that it has won.
+        // Allow more time on slow disks: the winner must also save its own vote, and then its win.
         let patience = ELECTION_PATIENCE.max(self.began.elapsed() * 3);
         let now = Instant::now();
         self.succession.election().cast = Some((now, now + patience));
@@ -133,7 +142,7 @@ impl Succession {
         }
     }
 
-    /// The leader says something.
+    /// Records a message from the leader.
     pub(super) fn hear(&self) {
         *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
@@ -142,8 +151,9 @@ impl Succession {
         *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether this leader of `term` has begun to hand over. It serves no more then, even if nobody has heard of it: so it
-    /// must fall silent, and be missed.
+    /// Whether this replica began a leadership transfer in `term`. It then rejects writes even if
+    /// the transfer request was lost, so it must stop sending heartbeats to let the followers
+    /// replace it.
     pub(super) fn has_resigned(&self, term: Term) -> bool {
         self.resigned.load(Ordering::Relaxed) >= term.0
     }
@@ -152,13 +162,13 @@ impl Succession {
         self.election.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This replica is about to vote.
+    /// Records that this replica is about to vote.
     pub(super) fn vote(self: &Arc<Self>) -> Voting {
         self.election().open += 1;
         Voting { succession: Arc::clone(self), began: Instant::now() }
     }
 
-    /// Whether it is still to be seen who was elected.
+    /// Whether an election that this replica voted in is still undecided.
     fn is_electing(&self) -> bool {
         let (heard, election) = (self.heard(), self.election());
         let is_open =
@@ -166,7 +176,7 @@ impl Succession {
         election.open > 0 || election.cast.is_some_and(is_open)
     }
 
-    /// Whether `leader` leads no more, whose last beat came at `beat`.
+    /// Whether `leader` appears to have failed. `beat` is the time of its last coalesced heartbeat.
     fn has_lost(&self, leader: NodeId, beat: Option<Instant>) -> bool {
         let heard = self.heard().max(beat);
         let is_silent = heard.unwrap_or(self.opened).elapsed() >= SILENCE_MAX;
@@ -175,8 +185,8 @@ impl Succession {
 }
 
 impl Replica {
-    /// Whether nobody leads that this node hears of. A leader that has restarted leads no more, and `asker` says of itself
-    /// that it does not lead.
+    /// Whether this replica knows of no working leader. A node that has restarted no longer leads,
+    /// and neither does `asker`, since it is asking for votes.
     fn lacks_leader(&self, asker: NodeId) -> bool {
         let now = *self.leadership.borrow();
         let other = now.leader.filter(|leader| *leader != asker && *leader != self.me);
@@ -184,22 +194,23 @@ impl Replica {
         now.role != Role::Leader && other.is_none_or(is_lost)
     }
 
-    /// Whether this replica has just voted, and it is still to be seen for a leader.
+    /// Whether an election that this replica voted in is still undecided.
     pub(crate) fn is_electing(&self) -> bool {
         self.succession.is_electing()
     }
 
-    /// Whether so many have refused this replica's last pre-vote, or are silent, that nothing can come of it.
+    /// Whether the last pre-vote has failed, because too many voters rejected it or are down.
     pub(crate) fn is_turned_down(&self) -> bool {
         self.refusals.leave_no_majority(&self.voters(), &self.succession.peers.live())
     }
 
-    /// Whether nobody leads that this node hears of.
+    /// Whether this replica knows of no working leader.
     pub(super) fn misses_leader(&self) -> bool {
         self.lacks_leader(self.me)
     }
 
-    /// How many live voters are in line before this node; `None` when it is not.
+    /// Returns the number of live voters whose turn comes before this node's, or `None` if it is
+    /// not a voter.
     fn rank(&self) -> Option<u32> {
         let (gone, live) = (self.leadership.borrow().leader, self.succession.peers.live());
         let voters = Vec::from_iter(self.voters());
@@ -210,10 +221,10 @@ impl Replica {
         in_line.position(|voter| *voter == self.me).map(|rank| rank as u32)
     }
 
-    /// Takes the place of the leader that this node has lost, once a majority has lost it, too.
+    /// Campaigns to replace a lost leader, once a quorum agrees that the leader is lost.
     ///
-    /// Where only this node is cut off from it, its election would fail, or succeed for nothing, and its higher term
-    /// would depose a healthy leader as soon as they hear of each other again.
+    /// If only this node is cut off from the leader, an election would be pointless, and its higher
+    /// term would depose a healthy leader when they reconnect.
     pub(super) async fn succeed(self, step: Duration) {
         let Ok(_turn) = self.succession.turn.try_lock() else {
             self.succession.news.notify_one();
@@ -237,7 +248,7 @@ impl Replica {
             wait = pause;
             if !self.succession.is_electing() {
                 match self.stand_if_backed().await {
-                    // If it fails, they do not all try again at the same moment.
+                    // Stagger the retries, in case this election fails.
                     Ok(true) => wait = ELECTION_PATIENCE + step * rank,
                     Ok(false) => {}
                     Err(_stopped) => return,
@@ -247,26 +258,27 @@ impl Replica {
         }
     }
 
-    /// Stands for election if a majority would have this replica lead; whether it would.
+    /// Campaigns if a quorum grants the failover pre-vote. Returns whether it was granted.
     async fn stand_if_backed(&self) -> Result<bool, String> {
-        // Whoever is elected while the others are asked is not deposed: then the vote is another one.
+        // Read the vote first. If a leader is elected during the pre-vote, the vote changes and we
+        // don't depose it.
         let vote = self.held_vote().await?;
         if !self.is_backed(vote).await {
             return Ok(false);
         }
         match self.stand_after(vote).await {
-            Ok(()) => info!(group = %self.group, "standing in for a leader that is gone"),
-            // The engine of a leader that has restarted takes its own vote for another one. It has no
-            // lease to wait for.
+            Ok(()) => info!(group = %self.group, "campaigning to replace a failed leader"),
+            // On a restarted leader, openraft rejects a transfer from its own old vote. It has no
+            // lease to override, so a normal election works.
             Err(_) if self.held_vote().await == Ok(vote) => {
                 drop(self.raft.trigger().elect(true).await);
             }
-            Err(err) => debug!(group = %self.group, err, "take-over refused"),
+            Err(err) => debug!(group = %self.group, err, "cannot start the failover election"),
         }
         Ok(true)
     }
 
-    /// Whether a majority would have this replica lead now.
+    /// Whether a quorum grants this replica's failover pre-vote.
     async fn is_backed(&self, vote: Vote) -> bool {
         if self.may_stand().is_err() {
             return false;
@@ -277,7 +289,7 @@ impl Replica {
         self.most_agree(|voter| self.is_backed_by(voter, &request)).await
     }
 
-    /// `voter`, if it agrees.
+    /// Returns `voter` if it grants the pre-vote.
     async fn is_backed_by(&self, voter: NodeId, asked: &VoteRequest<TypeConfig>) -> Option<NodeId> {
         self.ask_pre_vote(voter, asked).await?.granted.then_some(voter)
     }
@@ -297,7 +309,8 @@ impl Replica {
         }
     }
 
-    /// Whether this replica would have another one lead, for both have lost their leader. It promises nothing.
+    /// Whether to grant a failover pre-vote: this replica has lost the leader too, and the
+    /// candidate's log is up to date. Granting it changes no state.
     pub(super) fn backs(&self, asked: &VoteRequest<TypeConfig>) -> bool {
         let asked_last = asked.last_log_id.as_ref().map(position);
         self.may_elect(asked_last).is_ok()
@@ -306,10 +319,10 @@ impl Replica {
             && !self.succession.is_electing()
     }
 
-    /// Hands leadership to `to`, or to another voter when that one does not take it in time.
+    /// Transfers leadership to `to`, or to another voter if `to` does not take over in time.
     ///
-    /// The engine refuses writes from the moment that it is asked, so it is asked only for a target
-    /// that is alive and has all that the log held when the call began.
+    /// openraft rejects writes as soon as a transfer begins. So we begin only if the target is
+    /// alive and has every entry that the log had at the time of the call.
     pub(crate) async fn transfer(
         &self,
         to: NodeId,
@@ -324,10 +337,15 @@ impl Replica {
         }
         let status = self.status();
         if !status.voters.contains(&to) {
-            return Err(Refused::Other(format!("node {to} is no voter of group {}", self.group)));
+            return Err(Refused::Other(format!(
+                "cannot transfer leadership: node {to} is not a voter of {}",
+                self.group
+            )));
         }
         if !campaign.is_live(to) {
-            return Err(Refused::Other(format!("node {to} is not alive, leadership stays")));
+            return Err(Refused::Other(format!(
+                "cannot transfer leadership: node {to} is not alive"
+            )));
         }
         let can_lead =
             |node| self.succession.peers.reachability.reaches_quorum(node, &status.voters);
@@ -349,13 +367,14 @@ impl Replica {
         if self.led_by_another(before.term).await {
             return Ok(());
         }
-        // Its vote for the next leader waits for the disk, and with it all that is known here of who leads. If the
-        // target does not stand, the others miss this leader's heartbeats.
+        // With a hanging disk we cannot save our vote for the new leader, so we would never see it
+        // take over. If the target doesn't campaign, the followers will miss our heartbeats and
+        // elect another.
         if campaign.hangs() {
             return Ok(());
         }
-        // The engine refuses writes for as long as the target is silent (H14), so somebody must
-        // take over: any live voter will do.
+        // openraft never times out a transfer, and rejects writes until it completes. Ask any other
+        // voter to take over.
         for voter in
             status.voters.iter().copied().filter(|voter| *voter != self.me && can_lead(*voter))
         {
@@ -364,10 +383,10 @@ impl Replica {
                 return Ok(());
             }
         }
-        Err(Refused::Other(format!("no voter of group {} took leadership over", self.group)))
+        Err(Refused::Other(format!("no voter took over the leadership of {}", self.group)))
     }
 
-    /// Waits until `follower` is known to have the entry at `last`, for as long as a transfer may take.
+    /// Waits until `follower` has the entry at `last`, or the transfer times out.
     async fn caught_up(&self, follower: NodeId, last: Option<LogIndex>) -> Result<(), Refused> {
         let deadline = Instant::now() + TRANSFER_PATIENCE;
         loop {
@@ -378,7 +397,7 @@ impl Replica {
             if Instant::now() >= deadline {
                 let missing = |last: LogIndex| last.0 - matched.map_or(0, |matched| matched.0);
                 return Err(Refused::Other(format!(
-                    "node {follower} lacks {} entries, leadership stays",
+                    "cannot transfer leadership: node {follower} is {} entries behind",
                     last.map_or(0, missing)
                 )));
             }
@@ -392,7 +411,7 @@ impl Replica {
         matches!(timeout(TRANSFER_PATIENCE, moved).await, Ok(Ok(_)))
     }
 
-    /// The vote that the engine holds now: the metrics' may be behind it.
+    /// Returns openraft's current vote. The vote in its metrics may be stale.
     pub(super) async fn held_vote(&self) -> Result<Vote, String> {
         let vote = self.raft.with_raft_state(|state| {
             let vote = state.vote_ref();
@@ -401,30 +420,29 @@ impl Replica {
         vote.await.map_err(|err| err.to_string())
     }
 
-    /// Stands for election past the lease of a leader that is known to be gone, from whatever vote
-    /// the engine holds. Safe, because no read here ever trusts a
-    /// lease.
+    /// Campaigns immediately, overriding the lease of a leader that is known to be gone. This is
+    /// safe because no read relies on a lease.
     pub(super) async fn stand_in(&self) -> Result<(), String> {
         self.may_stand()?;
         let vote = self.held_vote().await?;
         self.stand_after(vote).await
     }
 
-    /// The same, unless the engine holds another vote by now.
+    /// Like [`Self::stand_in`], but fails if openraft's vote is no longer `vote`.
     async fn stand_after(&self, vote: Vote) -> Result<(), String> {
         self.quiescence.wake();
         let voting = self.succession.vote();
         let request = TransferLeaderRequest::new(vote, self.me, None);
         let answer = self.raft.handle_transfer_leader(request).await;
         answer.map_err(|err| err.to_string())?.map_err(|err| err.to_string())?;
-        // The engine answers once it has saved its vote.
+        // openraft handles this query only after it has saved the new vote.
         self.held_vote().await?;
         voting.cast();
         Ok(())
     }
 }
 
-/// How often a replica that is alone in its group stands for election, and how long each try may take.
+/// The number of election attempts after an unsafe recovery, and the timeout of each.
 const ALONE_TRIES: u32 = 20;
 const ALONE_PATIENCE: Duration = Duration::from_millis(500);
 
@@ -445,14 +463,15 @@ impl Replica {
         };
         let answer = self.raft.append_entries(request).await.map_err(|err| err.to_string())?;
         if !answer.is_success() {
-            return Err(format!("the replica has moved on meanwhile: {answer}"));
+            return Err(format!("the replica's log or term changed during the recovery: {answer}"));
         }
         self.owed.forgive();
         let mut leadership = self.leadership.clone();
         for _ in 0..ALONE_TRIES {
-            // It may stand by itself at this very moment: then it is refused here, and leads all the same.
+            // This fails if openraft has just started an election by itself, which it will win
+            // anyway.
             if let Err(err) = self.stand_in().await {
-                debug!(group = %self.group, err, "standing alone was refused");
+                debug!(group = %self.group, err, "cannot start the election after an unsafe recovery");
             }
             let leads = leadership
                 .wait_for(|now| now.term > at.term && now.role == Role::Leader && now.ready);
@@ -460,6 +479,6 @@ impl Replica {
                 return Ok(());
             }
         }
-        Err("the replica is alone in its group, and leads it only later".to_owned())
+        Err("the replica is now the only member of its Raft group, but has not become the leader yet".to_owned())
     }
 }

@@ -1,4 +1,4 @@
-//! What the task that feeds a partition's log is asked for, and what it answers.
+//! The requests to a partition's sequencer task, and their results.
 
 use std::fmt;
 
@@ -8,46 +8,47 @@ use tidelog_types::batch::Info;
 use tidelog_types::{ErrorCode, NodeId, Offset, ProducerEpoch, Timestamp};
 use tokio::sync::oneshot;
 
-/// Where an appended batch lies.
+/// The result of a successful append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub base_offset: Offset,
-    /// The leader's clock when it was appended.
+    /// The leader's wall clock when the batch was appended.
     pub append_time: Timestamp,
-    /// It had been appended before; this is a resend.
+    /// Whether the batch was a retry of one that had already been appended.
     pub duplicate: bool,
 }
 
-/// Why a batch or command was not taken, or what is not known of it.
+/// Why a batch or command failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProposeError {
-    /// Another node leads; nothing was written.
-    #[error("not the leader")]
+    /// This node is not the leader. Nothing was written.
+    #[error("this broker is not the partition's leader")]
     NotLeader {
-        /// Who does, when known.
+        /// The current leader, if known.
         hint: Option<NodeId>,
     },
-    /// The batch breaks a rule; nothing was written.
+    /// The sequencer rejected the batch. Nothing was written.
     #[error("{0}")]
     Rejected(ErrorCode),
-    /// Nothing was written; the same may succeed in a moment.
-    #[error("the leader cannot write now")]
+    /// Nothing was written. A retry may succeed shortly.
+    #[error("the leader is temporarily unable to write; retry")]
     Retry,
-    /// It may have been written; a resend tells.
-    #[error("the outcome is unknown")]
+    /// The write may have been committed. An idempotent retry reveals whether it was.
+    #[error("the write may or may not have been committed")]
     Unknown,
-    /// The partition's queue is full, or too much waits for the leader's disk; nothing was written.
+    /// The partition's queue is full, or too much data is waiting for the leader's disk. Nothing
+    /// was written.
     #[error("the partition's queue is full")]
     Overloaded,
-    /// The disk of the leader is nearly full; nothing was written.
+    /// The leader's disk is nearly full. Nothing was written.
     #[error("the leader's disk is nearly full")]
     StorageFull,
-    /// The disk of the leader does not answer; nothing was written.
-    #[error("the leader's disk does not answer")]
+    /// The leader's disk is not responding. Nothing was written.
+    #[error("the leader's disk is not responding")]
     DiskHangs,
-    /// The batch does not follow the last one of a known producer; this attempt wrote nothing.
+    /// The batch does not follow the producer's previous batch. This attempt wrote nothing.
     #[error("{code}: expected epoch {} and sequence {next_sequence}", epoch.0)]
     Sequence {
         /// Whether the batch is out of order, an old duplicate, or of a fenced epoch.
@@ -59,11 +60,11 @@ pub enum ProposeError {
     },
 }
 
-/// Whoever waits for the outcome of a batch.
+/// The channel that returns a batch's result to its caller.
 #[derive(Debug)]
 pub(crate) struct Reply {
     outcome: oneshot::Sender<Result<Appended, ProposeError>>,
-    /// The room that the batch takes.
+    /// The batch's memory reservation, which is released when the result is sent.
     room: Box<dyn fmt::Debug + Send>,
 }
 
@@ -77,44 +78,44 @@ impl Reply {
 
     pub(super) fn send(self, outcome: Result<Appended, ProposeError>) {
         drop(self.room);
-        // Nobody may wait any more.
+        // The caller may have stopped waiting.
         let _ = self.outcome.send(outcome);
     }
 }
 
-/// A batch that was checked, to be appended.
+/// A request to append a validated batch.
 #[derive(Debug)]
 pub(crate) struct Append {
-    /// The whole batch.
+    /// The encoded batch.
     pub(crate) batch: Bytes,
-    /// Its head.
+    /// The batch's header.
     pub(crate) info: Info,
-    /// Where the outcome goes.
+    /// Receives the result.
     pub(crate) reply: Reply,
 }
 
-/// A request that is no batch, and overtakes those.
+/// A control request. It has priority over queued batches.
 #[derive(Debug)]
 pub(crate) enum Errand {
-    /// Have all replicas do something.
+    /// Replicates a command.
     Command {
-        /// What.
+        /// The command to replicate.
         command: Command,
-        /// Where the outcome goes.
+        /// Receives the result.
         reply: oneshot::Sender<Result<(), ProposeError>>,
     },
-    /// Ask whether retention may trigger at the present time.
+    /// Asks whether the clock can be trusted for retention.
     Retain {
-        /// What has passed by any clock that is right.
+        /// A time that a correct clock has already reached.
         earlier: Timestamp,
-        /// The time to trim by; `None` when this replica may not.
+        /// Receives the time to use for retention, or `None` if time-based retention must wait.
         reply: oneshot::Sender<Option<Timestamp>>,
     },
 }
 
 impl Errand {
     pub(super) fn refuse(self, refusal: ProposeError) {
-        // The asker may have given up.
+        // The caller may have stopped waiting.
         match self {
             Self::Command { reply, .. } => drop(reply.send(Err(refusal))),
             Self::Retain { reply, .. } => drop(reply.send(None)),

@@ -1,4 +1,5 @@
-//! The time by which a leader forgets producers.
+//! The clock by which a leader expires idle producers. It ignores short-lived forward jumps, which
+//! would expire active producers and lose their deduplication state.
 
 use std::time::Duration;
 
@@ -6,20 +7,21 @@ use tidelog_state::partition::PRODUCER_KEPT_MS_MIN;
 use tidelog_types::Timestamp;
 use tokio::time::Instant;
 
-/// A clock that is so much further ahead than before has leapt again; one that is less so only runs fast.
+/// A further gain of more than this counts as a new jump. A smaller gain is treated as drift.
 const LEAP_MS_MIN: i64 = 1_000;
 
-/// A clock that follows another one, but its leaps only once they have lasted for so long that who was silent before them
-/// may be forgotten.
+/// Follows the wall clock, but accepts a forward jump only after it has lasted for the minimum
+/// producer retention time. Producers that were idle before the jump may be expired by then.
 #[derive(Debug, Default)]
 pub(super) struct Steady {
-    /// All looks are measured from there, for what is rounded off between two would add up.
+    /// The reference reading. All readings are compared with it, so that rounding errors don't
+    /// accumulate.
     since: Option<Look>,
-    /// The first look after the last leap.
+    /// The first reading after the latest jump.
     leapt: Option<Look>,
 }
 
-/// What a clock showed, and when.
+/// A wall-clock reading, and when it was taken.
 #[derive(Clone, Copy, Debug)]
 struct Look {
     time: Timestamp,
@@ -31,7 +33,7 @@ impl Look {
         Self { time, at: Instant::now() }
     }
 
-    /// What the clock shows now, if it has not leapt.
+    /// Predicts the wall clock, assuming that it has not jumped since this reading.
     fn now(self) -> Timestamp {
         let passed = i64::try_from(self.at.elapsed().as_millis()).unwrap_or(i64::MAX);
         Timestamp(self.time.0.saturating_add(passed))
@@ -39,7 +41,7 @@ impl Look {
 }
 
 impl Steady {
-    /// The time when the clock shows `now`.
+    /// Returns the filtered time, given the wall-clock reading `now`.
     pub(super) fn look(&mut self, now: Timestamp) -> Timestamp {
         let since = *self.since.get_or_insert_with(|| Look::at_once(now));
         if now <= since.now() {
@@ -67,10 +69,10 @@ mod tests {
         tokio::time::advance(Duration::from_millis(50)).await;
         assert_eq!(steady.look(Timestamp(1_050)), Timestamp(1_050));
         tokio::time::advance(Duration::from_millis(50)).await;
-        assert_eq!(steady.look(Timestamp(700_100)), Timestamp(1_100), "it has leapt");
+        assert_eq!(steady.look(Timestamp(700_100)), Timestamp(1_100), "the jump is ignored");
         tokio::time::advance(Duration::from_millis(50)).await;
-        assert_eq!(steady.look(Timestamp(1_150)), Timestamp(1_150), "and is right again");
-        assert_eq!(steady.look(Timestamp(150)), Timestamp(150), "or behind");
+        assert_eq!(steady.look(Timestamp(1_150)), Timestamp(1_150), "the clock is correct again");
+        assert_eq!(steady.look(Timestamp(150)), Timestamp(150), "a backward jump is accepted");
     }
 
     #[tokio::test(start_paused = true)]
@@ -82,7 +84,7 @@ mod tests {
         let mut look = |ahead: i64| steady.look(Timestamp(passed() + ahead)).0 - passed();
         assert_eq!((look(0), look(HOUR)), (0, 0));
         tokio::time::advance(KEPT / 2).await;
-        assert_eq!(look(2 * HOUR), 0, "it has leapt again");
+        assert_eq!(look(2 * HOUR), 0, "a second jump restarts the wait");
         tokio::time::advance(KEPT / 2).await;
         assert_eq!(look(2 * HOUR), 0);
         tokio::time::advance(KEPT / 2).await;

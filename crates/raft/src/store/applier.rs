@@ -1,8 +1,8 @@
-//! openraft's state machine over one of ours: applies committed entries, hands the log a start
-//! point for each new segment, and serves and installs start points as snapshots.
+//! Implements openraft's state machine trait for our state machines.
 //!
-//! State lives in memory. What a restart needs is in the start points, which hold the machine as it
-//! was at the segment's beginning; the entries after it are applied again.
+//! The state lives in memory. Whenever the log starts a new segment, the applier saves a checkpoint
+//! (`StartPoint`) of the state at that point. A restart loads the newest checkpoint and reapplies
+//! the entries after it. Checkpoints also serve as Raft snapshots (Raft paper, section 7).
 
 use std::fmt;
 use std::io;
@@ -28,20 +28,22 @@ use crate::membership;
 use crate::space;
 use crate::store::log_store::LogStore;
 
-/// How long a damaged start point is waited for. That of the metadata, and of a replica without others, nobody mends.
+/// How long to wait for the scrubber to deal with a corrupt checkpoint. The wait is bounded because
+/// that may never happen for the metadata or for a sole replica.
 const START_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A deterministic machine of ours, as the applier drives it.
+/// A deterministic state machine that the applier drives.
 pub(crate) trait Machine: Send + Sync + 'static {
     /// Applies one committed entry.
     fn apply(&mut self, entry: &Entry) -> io::Result<Outcome>;
-    /// The whole state in bytes.
+    /// Serializes the whole state.
     fn encode(&self) -> Vec<u8>;
-    /// Replaces the state.
+    /// Replaces the state with a serialized one.
     fn restore(&mut self, bytes: &[u8]) -> io::Result<()>;
-    /// Makes the state visible after a run of entries.
+    /// Makes the state visible to readers after a batch of entries was applied.
     fn publish(&mut self);
-    /// Offset below which nothing need be kept; `None` keeps only what follows the newest start.
+    /// The first offset that must be retained. With `None`, everything before the newest checkpoint
+    /// may be purged.
     fn retained_from(&self) -> Option<Offset>;
     /// The partition state, if this is the machine of a partition.
     fn partition(&self) -> Option<&partition::Machine> {
@@ -56,23 +58,25 @@ pub(crate) trait Machine: Send + Sync + 'static {
 pub(crate) struct Applier {
     log: Arc<Log>,
     executor: Arc<dyn Executor>,
-    /// Reads start points.
+    /// Reads checkpoints.
     store: LogStore,
     pub(crate) machine: Box<dyn Machine>,
     pub(crate) applied: Option<LogPosition>,
-    /// The log's frontier right after `applied`.
+    /// The log's tail state as of `applied`.
     frontier: Frontier,
     membership: StoredMembership,
-    /// The last snapshot that was built or installed: the engine counts on it. Shared with builders.
+    /// The last snapshot that was built or installed, which openraft expects to get back. Shared
+    /// with the builders.
     snapshot: Arc<Mutex<Option<Current>>>,
 }
 
-/// Where the engine's snapshot is.
+/// The location of the current snapshot.
 #[derive(Clone, Debug)]
 enum Current {
-    /// The start point of the segment that begins here.
+    /// The checkpoint of the segment that starts at this index.
     Segment(LogIndex),
-    /// A start point of the leader, at which no segment begins here: this log held its position already.
+    /// A checkpoint from the leader. No local segment starts there, because the log already had its
+    /// last entry.
     Installed(StartPoint),
 }
 
@@ -89,7 +93,8 @@ impl fmt::Debug for Applier {
 }
 
 impl Applier {
-    /// The machine as the newest start point of the log has it; the engine applies what follows.
+    /// Restores the state machine from the log's newest checkpoint. openraft then applies the later
+    /// entries.
     pub(crate) fn open(store: LogStore, machine: Box<dyn Machine>) -> io::Result<Self> {
         let (log, executor) = store.parts();
         let start = log.newest_start().map_err(io::Error::other)?;
@@ -119,7 +124,7 @@ impl Applier {
         Ok(())
     }
 
-    /// The membership in force and the machine, as they stand in a start point.
+    /// Serializes the membership and the state machine for a checkpoint.
     pub(crate) fn encode(&self) -> Bytes {
         let membership = membership::encode_stored(&self.membership);
         let machine = self.machine.encode();
@@ -148,27 +153,28 @@ impl Applier {
         Ok(outcome)
     }
 
-    /// The segment whose start point a snapshot would hold now: the oldest one still needed.
+    /// Returns the first index of the oldest segment that must be retained. Its checkpoint is the
+    /// next snapshot.
     fn snapshot_index(&self) -> Option<LogIndex> {
         let retained = self.machine.retained_from().filter(|_| !canary!(PurgeTakesRetained));
         let keep_from = retained.unwrap_or(Offset(u64::MAX));
-        // The very beginning of a log counts as started: it needs no start point, and has none. It
-        // must stay in the choice all the same, or a later segment would pass for the oldest
-        // needed one and take records with it that nobody trimmed.
+        // The log's first segment counts as `started` although it needs no checkpoint. It must
+        // remain a candidate, or we would pick a later segment and purge records that were never
+        // trimmed.
         let segments = self.log.segments();
         let mut needed = segments.iter().rev().filter(|segment| segment.base_offset <= keep_from);
         let oldest = needed.find(|segment| segment.started)?;
         (oldest.first_index > LogIndex::ZERO).then_some(oldest.first_index)
     }
 
-    /// Whether segments at the log's beginning could go.
+    /// Whether there are segments to purge at the start of the log.
     pub(crate) fn purge_due(&self) -> bool {
         let first = self.log.first_index();
         self.snapshot_index().is_some_and(|index| index > first)
     }
 }
 
-/// A start point as openraft's snapshot; `None` at the very beginning of a log.
+/// Converts a checkpoint to openraft's snapshot. Returns `None` for the checkpoint of an empty log.
 pub(crate) fn as_snapshot(start: StartPoint) -> io::Result<Option<Snapshot>> {
     let Some(last) = start.frontier.last else { return Ok(None) };
     let membership =
@@ -193,16 +199,20 @@ impl RaftStateMachine<TypeConfig> for Applier {
         failpoint!("replica", "apply", Before);
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
-            // A panic would leave an engine that leads and never applies again; an error stops it.
+            // Turn a panic into an error, which stops openraft. Otherwise it would keep leading but
+            // never apply again.
             let apply = std::panic::AssertUnwindSafe(|| self.apply_entry(&entry));
             let outcome = std::panic::catch_unwind(apply).map_err(|_| {
-                io::Error::other(format!("entry {} broke an invariant", entry.position()))
+                io::Error::other(format!(
+                    "applying entry {} violated an invariant",
+                    entry.position()
+                ))
             })??;
             if let Some(responder) = responder {
                 answers.push((responder, outcome));
             }
         }
-        // The state is visible before anybody is told of it: who has an ack can read the record.
+        // Publish before responding, so that a producer that has its ack can read the record.
         self.machine.publish();
         failpoint!("replica", "apply", After);
         for (responder, outcome) in answers {
@@ -219,8 +229,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
         Builder { start: Some(start), snapshot: Arc::clone(&self.snapshot) }
     }
 
-    /// None without a start point that can be read at once: the janitor asks again, and by then the scrubber has had a
-    /// damaged one forgotten.
+    /// Returns `None` if the checkpoint cannot be read right now. The next cleaning round tries
+    /// again, and by then the scrubber has discarded a corrupt checkpoint.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
         if force {
             return Some(self.get_snapshot_builder().await);
@@ -232,14 +242,15 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 Some(Builder { start, snapshot: Arc::clone(&self.snapshot) })
             }
             failed => {
-                debug!(group = %self.log.group(), ?failed, "no start point to begin the log with");
+                debug!(group = %self.log.group(), ?failed, "cannot read the checkpoint: postponing the purge");
                 None
             }
         }
     }
 
-    /// Takes a start point of the leader. A log that holds its position keeps its entries: they may
-    /// be part of a quorum. Any other log is replaced by an empty one that begins there.
+    /// Installs a checkpoint from the leader. If the log has the checkpoint's last entry, it keeps
+    /// its entries, which may count towards a quorum. Otherwise it is replaced by an empty log that
+    /// starts at the checkpoint.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, start: StartPoint) -> io::Result<()> {
         let Some(last) = meta.last_log_id.as_ref().map(position) else {
             return Err(io::Error::other("snapshot without a position"));
@@ -249,13 +260,14 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let installed = start.clone();
         let install = move || match log.position_of(last.index) {
             Ok(Some(held)) if held == last => Ok(true),
-            // It may be there, and with it entries that are part of a quorum.
+            // Don't reset the log after a read error: it may have the entry, and later ones that
+            // count towards a quorum.
             Err(err) if !matches!(err, Error::Gone { .. }) => Err(err),
             _ => log.reset(installed.clone()).map(|()| false),
         };
         let held = space::run(&*self.executor, self.log.group(), install).await?;
         if held {
-            // The engine takes the position as durable once this returns.
+            // openraft treats the snapshot's position as durable once this returns.
             let (done, flushed) = oneshot::channel();
             self.log.after_flush(Box::new(move |result| drop(done.send(result))));
             let flushed = flushed.await.map_err(|_| io::Error::other("flusher stopped"))?;
@@ -280,8 +292,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 }
 
-/// The start point at `wanted` or, when it is gone meanwhile, the oldest one there is. An error stops the engine, so damage
-/// is waited out: the scrubber has the start point forgotten, or the replica step out.
+/// Reads the checkpoint at `wanted`, or the oldest one if that was purged. An error would stop
+/// openraft, so on corruption this waits for the scrubber to discard the checkpoint or quarantine
+/// the replica.
 async fn retained_start(
     store: &LogStore,
     wanted: Option<LogIndex>,
@@ -305,9 +318,10 @@ fn find_start(log: &Log, wanted: Option<LogIndex>) -> Result<Option<StartPoint>,
     }
 }
 
-/// Gives the start point that was read when the builder was made: an error here would stop the engine.
+/// Returns a checkpoint that was read in advance, because an error while building a snapshot would
+/// stop openraft.
 pub(crate) struct Builder {
-    /// Taken by the first who asks.
+    /// Taken by the first call to `build_snapshot`.
     start: Option<io::Result<Option<StartPoint>>>,
     snapshot: Arc<Mutex<Option<Current>>>,
 }
@@ -316,8 +330,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = StartPoint;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        // The janitor asks only when there is one, and a follower needs one only after a purge.
-        let missing = || io::Error::other("the log has no start point yet");
+        // This should not happen: cleaning triggers a snapshot only if a checkpoint exists, and a
+        // follower needs one only after a purge.
+        let missing = || io::Error::other("the log has no checkpoint yet");
         failpoint!("replica", "snapshot", Before);
         let start = self.start.take().ok_or_else(missing)??.ok_or_else(missing)?;
         Current::set(&self.snapshot, Current::Segment(start.index));

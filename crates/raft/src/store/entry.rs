@@ -1,4 +1,4 @@
-//! Entries on their way between openraft and the log.
+//! Conversions between openraft's entries and the log's.
 
 use std::io;
 
@@ -11,7 +11,8 @@ use tidelog_types::Timestamp;
 use crate::config::{Entry, Payload, Proposal, Records};
 use crate::membership;
 
-/// An entry for the log. Record bodies must be in memory, which they are when proposed or received.
+/// Converts an entry for appending. Its records must be in memory, as they are when proposed or
+/// received.
 pub(crate) fn into_new(entry: Entry) -> io::Result<log::NewEntry> {
     let position = entry.position();
     let expect_chain = entry.expect_chain;
@@ -25,7 +26,7 @@ pub(crate) fn into_new(entry: Entry) -> io::Result<log::NewEntry> {
         original: None,
     };
     Ok(match entry.payload {
-        // The log raises the time to the one before, so zero means "no news".
+        // The log raises an append time to that of the previous entry, so zero means "unchanged".
         EntryPayload::Blank => new(Kind::Blank, Timestamp(0), 0, smallvec![]),
         EntryPayload::Membership(members) => {
             new(Kind::Membership, Timestamp(0), 0, smallvec![membership::encode(&members)])
@@ -41,8 +42,8 @@ pub(crate) fn into_new(entry: Entry) -> io::Result<log::NewEntry> {
     })
 }
 
-/// An entry of the log with its body left where it lies, if it holds records. Other bodies are
-/// small and needed at once, so they are loaded, which may read the disk.
+/// Converts an entry from the log. Record batches are not loaded. Other bodies are small and needed
+/// immediately, so they are loaded, which may read the disk.
 pub(crate) fn from_log(stored: log::Entry) -> io::Result<Entry> {
     let header = stored.header;
     let payload: Payload = match header.kind {

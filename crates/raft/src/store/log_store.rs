@@ -1,4 +1,4 @@
-//! openraft's log storage over one group's log and the node's vote journal.
+//! Implements openraft's log storage on one Raft group's log and the node's vote journal.
 
 use std::fmt;
 use std::io;
@@ -22,16 +22,17 @@ use crate::node::Suspect;
 use crate::quiescence::Quiescence;
 use crate::space;
 
-/// Bytes of entries in one replication message; one entry always passes.
+/// The maximum bytes of entries in one append request. A request always fits at least one entry.
 const REPLICATION_BYTES_MAX: usize = 1024 * 1024;
 
-/// How often what is damaged here is read again, for whoever waits for it.
+/// How often a corrupt read is retried while it waits for a repair.
 const MENDED_CHECK: Duration = Duration::from_millis(200);
 
-/// Entries handed to apply at a time, so that a restart does not list a whole log at once.
+/// The maximum bytes of entries read at a time for applying, so that a restart doesn't load a whole
+/// log at once.
 const APPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The log storage of one group. Clones are readers of the same log.
+/// The log storage of one Raft group. Clones read the same log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     group: GroupId,
@@ -41,9 +42,9 @@ pub(crate) struct LogStore {
     suspects: mpsc::Sender<Suspect>,
     bulk: Arc<Bulk>,
     damage: Arc<OnceLock<String>>,
-    /// True once the replica is to end, whatever it waits for.
+    /// Becomes true when the replica is closing, which aborts any wait.
     closing: watch::Receiver<bool>,
-    /// Stands still while the engine waits for the disk.
+    /// Used to stop the replica's timers while openraft waits for the disk.
     pub(crate) timers: Arc<OnceLock<Arc<Quiescence>>>,
 }
 
@@ -67,15 +68,16 @@ impl LogStore {
         Self { group, log, votes, executor, suspects, bulk, damage, closing, timers }
     }
 
-    /// The log, and what reads it.
+    /// Returns the log and the executor that reads it.
     pub(super) fn parts(&self) -> (Arc<Log>, Arc<dyn Executor>) {
         (Arc::clone(&self.log), Arc::clone(&self.executor))
     }
 
-    /// Waits for a completion, which a full disk holds up: not when the replica is to end.
+    /// Waits for a write, which a full disk can delay indefinitely. Fails if the replica closes
+    /// first.
     async fn written(&mut self, done: Completion) -> io::Result<()> {
         let closes = async {
-            // Nobody is left to say so.
+            // The sender was dropped, so no close signal will come.
             if self.closing.wait_for(|closing| *closing).await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -87,8 +89,8 @@ impl LogStore {
         }
     }
 
-    /// Saves the vote after everything appended before it: openraft takes a vote's completion as
-    /// covering earlier appends (H12), so an unsynced one must never hide behind it.
+    /// Saves the vote once all earlier appends are durable. openraft takes a saved vote as proof
+    /// that earlier appends are durable too, so the vote must never overtake them.
     async fn write_vote(&mut self, vote: &Vote) -> io::Result<()> {
         if canary!(VoteNotSaved) {
             return Ok(());
@@ -107,7 +109,8 @@ impl LogStore {
         Ok(())
     }
 
-    /// Entries of `range` without bodies of records, as apply wants them; a prefix when many.
+    /// Reads the entries in `range` for applying, without their record batches. Returns only a
+    /// prefix of a large range.
     async fn heads(&self, range: Range<LogIndex>) -> io::Result<Vec<Entry>> {
         if let Some(entries) = self.log.in_memory(range.clone(), APPLY_BYTES_MAX) {
             return entries.into_iter().map(entry::from_log).collect();
@@ -120,21 +123,22 @@ impl LogStore {
         read.await?.map_err(|err| self.refused(err))?
     }
 
-    /// An error of the log for the engine, which keeps nothing of it but the text.
+    /// Converts a log error for openraft. It keeps only the message, so we remember corruption
+    /// separately.
     fn refused(&self, err: log::Error) -> io::Error {
         if err.is_damage() {
-            // The first that was met is enough.
+            // Keep only the first corruption.
             let _ = self.damage.set(err.to_string());
         }
         io::Error::other(err)
     }
 
-    /// Damage that the engine has met.
+    /// Returns the cell that holds the first corruption that openraft ran into.
     pub(crate) fn damage(&self) -> Arc<OnceLock<String>> {
         Arc::clone(&self.damage)
     }
 
-    /// Entries of `range` with their bodies in memory, as replication sends them.
+    /// Reads the entries in `range` for replication, including their record batches.
     async fn whole(&self, range: Range<LogIndex>) -> io::Result<Vec<Entry>> {
         if let Some(entries) = self.log.in_memory(range.clone(), REPLICATION_BYTES_MAX) {
             return entries.into_iter().map(entry::from_log).collect();
@@ -143,15 +147,16 @@ impl LogStore {
         entries.into_iter().map(entry::from_log).collect()
     }
 
-    /// Entries from disk. Where they are damaged they come back from a replica that has them, as soon as one is there. An
-    /// error would stop the engine of the leader, maybe the only one that has all; like this one follower waits.
+    /// Reads entries from disk, and waits for a repair if they are corrupt. That stalls only one
+    /// follower, whereas an error would stop the leader, which may be the only replica with the
+    /// whole log.
     async fn load(&self, range: Range<LogIndex>) -> io::Result<Vec<log::Entry>> {
         let load = move |log: &Log| log.load(range.clone(), REPLICATION_BYTES_MAX);
         self.read(Duration::MAX, load).await?.map_err(|err| self.refused(err))
     }
 
-    /// Reads from disk. Damage is told to the scrubber, and what it is about read again until that has mended it, for
-    /// so long at most, or until the replica is to end.
+    /// Runs a disk read. On corruption, notifies the scrubber and retries until the data is
+    /// repaired, `patience` has elapsed or the replica closes.
     pub(super) async fn read<T: Send + 'static>(
         &self,
         patience: Duration,
@@ -205,7 +210,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 }
 
-/// The half-open range of indexes that `range` names, cut at the end of the log.
+/// Converts `range` to a half-open range of indexes, clamped to the end of the log.
 fn bounds(range: &impl RangeBounds<u64>, last: Option<LogIndex>) -> Range<LogIndex> {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -246,26 +251,28 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// The saved commit as far as the log still holds it, for openraft refuses one above its log: a commit can come from two
-    /// followers before this replica's own fsync.
+    /// Returns the saved commit position, clamped to the log. Followers can commit an entry before
+    /// this replica's fsync, so after a crash the saved position may be past the log's end, which
+    /// openraft rejects.
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let saved = self.votes.get(self.group).and_then(|record| record.commit);
         let start = self.log.newest_start_position();
         let last = self.log.frontier().last;
-        // A start point is written only once apply has passed it, so it is committed too.
+        // A checkpoint is written only for applied entries, so its position is committed too.
         if canary!(SavedCommitTrusted) {
             return Ok(saved.max(start).map(log_id));
         }
         let (Some(last), Some(saved)) = (last, saved.filter(|saved| Some(*saved) > start)) else {
             return Ok(start.map(log_id));
         };
-        // What one leader has written is committed up to its last committed entry.
+        // Within one term, every entry before a committed one is committed too.
         let commit = if saved.term == last.term { saved.min(last) } else { saved };
         let log = Arc::clone(&self.log);
         let at = executor::run(&*self.executor, move || log.position_of(commit.index))
             .await?
             .map_err(|err| self.refused(err))?;
-        // Power may have taken it, and what others wrote in its place need not be committed.
+        // A power loss may have erased that entry, and a different entry at the same index may be
+        // uncommitted.
         Ok(at.filter(|at| *at == commit).max(start).map(log_id))
     }
 
@@ -311,7 +318,7 @@ fn bytes_of_records(entries: &[log::NewEntry]) -> usize {
     records.flat_map(|entry| &entry.body).map(|batch| batch.len()).sum()
 }
 
-/// Does `work`, for which the engine waits, while its timers stand still.
+/// Stops the replica's timers while openraft waits for `work`.
 async fn standing_still<T>(timers: &OnceLock<Arc<Quiescence>>, work: impl Future<Output = T>) -> T {
     let timers = timers.get();
     timers.inspect(|timers| timers.wait_for_disk(true));
@@ -322,7 +329,7 @@ async fn standing_still<T>(timers: &OnceLock<Arc<Quiescence>>, work: impl Future
 
 fn notify(done: oneshot::Sender<Result<(), Arc<io::Error>>>) -> log::Done {
     Box::new(move |result| {
-        // openraft drops the wait only when the group stops.
+        // The receiver is dropped only when the replica stops.
         let _ = done.send(result);
     })
 }

@@ -1,4 +1,4 @@
-//! The three machines that groups run, as the applier drives them.
+//! Adapts the partition, metadata and coordinator state machines to the applier.
 
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -11,16 +11,16 @@ use tokio::sync::watch;
 use super::applier::Machine;
 use crate::config::{Entry, Outcome, Proposal};
 
-/// What a partition's replica has applied.
+/// A summary of the state that a replica has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The last applied entry.
     pub applied: Option<LogPosition>,
-    /// End of the last applied entry: the first offset that no consumer may see.
+    /// The offset after the last applied record. Consumers may read only below it.
     pub high_watermark: Offset,
-    /// First offset that may be read.
+    /// The first offset that may be read.
     pub log_start: Offset,
-    /// How far the log is to be compacted.
+    /// The committed compaction goal.
     pub compaction: partition::Compaction,
 }
 
@@ -32,7 +32,7 @@ impl Progress {
     }
 }
 
-/// A partition's machine, with its progress made visible.
+/// A partition's state machine, which publishes its progress.
 #[derive(Debug)]
 pub(crate) struct PartitionMachine {
     state: partition::Machine,
@@ -98,7 +98,7 @@ impl Machine for PartitionMachine {
     }
 }
 
-/// The metadata group's machine; every run of entries publishes a copy of it.
+/// The metadata state machine, which publishes a copy of its state after each batch of changes.
 #[derive(Debug)]
 pub(crate) struct MetadataMachine {
     state: metadata::Machine,
@@ -151,8 +151,8 @@ impl Machine for MetadataMachine {
     }
 }
 
-/// A coordinator's machine. It is shared rather than copied: it may hold many offsets, and its readers
-/// look at one member or one group.
+/// A coordinator's state machine. Readers share it under a lock instead of getting a copy, because
+/// it may hold many offsets and each reader needs only one member or consumer group.
 #[derive(Debug)]
 pub(crate) struct CoordinatorMachine {
     state: Arc<RwLock<group::Machine>>,
@@ -215,7 +215,8 @@ mod tests {
     use super::*;
     use crate::config::Payload;
 
-    /// Who waits for an entry must wait for the progress: the machine may never show that very entry.
+    /// To wait for a particular entry, callers must watch the progress. An entry that changes
+    /// nothing is never published in the state.
     #[test]
     fn progress_tells_of_entries_that_change_nothing_and_the_published_machine_does_not() {
         let (published, machine) = watch::channel(Arc::default());

@@ -1,4 +1,11 @@
-//! A group's storage as openraft sees it: the log with its votes, and the state machine.
+//! A Raft group's storage, as openraft sees it.
+//!
+//! [`log_store`] stores entries in the Raft group's log and votes in the node's vote journal.
+//! [`applier`] applies committed entries to one of the three [`machines`], and uses the log's
+//! checkpoints as snapshots.
+//!
+//! openraft stops permanently on any storage error. That is right for a failed fsync, but a full
+//! disk or a corrupt segment can be fixed, so in those cases the store waits instead of failing.
 
 pub(crate) mod applier;
 pub(crate) mod entry;

@@ -1,5 +1,5 @@
-//! What the engine may trust of this storage: no vote overtakes an append on its way to the disk, and
-//! no commit is above the log.
+//! Tests two guarantees that openraft relies on: a vote never reaches the disk before earlier
+//! appends, and the saved commit position is never past the end of the log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::executor::InlineExecutor;
 
 const GROUP: GroupId = GroupId::METADATA;
 
-/// A storage whose disk is written and synced only when the test says so.
+/// A store that writes and syncs only when the test steps its flusher.
 struct Fixture {
     steps: Arc<StepFlusher>,
     votes: Arc<VotesLog>,
@@ -66,7 +66,7 @@ fn at(index: u64) -> LogPosition {
     LogPosition { term: Term(1), index: LogIndex(index) }
 }
 
-/// Hazard H12: the engine takes a vote's completion as covering every earlier append.
+/// openraft takes a saved vote as proof that all earlier appends are durable.
 #[tokio::test]
 async fn vote_is_not_even_begun_before_all_that_was_appended_is_on_disk() {
     let mut fixture = Fixture::new();
@@ -83,8 +83,8 @@ async fn vote_is_not_even_begun_before_all_that_was_appended_is_on_disk() {
     saving.await.unwrap();
 }
 
-/// Hazard H5: a commit can come from two followers before this replica's own fsync, and the entries
-/// that it speaks of are lost with the power.
+/// Two followers can commit entries before this replica's fsync, and a power loss can then erase
+/// the local copies.
 #[tokio::test]
 async fn saved_commit_above_the_log_is_cut_to_it() {
     let mut fixture = Fixture::new();

@@ -1,8 +1,10 @@
-//! openraft's own storage suite, over our log and both disks, through the real flusher.
+//! Runs openraft's storage test suite against our log, on the real and the simulated disk, with the
+//! real flusher.
 //!
-//! Ten of its 45 tests are left out. Eight demand that a purge removes single entries; ours removes
-//! whole segments behind a start point, which the log's own tests and the enumerator cover. Two
-//! feed what no engine does: a log whose first entry is missing, and an entry applied after a gap.
+//! Ten of its 45 tests are omitted. Eight require a purge to remove single entries, but ours
+//! removes whole segments before a checkpoint. The log's own tests and its crash-state enumerator
+//! cover that. The other two use input that openraft never produces: a log without its first entry,
+//! and an entry applied after a gap.
 
 use std::fmt::Debug;
 use std::io;
@@ -34,8 +36,8 @@ use crate::config::{
 };
 use crate::executor::{Executor, ThreadExecutor};
 
-/// The suite begins some logs above index 0; ours begin there and have no holes. This puts blank
-/// entries under such a log, and hides them.
+/// The suite starts some logs above index 0, but ours start at 0 and have no gaps. This wrapper
+/// pads such a log with no-op entries and hides them.
 #[derive(Clone)]
 struct Padded {
     store: LogStore,
@@ -113,8 +115,8 @@ impl RaftLogStorage<TypeConfig> for Padded {
     }
 }
 
-/// The suite wants a snapshot of whatever is applied; ours are where segments begin. This takes one
-/// of the state as it is, and leaves everything else to the applier.
+/// The suite expects a snapshot at any applied index, but ours exist only at segment boundaries.
+/// This wrapper snapshots the current state and delegates everything else to the applier.
 struct Pointed {
     applier: Applier,
     built: Arc<Mutex<Option<StartPoint>>>,
@@ -217,7 +219,7 @@ impl StoreBuilder<TypeConfig, Padded, Pointed, ()> for Builder {
 
 type Tests = Suite<TypeConfig, Padded, Pointed, Builder, ()>;
 
-/// Runs each test of the suite on a store of its own and names those that fail.
+/// Runs each test on a fresh store and collects the failures.
 macro_rules! run {
     ($builder:expr, $failed:expr, $($name:ident)*) => {
         $(
@@ -293,7 +295,7 @@ fn storage_suite_passes_on_the_simulated_disk() {
     passes_on(Arc::new(disk), root);
 }
 
-/// After a loss of power: others have written since where the commit was noted.
+/// After a power loss, another leader may have written a different entry at the saved commit index.
 #[tokio::test]
 async fn a_noted_commit_of_another_history_is_not_believed() {
     let disk = SimDisk::new();

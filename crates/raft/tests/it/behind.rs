@@ -1,4 +1,4 @@
-//! Partitions whose acks do not wait for disks: what a power loss takes, and what it does not.
+//! Power loss in partitions that ack before fsync: what survives and what may be lost.
 
 use tidelog_types::{NodeId, Offset, Term};
 
@@ -20,7 +20,7 @@ async fn all_hold(cluster: &Cluster, count: usize) {
     }
 }
 
-/// Whether a record would outlive a power loss of the node now.
+/// Whether a record would survive a power loss of the node right now.
 fn is_synced(cluster: &Cluster, id: NodeId, record: usize) -> bool {
     let log = cluster.data(id).join(cluster.group.to_string()).join(format!("{:020}.log", 0));
     let wanted = format!("record {record}").into_bytes();
@@ -30,7 +30,7 @@ fn is_synced(cluster: &Cluster, id: NodeId, record: usize) -> bool {
     })
 }
 
-/// Produces until acks run ahead of all disks; how many records there are then.
+/// Produces until some acked records are not synced on any disk. Returns the number of records.
 async fn runs_ahead(cluster: &Cluster) -> usize {
     let mut count = 0;
     loop {
@@ -54,8 +54,8 @@ async fn acks_do_not_wait_for_disks_and_disks_follow() {
     all_hold(&cluster, last + 10).await;
 }
 
-/// Two of three replicas acked; one of the two loses it with its power while the leader is away. The third,
-/// which never had it, must not be elected by the one that has forgotten.
+/// Two of three replicas acked a record, and one of them loses it in a power loss while the leader
+/// is down. That replica must not elect the third, which never had the record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_has_lost_power_elects_nobody_who_lacks_what_it_acked() {
     let mut cluster = Cluster::replicated().await;
@@ -72,7 +72,7 @@ async fn who_has_lost_power_elects_nobody_who_lacks_what_it_acked() {
 
     cluster.restart(behind).await;
     let out = cluster.stays_out(powerless).await;
-    assert!(out.contains("no other replica can help"), "{out}");
+    assert!(out.contains("cannot repair from another replica"), "{out}");
     assert!(!cluster.partition(behind).leadership().borrow().ready);
 
     cluster.restart(leader).await;
@@ -83,7 +83,8 @@ async fn who_has_lost_power_elects_nobody_who_lacks_what_it_acked() {
     all_hold(&cluster, last + 5).await;
 }
 
-/// All machines lose power at once. One disk had followed, so nothing is lost: the others go on with its log.
+/// All machines lose power at once. One disk had synced everything, so the others continue from its
+/// log and nothing is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_goes_on_with_the_longest_log_after_a_power_loss_of_all() {
     let mut cluster = Cluster::replicated().await;
@@ -103,7 +104,8 @@ async fn a_group_goes_on_with_the_longest_log_after_a_power_loss_of_all() {
     all_hold(&cluster, last + 7).await;
 }
 
-/// The metadata have not heard yet that a replica has moved, and only the new one's disk had followed.
+/// A replica has moved, the metadata doesn't show it yet, and only the new replica had synced
+/// everything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_votes_since_a_move_is_asked_for_its_log_too() {
     let mut cluster = Cluster::replicated_on(4).await;
@@ -128,7 +130,8 @@ async fn who_votes_since_a_move_is_asked_for_its_log_too() {
     }
 }
 
-/// Two of the machines are lost for good with it: what the third one holds is not out of reach.
+/// Two machines never return from the power loss. The third one's records must still be
+/// recoverable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_that_is_left_goes_on_after_a_power_loss_of_all() {
     let mut cluster = Cluster::replicated().await;
@@ -148,7 +151,7 @@ async fn the_last_that_is_left_goes_on_after_a_power_loss_of_all() {
     all_hold(&cluster, last + 2).await;
 }
 
-/// A planned stop leaves nothing unsynced: nobody has to catch up, though the machine starts anew.
+/// A clean shutdown leaves nothing unsynced, so no replica has to catch up after the reboot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_has_stopped_in_order_opens_at_once() {
     let mut cluster = Cluster::replicated().await;

@@ -1,4 +1,4 @@
-//! Bulk work gives way to light writes.
+//! Background work is throttled in favor of foreground writes.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use crate::cluster::{Cluster, PATIENCE, Timings, batch, until};
 
 const NODE: NodeId = NodeId::new(1, 1);
 
-/// For so long a light write counts. A machine that stands still for longer shows nothing of what gives way to it.
+/// How long a foreground write throttles background work. If the machine stalls for longer, the
+/// test cannot observe the throttling.
 const LIGHT_FOR: Duration = Duration::from_secs(1);
 
-/// Two of them fill an entry, and are as much as a partition that gives way has on its way.
+/// Two of these records fill an entry and reach a throttled partition's in-flight limit.
 fn heavy() -> [String; 1] {
     ["x".repeat(300 * 1024)]
 }
@@ -29,7 +30,7 @@ fn entries(partition: &Partition) -> u64 {
     partition.raft_status().last.unwrap().index.0
 }
 
-/// Another partition of the node, which it leads.
+/// Opens another partition that the node leads.
 async fn neighbour(cluster: &Cluster) -> Partition {
     let (node, group) =
         (&cluster.running[&NODE].node, GroupId::new(cluster.group.topic, PartitionId(1)));
@@ -39,7 +40,7 @@ async fn neighbour(cluster: &Cluster) -> Partition {
     partition
 }
 
-/// Returns once a light write is in the log, whatever the disk does.
+/// Makes a foreground write and returns when it is in the log, without waiting for the disk.
 async fn write_lightly(partition: &Partition, sequence: i32) {
     let before = entries(partition);
     drop(enqueue(partition, sequence, &["light".to_owned()]));
@@ -63,7 +64,7 @@ async fn a_hot_partition_has_one_full_entry_on_its_way_beside_light_writes_and_l
     write_lightly(&quiet, 0).await;
     let beside: Vec<_> = (9..17).map(|sequence| enqueue(hot, sequence, &heavy())).collect();
     until("the first is on its way", || entries(hot) > before + 4).await;
-    // On one thread, the others would have come before this.
+    // On a single thread, unthrottled batches would have been appended before this write.
     write_lightly(&quiet, 1).await;
     assert!(entries(hot) == before + 5 || began.elapsed() >= LIGHT_FOR);
     cluster.valve(NODE).release();
@@ -77,7 +78,7 @@ async fn reads_from_files_are_small_and_paid_for_beside_light_writes() {
     for sequence in 0..4 {
         cluster.produce(sequence, &heavy()).await;
     }
-    // Nothing is in memory after that.
+    // Restart to empty the cache.
     cluster.kill(NODE).await;
     cluster.restart(NODE).await;
     let stored = cluster.partition(cluster.leader().await);
@@ -93,7 +94,7 @@ async fn reads_from_files_are_small_and_paid_for_beside_light_writes() {
     assert!(read().await == (1, true) || began.elapsed() >= LIGHT_FOR);
 }
 
-/// Or a hot partition on slow disks would never be trimmed.
+/// Otherwise a busy partition on slow disks would never be trimmed.
 #[tokio::test]
 async fn a_trim_overtakes_the_batches_that_are_held_back() {
     let cluster = Cluster::simulated(1, Timings::Patient).await;

@@ -1,4 +1,4 @@
-//! Three nodes in one process, each with its own listener, data directory and flusher.
+//! A test cluster in one process. Each node has its own listener, data directory and flusher.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -27,10 +27,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::world::{Dialer, Valve, Wires, World};
 
-/// How long anything may take before a test gives up.
+/// The timeout for anything that a test waits for.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The cluster that all nodes belong to.
+/// The id of the test cluster.
 pub(crate) const CLUSTER_ID: &str = "test-cluster";
 
 #[derive(Debug)]
@@ -62,23 +62,23 @@ pub(crate) struct Cluster {
     wires: Wires,
     config: PartitionConfig,
     timings: Timings,
-    /// Bytes a second for those that learn, where a test sets them.
+    /// Overrides the replication rate limit for learners, in bytes per second.
     learn_rate_max: Option<u64>,
-    /// How soon an idle group sleeps, where a test sets that.
+    /// Overrides how long a Raft group must be idle before it quiesces.
     pub(crate) sleep_after: Option<Duration>,
-    /// With less free space on its disk a node takes no records.
+    /// A node rejects records when its disk has fewer free bytes than this.
     free_min: u64,
-    /// How often nodes look by themselves what they can delete, where a test sets that.
+    /// Overrides the interval between log cleaning rounds.
     clean_every: Option<Duration>,
-    /// How far the wall clocks of nodes are ahead, in milliseconds, where a test sets that.
+    /// How far each node's wall clock is ahead, in milliseconds.
     pub(crate) clocks: BTreeMap<NodeId, i64>,
-    /// Whoever looks at a clock panics.
+    /// When set, reading a clock panics.
     pub(crate) clocks_break: Arc<AtomicBool>,
-    /// Off, where a test does not set it: tests look for damage themselves.
+    /// Off by default, because most tests trigger scrubbing themselves.
     scrubbing: Scrubbing,
 }
 
-/// A clock that is so many milliseconds ahead, or breaks.
+/// A clock that is ahead by some milliseconds, and that can be made to panic.
 #[derive(Debug)]
 struct OddClock {
     ahead: i64,
@@ -92,12 +92,12 @@ impl Clock for OddClock {
     }
 }
 
-/// How soon nodes give up on a leader.
+/// The election timeouts of a test cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Timings {
-    /// Sooner than in the product: tests wait for more than one of them.
+    /// Shorter than the defaults, because tests wait for several timeouts.
     Usual,
-    /// Not while a test lasts, whatever the leader's followers keep to themselves.
+    /// So long that no election timeout expires during a test.
     Patient,
 }
 
@@ -113,8 +113,8 @@ impl Cluster {
         Self::spares(nodes, None).await
     }
 
-    /// Starts four nodes with one partition over the first three of them, and so many bytes a second for
-    /// those that learn.
+    /// Starts four nodes with one partition on the first three, and limits replication to learners
+    /// to `learn_rate_max` bytes per second.
     pub(crate) async fn with_a_spare_at(learn_rate_max: u64) -> Self {
         Self::spares(4, Some(learn_rate_max)).await
     }
@@ -134,12 +134,12 @@ impl Cluster {
         Self::start_in(nodes, config, dir, World::simulated, timings).await
     }
 
-    /// Starts three nodes on simulated disks, whose segments are small.
+    /// Starts three nodes with small segments, on simulated disks.
     pub(crate) async fn of_small_segments() -> Self {
         Self::scrubbing(Scrubbing { rate_max: 0, ..Scrubbing::default() }).await
     }
 
-    /// The same, with nodes that look for damage by themselves.
+    /// Like [`Self::of_small_segments`], with periodic scrubbing.
     pub(crate) async fn scrubbing(scrubbing: Scrubbing) -> Self {
         let config = PartitionConfig { segment_bytes: 4 * 1024, ..PartitionConfig::default() };
         let (dir, timings) = (TempDir::new().unwrap(), Timings::Usual);
@@ -149,8 +149,8 @@ impl Cluster {
         cluster
     }
 
-    /// Starts one node on a simulated disk, whose segments are small and which wants so many bytes free. It cleans only
-    /// when it is told to.
+    /// Starts one node with small segments and a minimum of `free_min` free bytes, on a simulated
+    /// disk. It cleans its log only on request.
     pub(crate) async fn alone_above(free_min: u64) -> Self {
         let config = PartitionConfig { segment_bytes: 4 * 1024, ..PartitionConfig::default() };
         let (dir, timings) = (TempDir::new().unwrap(), Timings::Usual);
@@ -161,12 +161,12 @@ impl Cluster {
         cluster
     }
 
-    /// Starts three nodes on simulated disks, with a partition whose acks do not wait for them.
+    /// Starts three nodes on simulated disks, with a partition that acks before fsync.
     pub(crate) async fn replicated() -> Self {
         Self::replicated_on(3).await
     }
 
-    /// The same on the first three of `nodes` nodes.
+    /// Like [`Self::replicated`], with the partition on the first three of `nodes` nodes.
     pub(crate) async fn replicated_on(nodes: u32) -> Self {
         let config =
             PartitionConfig { durability: Durability::Replicated, ..PartitionConfig::default() };
@@ -177,7 +177,8 @@ impl Cluster {
         cluster
     }
 
-    /// Starts `nodes` nodes with one partition over the first three of them, which sleeps as soon as it may.
+    /// Starts `nodes` nodes with one partition on the first three. The partition quiesces as early
+    /// as possible.
     pub(crate) async fn of_light_sleep(nodes: u32) -> Self {
         let (dir, config) = (TempDir::new().unwrap(), PartitionConfig::default());
         let mut cluster = Self::reserved_in(nodes, config, dir, World::real, Timings::Usual).await;
@@ -187,7 +188,7 @@ impl Cluster {
         cluster
     }
 
-    /// Addresses and disks of `nodes` nodes, of which none runs yet.
+    /// Reserves addresses and disks for `nodes` nodes, without starting them.
     pub(crate) async fn reserved(nodes: u32) -> Self {
         let (dir, config) = (TempDir::new().unwrap(), PartitionConfig::default());
         Self::reserved_in(nodes, config, dir, World::real, Timings::Usual).await
@@ -265,20 +266,20 @@ impl Cluster {
         cluster
     }
 
-    /// Where a node's logs lie.
+    /// A node's data directory.
     pub(crate) fn data(&self, id: NodeId) -> PathBuf {
         self.dir.path().join(id.broker.to_string())
     }
 
-    /// Starts a node that is to do `founding` for the partition.
+    /// Starts a node, with `founding` as its part in the partition's bootstrap.
     pub(crate) async fn open(&mut self, id: NodeId, founding: Founding) {
         let (node, server) = self.open_node(id).await;
         let partition = self.open_partition(&node, founding).await.unwrap();
         self.running.insert(id, Running { node, partition, server });
     }
 
-    /// Starts a killed node whose replica is damaged: it is refused, filled up again from the others,
-    /// and opened. What came from them.
+    /// Restarts a node whose replica is corrupt, checks that it is quarantined, then repairs and
+    /// opens it. Returns how much was copied.
     pub(crate) async fn restart_damaged(&mut self, id: NodeId) -> Refilled {
         let (node, server) = self.open_node(id).await;
         let refused = self.open_partition(&node, Founding::Over).await;
@@ -288,7 +289,8 @@ impl Cluster {
         refilled
     }
 
-    /// Starts a killed node whose replica is refused, after `lost` were lost for good, and has it catch up.
+    /// Restarts a node whose replica is quarantined, fences the `lost` nodes, and catches the
+    /// replica up.
     pub(crate) async fn restart_without(&mut self, id: NodeId, lost: &BTreeSet<NodeId>) {
         let (node, server) = self.open_node(id).await;
         let refused = self.open_partition(&node, Founding::Over).await;
@@ -298,7 +300,7 @@ impl Cluster {
         self.running.insert(id, Running { node, partition, server });
     }
 
-    /// Starts a killed node whose replica may be refused, and fills it up if it is.
+    /// Restarts a node, and repairs its replica if it is quarantined.
     pub(crate) async fn restart_or_refill(&mut self, id: NodeId) {
         let (node, server) = self.open_node(id).await;
         let partition = match self.open_partition(&node, Founding::Over).await {
@@ -309,7 +311,8 @@ impl Cluster {
         self.running.insert(id, Running { node, partition, server });
     }
 
-    /// Starts a killed node on a simulated disk that has no room for records, until it is given some by `limit`.
+    /// Restarts a node on a simulated disk that has no space for records until the test raises its
+    /// `limit`.
     pub(crate) async fn restart_without_room(&mut self, id: NodeId) {
         self.worlds[&id].sim.as_ref().unwrap().limit(u64::MAX / 4);
         let free_min = std::mem::replace(&mut self.free_min, u64::MAX);
@@ -320,14 +323,14 @@ impl Cluster {
         self.running.insert(id, Running { node, partition, server });
     }
 
-    /// Starts a killed node whose replica is damaged, when nobody can fill it up; why, in the end.
+    /// Restarts a node whose corrupt replica cannot be repaired. Returns the last repair error.
     pub(crate) async fn stays_out(&mut self, id: NodeId) -> String {
         let (node, server) = self.open_node(id).await;
         let refused = self.open_partition(&node, Founding::Over).await;
         assert!(matches!(refused, Err(Error::Quarantined { .. })), "{refused:?}");
         let voters: Vec<NodeId> = self.addresses.keys().copied().collect();
         let mut why = String::new();
-        // Longer than an election takes, if there could be one.
+        // Wait longer than an election would take.
         let until = Instant::now() + Duration::from_secs(4);
         while Instant::now() < until {
             why = node.refill(self.group, &voters).await.unwrap_err().to_string();
@@ -339,7 +342,7 @@ impl Cluster {
         why
     }
 
-    /// Takes the replica of a running node out, fills it up again and opens it.
+    /// Quarantines a running node's replica, repairs it and reopens it.
     pub(crate) async fn step_out(&mut self, id: NodeId) -> Refilled {
         let Running { node, partition, server } = self.running.remove(&id).unwrap();
         drop(partition);
@@ -350,7 +353,7 @@ impl Cluster {
     }
 
     async fn refill(&self, node: &Node) -> (Refilled, Partition) {
-        // Those that the metadata know: they need not have heard of the last change.
+        // Use the initial voters, since a broker's metadata may miss the latest membership change.
         let voters: Vec<NodeId> = self.founders.iter().copied().collect();
         let deadline = Instant::now() + PATIENCE;
         let refilled = loop {
@@ -428,7 +431,7 @@ impl Cluster {
         (node, server)
     }
 
-    /// Stops a node without a word to the others, as a crash would.
+    /// Stops a node without notifying its peers, as in a crash.
     pub(crate) async fn kill(&mut self, id: NodeId) {
         let killed = self.running.remove(&id).unwrap();
         killed.server.abort();
@@ -437,12 +440,12 @@ impl Cluster {
         killed.node.abandon().await;
     }
 
-    /// From now on a node hears nothing and says nothing, though its connections stay open.
+    /// Drops all traffic to and from a node, but keeps its connections open.
     pub(crate) fn silence(&self, id: NodeId) {
         self.wires.silence(self.addresses[&id].to_string());
     }
 
-    /// Lets nothing pass between two nodes, or everything again.
+    /// Cuts or restores the network between two nodes.
     pub(crate) fn cut(&self, one: NodeId, other: NodeId, is_cut: bool) {
         self.wires.cut([one, other].map(|id| self.addresses[&id].to_string()), is_cut);
     }
@@ -452,7 +455,7 @@ impl Cluster {
         self.wires.block_outgoing(self.addresses[&id].to_string(), is_blocked);
     }
 
-    /// Stops a node in order, and then its machine loses power.
+    /// Shuts a node down cleanly, and then cuts its machine's power.
     pub(crate) async fn stop_and_cut_power(&mut self, id: NodeId) {
         let stopped = self.running.remove(&id).unwrap();
         stopped.node.shutdown(PATIENCE).await;
@@ -466,13 +469,13 @@ impl Cluster {
         let world = self.worlds.get_mut(&id).unwrap();
         world.boot.push('1');
         let powerless = world.sim.as_ref().unwrap();
-        // A disk of its own: the process is not gone yet, and notes what fails.
+        // Use a copy of the disk, because the old node's tasks may still be writing to it.
         let next = powerless.look_at_durable(|durable| SimDisk::of(durable.clone()));
         powerless.crash(CrashPlan::LoseAll);
         (world.disk, world.sim) = (Arc::new(next.clone()), Some(next));
     }
 
-    /// Starts killed nodes together, and has those catch up whose replicas are refused.
+    /// Restarts several nodes together, and catches up their quarantined replicas.
     pub(crate) async fn restart_powerless(&mut self, ids: &BTreeSet<NodeId>) {
         let mut nodes = Vec::new();
         for id in ids {
@@ -494,16 +497,16 @@ impl Cluster {
     pub(crate) async fn cut_power(&mut self, id: NodeId) {
         self.lose_power(id);
         let world = self.worlds[&id].clone();
-        // What was held back meets a disk that is gone, and ends.
+        // Release the held writes, so that they fail on the powered-off disk and finish.
         tokio::join!(self.kill(id), async { world.valve.release() });
     }
 
-    /// Starts a killed node on its data.
+    /// Restarts a node with its existing data.
     pub(crate) async fn restart(&mut self, id: NodeId) {
         self.open(id, Founding::Over).await;
     }
 
-    /// Starts a killed node on its data, unless its replica is refused.
+    /// Restarts a node with its existing data. Fails if its replica is quarantined.
     pub(crate) async fn try_restart(&mut self, id: NodeId) -> Result<(), Error> {
         let (node, server) = self.open_node(id).await;
         let partition = self.open_partition(&node, Founding::Over).await?;
@@ -511,7 +514,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a killed node on its data, where no other node looks for it.
+    /// Restarts a node with its existing data, at an address that its peers don't know.
     pub(crate) async fn restart_elsewhere(&mut self, id: NodeId) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         self.addresses.insert(id, listener.local_addr().unwrap());
@@ -519,7 +522,7 @@ impl Cluster {
         self.open(id, Founding::Over).await;
     }
 
-    /// The node that leads and serves.
+    /// Waits for a ready leader and returns it.
     pub(crate) async fn leader(&self) -> NodeId {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
@@ -538,7 +541,7 @@ impl Cluster {
         self.running.values().map(of).collect()
     }
 
-    /// Has the group's members become these, by whoever leads.
+    /// Changes the voters to `brokers`, following leader changes.
     pub(crate) async fn move_to(&self, brokers: &[u32]) {
         let voters = brokers.iter().map(|id| NodeId::new(*id, 1)).collect();
         let target = Target { voters, ..Target::default() };
@@ -560,7 +563,7 @@ impl Cluster {
         }
     }
 
-    /// Deletes the replica of a node that its group has done without.
+    /// Deletes the replica of a node that was removed from the Raft group.
     pub(crate) async fn give_up(&mut self, id: NodeId) {
         let leader = self.partition(self.leader().await).raft_status();
         let released = leader.committed.unwrap().index;
@@ -568,7 +571,7 @@ impl Cluster {
         assert!(!self.running[&id].node.holds(self.group));
     }
 
-    /// Opens the replica of a running node that gave it up, as old news would have it, or new ones.
+    /// Recreates a deleted replica, as a broker would after stale metadata or a new assignment.
     pub(crate) async fn take_up(&mut self, id: NodeId, founding: Founding) {
         let node = self.running[&id].node.clone();
         let partition = self.open_partition(&node, founding).await.unwrap();
@@ -580,7 +583,7 @@ impl Cluster {
         &self.running[&id].partition
     }
 
-    /// Where a node listens.
+    /// A node's listen address.
     pub(crate) fn address(&self, id: NodeId) -> String {
         format!("http://{}", self.addresses[&id])
     }
@@ -590,7 +593,8 @@ impl Cluster {
         &self.worlds[&id].valve
     }
 
-    /// Queues one record at `leader`, which gets an entry of its own: it waits until it is there.
+    /// Queues one record at `leader` and waits until it is in the log, so that it gets its own
+    /// entry.
     pub(crate) async fn enqueue(&self, leader: NodeId, sequence: i32) -> PendingAppend {
         let last = |id| self.partition(id).raft_status().last;
         let (before, batch) = (last(leader), batch(sequence, &[format!("record {sequence}")]));
@@ -619,7 +623,7 @@ impl Cluster {
         }
     }
 
-    /// All records from the log start to `until` on one node, as text.
+    /// Reads a node's records from the log start to `until`, as text.
     pub(crate) async fn read(&self, id: NodeId, until: Offset) -> Vec<String> {
         let partition = &self.running[&id].partition;
         let mut view = partition.view();
@@ -641,7 +645,7 @@ impl Cluster {
         records
     }
 
-    /// Ids of the nodes that run.
+    /// The ids of the running nodes.
     pub(crate) fn ids(&self) -> BTreeSet<NodeId> {
         self.running.keys().copied().collect()
     }
@@ -656,7 +660,7 @@ pub(crate) async fn until(what: &str, mut check: impl FnMut() -> bool) {
     }
 }
 
-/// A batch of the one test producer.
+/// Builds a batch from the test's only producer.
 pub(crate) fn batch(sequence: i32, records: &[String]) -> Bytes {
     let mut builder = Builder::new();
     for record in records {

@@ -1,4 +1,4 @@
-//! Coordinators: commands take effect on all nodes, and one that is too large harms nobody.
+//! Coordinator commands take effect on all nodes, and an oversized command is safely rejected.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -57,7 +57,7 @@ async fn a_command_that_is_too_large_is_refused_and_harms_no_replica() {
     let cluster = Cluster::start(3, PartitionConfig::default()).await;
     let coordinators = coordinators(&cluster).await;
     let leader = leader(&coordinators).await;
-    // Above what an entry of the log may hold: a log that refuses it stops its engine.
+    // This exceeds the maximum entry size. If it reached the log, the error would stop the replica.
     let refused = leader.propose(&commit(5_000, 4_096)).await;
     assert!(
         matches!(&refused, Err(CommandError::Refused(refusal)) if refusal.code == ErrorCode::MessageTooLarge),

@@ -1,4 +1,4 @@
-//! A group comes to life on a majority of its voters, whichever of them die on the way.
+//! A Raft group bootstraps with any majority of its voters, even if the others crash.
 
 use std::time::Duration;
 
@@ -7,8 +7,7 @@ use tidelog_types::{GroupId, NodeId, Offset, PartitionId, TopicId};
 
 use crate::cluster::{Cluster, until};
 
-/// The voter that stands first is gone before another has opened its replica: the others were
-/// asked for nothing and told nothing.
+/// The designated leader dies before any other voter has opened its replica or heard from it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn others_found_a_group_whose_first_candidate_died() {
     let (first, second, third) = (NodeId::new(1, 1), NodeId::new(2, 1), NodeId::new(3, 1));
@@ -26,8 +25,8 @@ async fn others_found_a_group_whose_first_candidate_died() {
     }
 }
 
-/// What a voter that was away from the start knows of the creation is old: it founds the group once
-/// more, and harms nobody.
+/// A voter that was down during the creation has stale metadata and bootstraps again. That must be
+/// harmless.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_founds_late_joins_what_is_there() {
     let (first, second, third) = (NodeId::new(1, 1), NodeId::new(2, 1), NodeId::new(3, 1));

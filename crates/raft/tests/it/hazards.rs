@@ -1,4 +1,4 @@
-//! Hazards of the engine that a rule of ours keeps away: see `docs/hazards.md`.
+//! Pitfalls of openraft, and the rules with which we avoid them.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, PATIENCE, Timings, batch, until};
 
-/// Hazard H11: followers commit what the leader's own disk has not; a leader that comes back without
-/// it must not lead its old term again, where it would give the old position to new bytes.
+/// Followers can commit an entry that the leader has not synced. If the leader restarts without it,
+/// it must not resume its old term, where it could write a different entry at the same position.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_that_lost_its_unsynced_tail_does_not_lead_its_old_term_again() {
     let mut cluster = Cluster::simulated(3, Timings::Usual).await;
@@ -24,7 +24,7 @@ async fn leader_that_lost_its_unsynced_tail_does_not_lead_its_old_term_again() {
     assert_eq!(cluster.leader().await, leader, "acked by its followers' disks");
     let term = cluster.partition(leader).leadership().borrow().term;
 
-    // All lose power; the leader is the first to come back, well inside its lease.
+    // All nodes lose power. The leader returns first, well within its lease.
     for id in cluster.ids() {
         cluster.cut_power(id).await;
     }
@@ -44,7 +44,7 @@ async fn leader_that_lost_its_unsynced_tail_does_not_lead_its_old_term_again() {
     }
 }
 
-/// Hazard H14: the engine waits for ever for a target that is dead, and refuses writes meanwhile.
+/// openraft waits forever for a dead transfer target, and rejects writes meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_to_a_dead_voter_ends_and_writes_go_on() {
     let mut cluster = Cluster::simulated(3, Timings::Patient).await;
@@ -53,7 +53,8 @@ async fn transfer_to_a_dead_voter_ends_and_writes_go_on() {
     let target = *cluster.ids().iter().find(|id| **id != leader).unwrap();
     cluster.kill(target).await;
     let moved = cluster.partition(leader).transfer_leader(target);
-    // Refused, or taken by the third one when the target's death was not known yet.
+    // Either the transfer is rejected, or the target's death was not known yet and the third node
+    // takes over.
     let moved = timeout(PATIENCE, moved).await.expect("it ends");
     cluster.produce(1, &["record 1".to_owned()]).await;
     let now = cluster.leader().await;
@@ -61,8 +62,8 @@ async fn transfer_to_a_dead_voter_ends_and_writes_go_on() {
     assert!(moved.is_ok() || now == leader, "refused, and yet node {now} leads: {moved:?}");
 }
 
-/// Hazard H14 once more: the target falls silent after it was seen to be alive and to have the whole
-/// log, when nothing but another voter can end the transfer.
+/// The target falls silent after it passed the liveness and catch-up checks. Only an election by
+/// another voter can end the transfer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_to_a_voter_that_falls_silent_is_ended_by_another_one() {
     let cluster = Cluster::simulated(3, Timings::Patient).await;
@@ -78,7 +79,7 @@ async fn transfer_to_a_voter_that_falls_silent_is_ended_by_another_one() {
     })
     .await;
 
-    // Probes are still to be missed for long, so the target counts as alive when it is asked.
+    // The failure timeout is long, so the target still counts as alive when the transfer begins.
     cluster.silence(target);
     let moved = cluster.partition(leader).transfer_leader(target);
     let moved = timeout(PATIENCE, moved).await.expect("it ends");
@@ -90,8 +91,8 @@ async fn transfer_to_a_voter_that_falls_silent_is_ended_by_another_one() {
     }
 }
 
-/// Hazard H14 when nobody hears of the transfer at all. The others must come to miss their leader, however often it is
-/// asked to confirm a read.
+/// The transfer request reaches no follower. They must still replace the leader, even while it
+/// keeps being asked to confirm reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_whose_transfer_reached_nobody_is_replaced_while_reads_go_on() {
     let cluster = Cluster::simulated(3, Timings::Usual).await;
@@ -122,7 +123,7 @@ async fn leader_whose_transfer_reached_nobody_is_replaced_while_reads_go_on() {
     }
 }
 
-/// Hazard H7: a connection per group and peer would be thousands.
+/// One connection per Raft group and peer would add up to thousands.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_groups_share_one_connection_per_ordered_pair_of_nodes() {
     const GROUPS: u32 = 20;
@@ -149,7 +150,8 @@ async fn all_groups_share_one_connection_per_ordered_pair_of_nodes() {
     }
 }
 
-/// Followers ack what the leader's own disk does not take: nobody would see that it hangs.
+/// The followers keep committing while the leader's disk hangs, so the node must detect the hang
+/// itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_hangs_is_noticed_and_takes_no_more() {
     let cluster = Cluster::start(3, PartitionConfig::default()).await;
@@ -169,13 +171,13 @@ async fn a_disk_that_hangs_is_noticed_and_takes_no_more() {
     assert_eq!(cluster.read(leader, Offset(3)).await, ["a", "b", "c"]);
 }
 
-/// A follower that has lost its leader alone must not depose it when it hears of it again.
+/// A follower that was cut off from a healthy leader must not depose it when they reconnect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cut_between_a_leader_and_a_follower_costs_nobody_the_leader() {
     let cluster = Cluster::start(3, PartitionConfig::default()).await;
     let leader = cluster.leader().await;
     let term = cluster.partition(leader).leadership().borrow().term;
-    // The first in line.
+    // Pick the follower that would be first to take over.
     let ids: Vec<NodeId> = cluster.ids().into_iter().collect();
     let next = ids.iter().position(|id| *id == leader).map(|at| ids[(at + 1) % ids.len()]).unwrap();
     let mut sequence = 0;
@@ -192,7 +194,7 @@ async fn a_cut_between_a_leader_and_a_follower_costs_nobody_the_leader() {
     assert_eq!((now.role, now.term), (Role::Leader, term));
 }
 
-/// Nobody waits for election timeouts, which are long: 20 s and more here.
+/// The election must not wait for the election timeout, which is at least 20 s in this test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_is_led_as_soon_as_a_majority_is_back() {
     for is_the_leader_back in [true, false] {

@@ -1,4 +1,4 @@
-//! Messages between brokers that come late or twice, which no TCP connection shows by itself.
+//! Late and duplicated messages between brokers, which a single TCP connection never produces.
 
 use tidelog_proto::v1::raft_request::Body as Ask;
 use tidelog_proto::v1::raft_response::Body as Answer;
@@ -17,7 +17,7 @@ fn wire(at: LogPosition) -> RaftLogId {
     RaftLogId { term: at.term.0, index: at.index.0 }
 }
 
-/// An append as `leader` may have sent it in `term`: one record entry that follows `prev`.
+/// Builds an append request from `leader` in `term`, with one records entry after `prev`.
 fn append(leader: NodeId, term: Term, prev: LogPosition, at: LogPosition, n: usize) -> Ask {
     let entry = RaftEntry {
         term: at.term.0,
@@ -40,7 +40,7 @@ fn text(n: usize) -> String {
     format!("record {n}")
 }
 
-/// Sends `ask` to `to` on a connection of its own and gives the answer.
+/// Sends `ask` to `to` on a new connection and returns the response.
 async fn ask(cluster: &Cluster, from: NodeId, to: NodeId, ask: Ask) -> Answer {
     let (cluster_id, address) = (CLUSTER_ID.to_owned(), String::new());
     let hello = StreamHello { cluster_id, from: from.to_u64(), to: to.to_u64(), address };
@@ -48,7 +48,7 @@ async fn ask(cluster: &Cluster, from: NodeId, to: NodeId, ask: Ask) -> Answer {
     let request = RaftRequest { group, stream: 1, body: Some(ask) };
     let message = ExchangeRequest { hello: Some(hello), requests: Vec::new() };
     let second = ExchangeRequest { hello: None, requests: vec![request] };
-    // The stream stays open until the answer is there.
+    // Keep the stream open until the response arrives.
     let messages = tokio_stream::iter([message, second]).chain(tokio_stream::pending());
     let channel = Endpoint::from_shared(cluster.address(to)).unwrap().connect().await.unwrap();
     let mut client = RaftServiceClient::new(channel);
@@ -57,7 +57,7 @@ async fn ask(cluster: &Cluster, from: NodeId, to: NodeId, ask: Ask) -> Answer {
     answer.responses.into_iter().next().unwrap().body.unwrap()
 }
 
-/// Hazard H10.
+/// A reconnect can deliver an old request after newer ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_and_repeated_appends_change_nothing() {
     let cluster = Cluster::simulated(3, Timings::Usual).await;
@@ -78,11 +78,11 @@ async fn late_and_repeated_appends_change_nothing() {
     let to = *cluster.ids().iter().find(|id| **id != leader).unwrap();
     until("the follower has all", || last(to) == last(leader)).await;
 
-    // Of the present leader, and long since followed by more: nothing behind it may be cut.
+    // A duplicate from the current leader must not truncate the entries that followed it.
     let repeated = append(leader, term, places[1], places[2], 1);
     let answer = ask(&cluster, leader, to, repeated).await;
     assert!(matches!(answer, Answer::Append(_)), "{answer:?}");
-    // Of a leader that is none any more, for a place that was never its own.
+    // An append from a deposed leader, at an index that it never wrote.
     let end = last(to);
     let behind = LogPosition { term: old_term, index: end.index.next() };
     let late = append(old, old_term, places[3], behind, 3);

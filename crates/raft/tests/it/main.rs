@@ -1,4 +1,4 @@
-//! The raft crate from outside: real nodes on loopback, real disks.
+//! Integration tests that run real nodes over loopback connections.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

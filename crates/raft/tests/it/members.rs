@@ -1,4 +1,4 @@
-//! A group's members change while records are written.
+//! Membership changes while records are being written.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,12 +18,12 @@ fn records(n: usize) -> Vec<String> {
     (0..n).map(|n| format!("record {n}")).collect()
 }
 
-/// Has the members change while one record after the other is written; how many they are then.
+/// Changes the membership while producing continuously. Returns the total number of records.
 async fn move_under_load(cluster: &Cluster, first: usize, to: &[u32]) -> usize {
     let stop = Arc::new(AtomicBool::new(false));
     let write = async {
         let mut count = first;
-        // One more than must be: something is written to the new members.
+        // Write one more record after the change, so that the new members get one.
         let mut more = true;
         while more {
             more = !stop.load(Ordering::Relaxed);
@@ -53,13 +53,13 @@ async fn replicas_move_one_by_one_and_all_at_once_under_load() {
     let mut count = move_under_load(&cluster, 0, &[1, 2, 4]).await;
     all_hold(&cluster, &[1, 2, 4], count).await;
     cluster.give_up(node(3)).await;
-    // The leader goes, too.
+    // This also removes the leader.
     count = move_under_load(&cluster, count, &[4, 5]).await;
     all_hold(&cluster, &[4, 5], count).await;
     for gone in [1, 2] {
         cluster.give_up(node(gone)).await;
     }
-    // To one alone, and back to those that had given theirs up.
+    // Shrink to one replica, then grow back onto nodes that had deleted theirs.
     count = move_under_load(&cluster, count, &[5]).await;
     cluster.give_up(node(4)).await;
     for back in [1, 3] {
@@ -67,7 +67,7 @@ async fn replicas_move_one_by_one_and_all_at_once_under_load() {
     }
     count = move_under_load(&cluster, count, &[1, 3, 5]).await;
     all_hold(&cluster, &[1, 3, 5], count).await;
-    // They vote: the two that came back go on without the third.
+    // The two recreated replicas are voters: they commit without the third.
     cluster.kill(node(5)).await;
     cluster.produce(count as i32, &[format!("record {count}")]).await;
     all_hold(&cluster, &[1, 3], count + 1).await;
@@ -84,14 +84,14 @@ async fn who_joins_is_sent_no_more_than_the_rate_allows() {
     }
     let began = Instant::now();
     cluster.move_to(&[1, 2, 4]).await;
-    // 12 MiB, less the last thousand entries and what was sent before the rate was felt: it takes a
-    // second for each 4 MiB, however fast the machine is.
+    // There are 12 MiB to copy at 4 MiB/s. Even without the last thousand entries and the first
+    // requests, which are not throttled, that takes over a second on any machine.
     assert!(began.elapsed() >= Duration::from_secs(1), "{:?}", began.elapsed());
     let read = cluster.read(node(4), Offset(ENTRIES as u64)).await;
     assert!(read.len() == ENTRIES && read.iter().all(|one| *one == value));
 }
 
-/// After a restart a node may be told for a moment what was so long ago.
+/// Just after a restart, a node may briefly act on very old metadata.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_gave_a_replica_up_is_no_founder_any_more() {
     let mut cluster = Cluster::with_spares(5).await;
@@ -100,10 +100,10 @@ async fn who_gave_a_replica_up_is_no_founder_any_more() {
     for gone in [2, 3] {
         cluster.give_up(node(gone)).await;
     }
-    // A majority of those that founded the group.
+    // These two are a majority of the initial voters.
     cluster.take_up(node(2), Founding::Leads).await;
     cluster.take_up(node(3), Founding::Follows).await;
-    // Longer than their first election takes, and than an election timeout.
+    // Wait longer than their first election and an election timeout would take.
     sleep(Duration::from_secs(2)).await;
     for gone in [2, 3] {
         let status = cluster.partition(node(gone)).raft_status();
@@ -114,8 +114,8 @@ async fn who_gave_a_replica_up_is_no_founder_any_more() {
     all_hold(&cluster, &[1, 4, 5], 2).await;
 }
 
-/// Seed 405 of the simulation once: a voter was down while another left and came back empty. By the
-/// members that it knew the two were a majority, and led without what had been acked since.
+/// One voter is down while another is removed and comes back empty. In the first voter's stale
+/// membership the two are a majority, and could elect a leader that lacks acked records.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_comes_back_empty_elects_nobody_who_missed_that_it_left() {
     let mut cluster = Cluster::with_spares(4).await;
@@ -132,7 +132,7 @@ async fn who_comes_back_empty_elects_nobody_who_missed_that_it_left() {
     cluster.kill(leader).await;
     cluster.kill(node(4)).await;
     cluster.restart(node(behind)).await;
-    // Longer than several elections take.
+    // Wait longer than several elections would take.
     sleep(Duration::from_secs(5)).await;
     for id in [behind, leaves] {
         let status = cluster.partition(node(id)).raft_status();
@@ -143,14 +143,14 @@ async fn who_comes_back_empty_elects_nobody_who_missed_that_it_left() {
     cluster.restart(node(4)).await;
     cluster.produce(2, &["record 2".to_owned()]).await;
     all_hold(&cluster, &[leader.broker.0, behind, 4], 3).await;
-    // It may be a voter again, and then its vote counts.
+    // Once it is promoted again, its vote counts.
     cluster.move_to(&[leaves, behind, 4]).await;
     cluster.kill(node(4)).await;
     cluster.produce(3, &["record 3".to_owned()]).await;
     all_hold(&cluster, &[leaves, behind], 4).await;
 }
 
-/// A node that was to have a replica, and was told something else before it came to it.
+/// The node was assigned a replica, but the assignment changed before it created one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn giving_up_what_was_never_there_is_no_error() {
     let cluster = Cluster::start(1, PartitionConfig::default()).await;

@@ -5,8 +5,8 @@ use tidelog_types::{NodeId, Offset};
 
 use crate::cluster::{Cluster, until};
 
-/// The leader has nothing but the address of before. Nobody else could tell it a better one: the broker
-/// registers its new address with the leader, which it hears of from the leader alone.
+/// The leader knows only the old address, and the broker cannot register its new one until the
+/// leader reaches it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_moved_is_found_by_those_that_it_calls() {
     let mut cluster = Cluster::reserved(3).await;

@@ -31,7 +31,7 @@ async fn acked_records_are_read_on_every_replica_in_order() {
     }
 }
 
-/// Whoever logs a partition must not end the process.
+/// Formatting a partition with `Debug` must not recurse forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partition_can_be_shown() {
     let cluster = Cluster::start(3, PartitionConfig::default()).await;
@@ -122,7 +122,7 @@ async fn leadership_is_not_handed_to_a_dead_node_and_writes_do_not_stop() {
     let before = *partition.leadership().borrow();
     let refused = timeout(PATIENCE, partition.transfer_leader(dead)).await.unwrap().unwrap_err();
     assert!(refused.to_string().contains("not alive"), "{refused}");
-    // The first try is taken: the engine never began to refuse writes.
+    // The first attempt succeeds, because openraft never began the transfer.
     let batch = crate::cluster::batch(1, &[text(1)]);
     let info = tidelog_types::batch::Info::read(&batch).unwrap();
     timeout(PATIENCE, partition.produce(batch, info)).await.unwrap().unwrap();
@@ -153,14 +153,14 @@ async fn an_orderly_shutdown_is_not_a_failure() {
     assert_eq!(partition.raft_status().stopped, None);
 }
 
-/// Who sends a batch says how many records are in it; whether that is so only a reader finds out.
+/// A producer declares a batch's record count, and only a reader can check it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_that_claim_more_records_than_an_entry_can_count_stop_nobody() {
-    // Where they stand in a batch's head.
+    // The byte positions of these fields in a batch header.
     let (attributes, last_delta, count) = (21, 23, 57);
     let cluster = Cluster::start(3, PartitionConfig::default()).await;
     let partition = cluster.partition(cluster.leader().await).clone();
-    // No producer's, or the second would be a resend of the first.
+    // Remove the producer id, or the second batch would be a duplicate of the first.
     let batch = tidelog_types::batch::set_producer(crate::cluster::batch(0, &[text(0)]), None);
     let mut claims = batch.unwrap().to_vec();
     claims[attributes + 1] = 4; // zstd
@@ -178,19 +178,20 @@ async fn batches_that_claim_more_records_than_an_entry_can_count_stop_nobody() {
     }
 }
 
-/// Behind, its records would expire early under the next leader; ahead, nothing before them would expire.
+/// With a slow clock, its records would expire early under the next leader. With a fast one, they
+/// would block retention.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_clock_is_days_off_stamps_records_with_the_time_of_the_others() {
     const DAYS: i64 = 24 * 60 * 60 * 1000;
     for off in [-2 * DAYS, 2 * DAYS] {
-        // From its start on: those who notice a restart late may elect another leader.
+        // Skew the clock from the start. A restart could trigger the election of another leader.
         let (mut cluster, odd) = (Cluster::reserved(3).await, NodeId::new(1, 1));
         cluster.clocks.insert(odd, off);
         cluster.start_all().await;
         let node = |id: &NodeId| &cluster.running[id].node;
         until("all know", || cluster.ids().iter().all(|id| node(id).clocks_off() == [odd].into()))
             .await;
-        // With the word of one other node it is only in doubt.
+        // With only one other node's report, the clock is suspect but not yet corrected.
         until("it is outvoted", || (node(&odd).now().0 - SystemClock.now().0).abs() < DAYS).await;
         let leader = cluster.leader().await;
         cluster.partition(leader).transfer_leader(odd).await.unwrap();
@@ -201,7 +202,7 @@ async fn a_leader_whose_clock_is_days_off_stamps_records_with_the_time_of_the_ot
     }
 }
 
-/// Whoever is low on space is given no replica, and a drain may have nobody else.
+/// A node that is low on space gets no new replicas, and a drain may have no other destination.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_clock_is_in_doubt_should_not_lead_but_is_not_low_on_space() {
     let mut cluster = Cluster::start(2, PartitionConfig::default()).await;
@@ -215,7 +216,7 @@ async fn a_node_whose_clock_is_in_doubt_should_not_lead_but_is_not_low_on_space(
     }
 }
 
-/// Whoever runs the node has to end with it: without the task the node looks well and is not.
+/// The broker must exit when a task panics, because the node would otherwise look healthy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_tells_that_one_of_its_tasks_panicked() {
     let cluster = Cluster::start(1, PartitionConfig::default()).await;
@@ -236,7 +237,7 @@ async fn what_waits_behind_a_lost_quorum_is_told_to_try_elsewhere() {
         cluster.kill(id).await;
     }
     let partition = cluster.running[&leader].partition.clone();
-    // Large enough to be an entry each: more of them than may be on their way.
+    // Each batch fills an entry, and there are more batches than may be in flight.
     let big = "x".repeat(600 * 1024);
     let mut pending = Vec::new();
     for sequence in 1..40 {
@@ -299,7 +300,7 @@ async fn rolled_segments_stay_until_something_is_trimmed() {
     }
 }
 
-/// What a partition is told, if anybody can tell.
+/// The partition's latest configuration, or `None` if the metadata is unavailable.
 #[derive(Debug, Default)]
 struct Told(Mutex<Option<PartitionConfig>>);
 
@@ -313,7 +314,7 @@ impl Configs for Told {
     }
 }
 
-/// A leader may hear nothing of the metadata, in which somebody has just said that all is to be kept.
+/// A leader that is cut off from the metadata may miss a change to unlimited retention.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_trimmed_by_what_a_leader_was_told_once() {
     let old = PartitionConfig {
@@ -331,7 +332,7 @@ async fn nothing_is_trimmed_by_what_a_leader_was_told_once() {
     }
     for newest in [None, Some(PartitionConfig { retention_bytes: None, ..old })] {
         *told.0.lock().unwrap() = newest;
-        // More than one look: the first may not believe the clock.
+        // Run several rounds, because the first may not trust the clock.
         for _ in 0..3 {
             node.clean_now().await;
         }
@@ -342,7 +343,8 @@ async fn nothing_is_trimmed_by_what_a_leader_was_told_once() {
     assert!(partition.now().progress.log_start > Offset::ZERO);
 }
 
-/// By a right clock the oldest segment is due a whole `retention` after it was written, whoever leads by then.
+/// A new leader must trust a clock that shows the oldest segment's expiry, a full `retention` after
+/// it was written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_trims_at_its_first_look_what_has_just_expired() {
     let retention = Duration::from_secs(7 * 24 * 60 * 60);

@@ -7,8 +7,8 @@ use tokio::time::timeout;
 
 use crate::cluster::{Cluster, PATIENCE, Timings, until};
 
-/// Hazard H1, the sequence of openraft#1802: an engine that keeps its voters' progress sorted and
-/// forgets to sort a voter that moves on above the quorum takes two of five for a majority.
+/// Reproduces openraft#1802. openraft kept its voters sorted by progress but failed to re-sort one
+/// that advanced past the quorum, and so counted two of five as a majority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entry_on_two_of_five_disks_is_not_committed_in_whatever_order_they_sync() {
     let cluster = Cluster::simulated(5, Timings::Patient).await;
@@ -26,7 +26,7 @@ async fn entry_on_two_of_five_disks_is_not_committed_in_whatever_order_they_sync
 
     let followers: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
     let (first, second, third) = (followers[0], followers[1], followers[2]);
-    // Lets a follower sync all it has been sent, once that reaches as far as `entries`.
+    // Waits until a follower has received `entries`, then lets it sync.
     let sync = async |id: NodeId, entries: u64| {
         let last = || cluster.partition(id).raft_status().last.map(|last| last.index);
         until("the entry is in the follower's memory", || last() == at(entries)).await;
@@ -45,7 +45,8 @@ async fn entry_on_two_of_five_disks_is_not_committed_in_whatever_order_they_sync
     for sequence in 4..=6 {
         pending.push(cluster.enqueue(leader, sequence).await);
     }
-    // Unsorted, the second now stands behind the first, which has less.
+    // Without re-sorting, the second voter would now rank behind the first, which has fewer
+    // entries.
     sync(second, 6).await;
     assert_eq!(status().committed.map(|at| at.index), at(0), "two of five are no quorum");
     sync(third, 6).await;
@@ -58,7 +59,7 @@ async fn entry_on_two_of_five_disks_is_not_committed_in_whatever_order_they_sync
     let mut unacked: Vec<_> = acks.collect();
     assert!(unacked.iter_mut().all(|ack| ack.now_or_never().is_none()));
 
-    // The third disk of five makes the rest a quorum's.
+    // The third of five disks completes a quorum for the remaining entries.
     sync(first, 6).await;
     for ack in unacked {
         timeout(PATIENCE, ack).await.unwrap().unwrap();
@@ -66,8 +67,8 @@ async fn entry_on_two_of_five_disks_is_not_committed_in_whatever_order_they_sync
     cluster.ids().iter().for_each(|id| cluster.valve(*id).release());
 }
 
-/// Hazards H4 and H15: a leader never steps down by itself on losing its quorum, and others may have
-/// elected another one meanwhile.
+/// openraft's leader never steps down when it loses its quorum, although the others may have
+/// elected a new leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_without_a_quorum_confirms_no_read_and_ceases_to_serve() {
     let mut cluster = Cluster::simulated(3, Timings::Usual).await;
@@ -79,7 +80,7 @@ async fn leader_without_a_quorum_confirms_no_read_and_ceases_to_serve() {
             cluster.kill(id).await;
         }
     }
-    // At once, well within any lease.
+    // Read immediately, well within any lease.
     let partition = cluster.partition(leader);
     let read = timeout(PATIENCE, partition.linearize()).await.unwrap();
     assert!(matches!(read, Err(ProposeError::NotLeader { .. })), "{read:?}");
@@ -90,7 +91,7 @@ async fn leader_without_a_quorum_confirms_no_read_and_ceases_to_serve() {
     assert_eq!(now.role, Role::Leader, "the engine itself has not stepped down");
 }
 
-/// Hazard H3: what failed to reach the disk is never counted, and never tried again.
+/// An entry whose fsync failed never counts towards a quorum, and the fsync is never retried.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replica_whose_fsync_failed_stops_and_is_no_part_of_a_quorum() {
     use tidelog_log::sim::{Action, Fault};
@@ -108,7 +109,7 @@ async fn replica_whose_fsync_failed_stops_and_is_no_part_of_a_quorum() {
     cluster.kill(well).await;
     let end = cluster.partition(leader).raft_status().last.unwrap().index;
     let pending = cluster.enqueue(leader, 2).await;
-    // By then it would have been acked many times over.
+    // That is far longer than an ack would take.
     let mut leadership = cluster.partition(leader).leadership();
     timeout(PATIENCE, leadership.wait_for(|now| !now.ready)).await.unwrap().unwrap();
     assert!(pending.now_or_never().is_none(), "acked by one disk of three");

@@ -1,4 +1,4 @@
-//! A majority is lost for good, and what one replica holds goes on.
+//! Unsafe recovery: a majority is permanently lost, and one replica continues.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +20,7 @@ fn text(words: &[&str]) -> Vec<String> {
     words.iter().map(ToString::to_string).collect()
 }
 
-/// Waits until a node takes others for dead.
+/// Waits until `node` considers the `dead` brokers dead.
 async fn misses(node: &Node, dead: &[u32]) {
     let dead = nodes(dead);
     until("the dead are missed", || node.live().is_disjoint(&dead)).await;
@@ -28,7 +28,7 @@ async fn misses(node: &Node, dead: &[u32]) {
 
 const HELD: Duration = Duration::from_secs(60);
 
-/// Records in five, of which the last two brokers and the first are up.
+/// Writes records to five replicas, of which only the first and the last two stay up.
 async fn two_of_five(cluster: &mut Cluster) {
     cluster.produce(0, &text(&["acked by all"])).await;
     for broker in [3, 4, 5] {
@@ -58,7 +58,11 @@ async fn one_of_three_goes_on_with_all_that_it_holds() {
     let before = survivor.standing(group).unwrap();
 
     let refused = survivor.recover(group, Term(0)).await.unwrap_err();
-    assert_eq!(refused.to_string(), "the group has its majority", "nobody was declared lost");
+    assert_eq!(
+        refused.to_string(),
+        "the Raft group still has a quorum",
+        "nobody was declared lost"
+    );
     survivor.shut_out(&nodes(&[2, 3])).await.unwrap();
     let at = survivor.recover(group, Term(0)).await.unwrap();
     assert_eq!(at.index, before.last.unwrap().index.next());
@@ -68,7 +72,7 @@ async fn one_of_three_goes_on_with_all_that_it_holds() {
     assert_eq!(cluster.read(node(1), Offset(3)).await, ["a", "b", "c"]);
     assert_eq!(cluster.partition(node(1)).raft_status().voters, [node(1)]);
 
-    // It comes back as it was, and still nobody is let in.
+    // The recovery and the fence survive a restart.
     cluster.kill(node(1)).await;
     cluster.restart(node(1)).await;
     cluster.produce(3, &text(&["d"])).await;
@@ -76,7 +80,7 @@ async fn one_of_three_goes_on_with_all_that_it_holds() {
     assert_eq!(cluster.running[&node(1)].node.lost(), nodes(&[2, 3]));
 }
 
-/// They are a majority of the old members, and would elect one of theirs.
+/// The lost nodes are a majority of the old membership, and could elect a leader among themselves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_was_lost_and_comes_back_is_told_and_changes_nothing() {
     let mut cluster = Cluster::start(3, tidelog_raft::PartitionConfig::default()).await;
@@ -99,7 +103,7 @@ async fn who_was_lost_and_comes_back_is_told_and_changes_nothing() {
         let told = told.wait_for(Option::is_some).await.unwrap().clone().unwrap();
         assert!(told.contains("was declared lost for good"), "{told}");
     }
-    // What they make of it among themselves reaches nobody else.
+    // Whatever the lost nodes do among themselves doesn't affect the survivor.
     cluster.kill(node(2)).await;
     cluster.kill(node(3)).await;
     cluster.produce(2, &text(&["and on"])).await;
@@ -129,7 +133,7 @@ async fn others_that_are_left_learn_from_the_one_that_goes_on() {
     }
 }
 
-/// With equal logs each would find that it may, and both would take writes.
+/// With equal logs, both survivors would qualify for the recovery, and both would accept writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_that_could_go_on_one_does() {
     let mut cluster = Cluster::start(5, tidelog_raft::PartitionConfig::default()).await;
@@ -138,9 +142,9 @@ async fn of_two_that_could_go_on_one_does() {
     let of = |broker| cluster.running[&node(broker)].node.clone();
     let (first, second) = (of(1), of(2));
     let turn = first.take_turn(HELD).unwrap();
-    assert!(first.take_turn(HELD).unwrap_err().to_string().contains("at it already"));
+    assert!(first.take_turn(HELD).unwrap_err().to_string().contains("already running"));
     first.survey(node(2), &lost, Some(HELD), &[]).await.unwrap();
-    let busy = "broker 1 goes on with groups at the moment: one broker after the other";
+    let busy = "broker 1 is running an unsafe recovery; wait for it to finish";
     assert_eq!(second.take_turn(HELD).unwrap_err().to_string(), busy);
     assert_eq!(second.survey(node(1), &lost, Some(HELD), &[]).await.unwrap_err().to_string(), busy);
     drop(turn);
@@ -153,10 +157,16 @@ async fn nobody_who_answers_is_lost() {
     let cluster = Cluster::start(3, tidelog_raft::PartitionConfig::default()).await;
     let first = &cluster.running[&node(1)].node;
     let refused = first.shut_out(&nodes(&[2, 3])).await.unwrap_err();
-    assert_eq!(refused.to_string(), "broker 2 answers broker 1: it is not lost; stop it first");
+    assert_eq!(
+        refused.to_string(),
+        "broker 2 is not lost: broker 1 can still reach it; stop it first"
+    );
     let refused =
         first.survey(node(2), &nodes(&[3]), Some(HELD), &[cluster.group]).await.unwrap_err();
-    assert_eq!(refused.to_string(), "broker 3 answers broker 2: it is not lost; stop it first");
+    assert_eq!(
+        refused.to_string(),
+        "broker 3 is not lost: broker 2 can still reach it; stop it first"
+    );
     for id in cluster.ids() {
         assert!(cluster.running[&id].node.lost().is_empty(), "nothing was written down");
     }

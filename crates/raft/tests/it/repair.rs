@@ -1,4 +1,4 @@
-//! Damage to a disk is found, and mended with what the other replicas hold, while acks go on.
+//! Corruption on disk is detected and repaired from other replicas, while writes continue.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,13 +16,14 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, PATIENCE, Timings, until};
 
-/// Records that a test begins with, at least.
+/// The minimum number of records that a test starts with.
 const RECORDS_MIN: usize = 50;
 
-/// The last segment holds several entries by then: damage in the midst of it is no torn write.
+/// At this size the last segment has several entries, so corruption in its middle cannot pass for a
+/// torn write.
 const LAST_BYTES_MIN: u64 = 2_000;
 
-/// Bytes a second that a test reads again.
+/// An unlimited scrub rate.
 const FAST: u64 = u64::MAX;
 
 fn record(n: usize) -> String {
@@ -33,7 +34,7 @@ fn records(n: usize) -> Vec<String> {
     (0..n).map(record).collect()
 }
 
-/// A cluster whose replicas hold several segments, all of them on disk everywhere, and the records.
+/// Returns a cluster whose replicas have several fully synced segments, and the number of records.
 async fn written() -> (Cluster, usize) {
     written_to(Cluster::of_small_segments().await).await
 }
@@ -69,7 +70,7 @@ fn segments(cluster: &Cluster, id: NodeId) -> Vec<PathBuf> {
     names.iter().filter(|name| name.ends_with(".log")).map(|name| dir.join(name)).collect()
 }
 
-/// Flips a bit in the middle of what a file holds.
+/// Flips a bit in the middle of a file's data.
 fn flip(cluster: &Cluster, id: NodeId, file: &Path) {
     let disk = disk(cluster, id);
     let entries: Vec<_> = dump::segment(&disk, file).unwrap().collect();
@@ -98,7 +99,7 @@ async fn rot_in_closed_segments_is_mended_while_the_group_goes_on() {
     let (cluster, count) = written().await;
     let leader = cluster.leader().await;
     for id in cluster.ids() {
-        // Another one on each node: at most one copy of anything is damaged.
+        // Pick a different segment on each node, so that at most one copy of each is corrupt.
         let nth = id.broker.0 as usize - 1;
         flip(&cluster, id, &segments(&cluster, id)[nth]);
     }
@@ -122,7 +123,7 @@ async fn rot_is_found_and_mended_without_anybody_asking() {
     goes_on(&cluster, count).await;
 }
 
-/// Whoever mends must not wait for whoever reads on, however long that takes.
+/// The retry of a repair must not wait for a slow scrub pass.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_nobody_helps_with_is_mended_later_while_reading_goes_on() {
     let all_the_time = Scrubbing { every: Duration::from_millis(1), ..Scrubbing::default() };
@@ -148,7 +149,7 @@ async fn what_nobody_helps_with_is_mended_later_while_reading_goes_on() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_reader_meets_is_mended_at_once() {
     let (mut cluster, count) = written().await;
-    // With nothing in memory, readers go to the disk.
+    // Empty the cache, so that reads go to the disk.
     let id = cluster.leader().await;
     cluster.kill(id).await;
     cluster.restart(id).await;
@@ -184,7 +185,7 @@ async fn a_replica_whose_last_segment_rots_steps_out_and_comes_back() {
     goes_on(&cluster, count).await;
 }
 
-/// An error would stop the engine of the leader, and with it the partition.
+/// A read error would stop the leader, and the partition with it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_cannot_read_its_last_segment_to_a_follower_steps_out() {
     let (mut cluster, mut count) = written().await;
@@ -193,7 +194,7 @@ async fn a_leader_that_cannot_read_its_last_segment_to_a_follower_steps_out() {
     cluster.kill(follower).await;
     cluster.produce(count as i32, &[record(count)]).await;
     count += 1;
-    // With nothing in memory, the leader goes to the disk for what the follower lacks.
+    // Empty the cache, so that the leader reads the follower's missing entries from disk.
     let others = cluster.ids();
     for id in &others {
         cluster.kill(*id).await;
@@ -228,7 +229,8 @@ async fn a_replica_that_recovery_refuses_is_filled_up_from_its_leader() {
     for id in cluster.ids() {
         let all = segments(&cluster, id);
         cluster.cut_power(id).await;
-        // The head of an early segment, entries of the last one, and a head without which nothing is left.
+        // Corrupt an early segment's header, the last segment's entries, or a header that the whole
+        // log depends on.
         match id.broker.0 {
             1 => disk(&cluster, id).flip(&all[1], 400).unwrap(),
             2 => flip(&cluster, id, &all[all.len() - 1]),
@@ -246,7 +248,7 @@ async fn a_replica_that_recovery_refuses_is_filled_up_from_its_leader() {
     goes_on(&cluster, sequence).await;
 }
 
-/// Nobody can mend what all others have deleted meanwhile, and nobody needs it.
+/// A segment that all other replicas have deleted cannot be repaired, and is not needed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_in_what_the_others_have_deleted_keeps_no_replica_out() {
     let (mut cluster, count) = written().await;
@@ -254,7 +256,8 @@ async fn damage_in_what_the_others_have_deleted_keeps_no_replica_out() {
     let id = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
     let all = segments(&cluster, id);
     cluster.cut_power(id).await;
-    // The last one takes the replica out; the first is damaged where recovery does not look.
+    // The last segment's corruption quarantines the replica. Recovery doesn't read the first
+    // segment.
     for file in [&all[0], &all[all.len() - 1]] {
         flip(&cluster, id, file);
     }
@@ -272,8 +275,8 @@ async fn damage_in_what_the_others_have_deleted_keeps_no_replica_out() {
     until("it has all", || held(id) == held(cluster.ids().into_iter().next().unwrap())).await;
 }
 
-/// Two of three replicas acked; one of the two loses it to rot while the leader is away. The third, which
-/// never had it, must not be elected by the one that has forgotten.
+/// Two of three replicas acked a record, and one of them loses it to corruption while the leader is
+/// down. That replica must not elect the third, which never had the record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_replica_elects_nobody_who_lacks_what_it_acked() {
     let (mut cluster, count) = written().await;
@@ -287,10 +290,11 @@ async fn a_damaged_replica_elects_nobody_who_lacks_what_it_acked() {
     cluster.cut_power(damaged).await;
     flip(&cluster, damaged, &file);
 
-    // The damaged one finds no leader to be filled up from, so it stays out, and so there is none.
+    // The corrupt replica has no leader to repair it from, so it stays offline, so no leader is
+    // elected.
     cluster.restart(behind).await;
     let out = cluster.stays_out(damaged).await;
-    assert!(out.contains("no other replica can help"), "{out}");
+    assert!(out.contains("cannot repair from another replica"), "{out}");
     assert!(!cluster.partition(behind).leadership().borrow().ready);
 
     cluster.restart(leader).await;
@@ -298,7 +302,7 @@ async fn a_damaged_replica_elects_nobody_who_lacks_what_it_acked() {
     goes_on(&cluster, count + 1).await;
 }
 
-/// What a follower's disk holds now, and what it must hold after some more records.
+/// Copies a follower's disk, then writes more records. Returns the copy and the new record count.
 async fn and_more(cluster: &Cluster, id: NodeId, count: usize) -> (SimDisk, usize) {
     let before = disk(cluster, id).look_at_durable(|durable| SimDisk::of(durable.clone()));
     for n in count..count + 10 {
@@ -322,13 +326,14 @@ async fn a_replica_whose_disk_was_set_back_is_sent_again_what_it_had() {
     cluster.kill(id).await;
     set_back(&mut cluster, id, before);
     cluster.restart(id).await;
-    // Though nothing is written meanwhile.
+    // The follower catches up even without new writes.
     assert_eq!(cluster.read(id, Offset(count as u64)).await, records(count));
     assert_eq!(cluster.leader().await, leader);
     goes_on(&cluster, count).await;
 }
 
-/// Two of three replicas acked, and the disk of one of them was set back: it must not elect the third.
+/// Two of three replicas acked a record, and one's disk was rolled back. That replica must not
+/// elect the third.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_whose_disk_was_set_back_elects_nobody_who_lacks_what_it_acked() {
     let (mut cluster, count) = written().await;
@@ -340,7 +345,7 @@ async fn a_replica_whose_disk_was_set_back_elects_nobody_who_lacks_what_it_acked
     cluster.kill(forgetful).await;
     set_back(&mut cluster, forgetful, before);
     cluster.restart_without_room(forgetful).await;
-    // Heartbeats come all the same.
+    // Heartbeats still arrive, and tell it what it has lost.
     until("it knows", || cluster.partition(forgetful).raft_status().lost.is_some()).await;
     cluster.kill(leader).await;
     cluster.restart(behind).await;
@@ -352,7 +357,7 @@ async fn a_replica_whose_disk_was_set_back_elects_nobody_who_lacks_what_it_acked
     goes_on(&cluster, count).await;
 }
 
-/// A candidate that nobody heard of has voted for itself in a term that the others do not know.
+/// An isolated candidate has voted for itself in a term that the others never saw.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_voted_for_a_later_term_is_filled_up_too() {
     let (mut cluster, count) = written().await;
@@ -376,7 +381,7 @@ async fn a_replica_that_voted_for_a_later_term_is_filled_up_too() {
     assert!(leads > later.term, "a promise that was made stands: {leads:?}");
 }
 
-/// What a leader wrote alone was never committed, and may be more than the next leader has written.
+/// An isolated leader's entries were never committed, and may outnumber those of the next leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_replica_that_holds_more_than_its_leader_is_filled_up_too() {
     let (mut cluster, count) = written().await;
@@ -404,7 +409,7 @@ async fn a_damaged_replica_that_holds_more_than_its_leader_is_filled_up_too() {
         }
     };
     cluster.cut_power(leader).await;
-    // Two are behind it, which say that it was safe.
+    // The two later entries prove that this one was synced, so it is not a torn write.
     let damaged = entries[entries.len() - 3].as_ref().unwrap().as_ref().unwrap();
     disk(&cluster, leader).flip(&file, (damaged.position + damaged.bytes / 2) * 8).unwrap();
 
@@ -416,7 +421,7 @@ async fn a_damaged_replica_that_holds_more_than_its_leader_is_filled_up_too() {
     goes_on(&cluster, count).await;
 }
 
-/// Its disk may come round, and what it holds is all there is.
+/// The read error may be temporary, and this is the only copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_is_alone_is_left_as_it_is_when_it_cannot_be_read() {
     let mut cluster = Cluster::simulated(1, Timings::Usual).await;
@@ -424,7 +429,7 @@ async fn a_replica_that_is_alone_is_left_as_it_is_when_it_cannot_be_read() {
     let id = *cluster.ids().first().unwrap();
     cluster.kill(id).await;
     let disk = disk(&cluster, id);
-    // The head can be read, and what is behind it cannot.
+    // The header is readable, but the entries after it are not.
     disk.fail(Fault { action: Action::Read, path: "0.log".to_owned(), after: 1, times: u64::MAX });
     let out = cluster.stays_out(id).await;
     assert!(out.contains("no other voter"), "{out}");
@@ -433,7 +438,7 @@ async fn a_replica_that_is_alone_is_left_as_it_is_when_it_cannot_be_read() {
     assert_eq!(cluster.read(id, Offset(10)).await, records(10));
 }
 
-/// Recovery reads from the newest start point on, the engine looks at entries here and there.
+/// Recovery reads only from the newest checkpoint, but openraft also probes earlier entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_that_only_the_engine_meets_takes_the_replica_out_too() {
     let (mut cluster, count) = written().await;
@@ -444,7 +449,7 @@ async fn damage_that_only_the_engine_meets_takes_the_replica_out_too() {
         flip(&cluster, id, file);
         cluster.restart_or_refill(id).await;
         scrub(&cluster, id).await;
-        // By the refill, by this pass, or by a reader that came before it.
+        // The repair may come from the refill, this scrub pass, or an earlier reader.
         let repaired = || cluster.running[&id].node.stats().damage_repaired;
         until("it is mended", || repaired() == 1).await;
         assert_eq!(cluster.read(id, Offset(count as u64)).await, records(count));
@@ -454,7 +459,7 @@ async fn damage_that_only_the_engine_meets_takes_the_replica_out_too() {
     goes_on(&cluster, count).await;
 }
 
-/// The engine cannot do without a start point that it asks for, so it must never come to hear of a damaged one.
+/// openraft stops if it cannot read a snapshot, so it must never see a corrupt checkpoint.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_start_points_stop_no_replica() {
     let (cluster, count) = written().await;
@@ -465,7 +470,7 @@ async fn damaged_start_points_stop_no_replica() {
         let bytes = disk(&cluster, leader).file_len(&start).unwrap();
         disk(&cluster, leader).flip(&start, bytes / 2 * 8).unwrap();
     }
-    // Everything but the last segment could go, if the log could begin with it.
+    // All segments but the last could be purged, if its checkpoint were intact.
     let partition = cluster.partition(leader);
     partition.trim(Offset(count as u64 - 1)).await.unwrap();
     let node = &cluster.running[&leader].node;
@@ -492,7 +497,8 @@ async fn a_start_point_that_rots_while_its_node_is_down_is_counted() {
     goes_on(&cluster, count).await;
 }
 
-/// After a restart it would hold entries of a term that it does not know of, and could vote in it.
+/// Otherwise, after a restart it would have entries of a term that it doesn't know, and could vote
+/// in that term again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_cannot_save_its_leaders_vote_takes_no_entry() {
     let (cluster, count) = written().await;
@@ -510,7 +516,7 @@ async fn a_replica_that_cannot_save_its_leaders_vote_takes_no_entry() {
     cluster.partition(leader).transfer_leader(heir).await.unwrap();
     cluster.produce(count as i32, &[record(count)]).await;
 
-    // Such a log stays open from one try to the next.
+    // A log that is catching up stays open between attempts.
     let mark = cluster.data(id).join(cluster.group.to_string()).join("unfinished");
     tidelog_log::disk::replace(&disk, &mark, b"behind").unwrap();
     disk.fail(Fault { action: Action::Write, path: "votes".into(), after: 0, times: u64::MAX });

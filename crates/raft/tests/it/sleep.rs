@@ -1,4 +1,4 @@
-//! Groups in which nothing happens sleep, and wake in time for whatever does.
+//! Idle Raft groups quiesce, and wake in time for any activity.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,11 +27,11 @@ async fn an_idle_group_sleeps_under_its_leader_and_takes_the_next_write_at_once(
     let cluster = Cluster::of_light_sleep(3).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;
-    // A quorum has the record; the third replica may hear of its leader only now.
+    // A quorum has the record, but the third replica may only now hear from its leader.
     sleeps(&cluster).await;
     let term = terms(&cluster);
     assert_eq!(term.len(), 1, "all sleep under one leader");
-    // No lease holds for so long, and nobody stands for election.
+    // Outlast every lease, to check that no replica campaigns.
     sleep(LONG).await;
     sleeps(&cluster).await;
     assert_eq!(terms(&cluster), term);
@@ -40,7 +40,7 @@ async fn an_idle_group_sleeps_under_its_leader_and_takes_the_next_write_at_once(
     assert_eq!(status.silent.len(), 2, "{status:?}");
     assert!(status.silent.values().all(|silent| *silent < Duration::from_secs(2)), "{status:?}");
 
-    // The first try is taken: nothing says that the lease has expired.
+    // The first attempt succeeds: it is not rejected for an expired lease.
     let pending = cluster.enqueue(leader, 1).await;
     timeout(PATIENCE, pending).await.unwrap().unwrap();
     assert_eq!(terms(&cluster), term);
@@ -69,7 +69,7 @@ async fn a_sleeping_group_has_a_new_leader_as_soon_as_its_own_dies() {
     cluster.kill(leader).await;
     assert_ne!(cluster.leader().await, leader);
     assert_eq!(cluster.produce(1, &["record 1".to_owned()]).await, Offset(1));
-    // With one of three gone it does not fall asleep; once it is back, it does.
+    // The Raft group doesn't quiesce while a member is down, but does once it is back.
     cluster.restart(leader).await;
     sleeps(&cluster).await;
     assert_eq!(cluster.read(leader, Offset(2)).await, ["record 0", "record 1"]);

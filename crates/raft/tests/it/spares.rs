@@ -1,4 +1,4 @@
-//! A node keeps the files of deleted segments only while it runs and has room.
+//! A node keeps recycled segments only while it is running and has free space.
 
 use tidelog_types::NodeId;
 use tokio::time::timeout;
@@ -13,7 +13,7 @@ fn has_spares(cluster: &Cluster) -> bool {
     cluster.worlds[&ME].disk.list(&dir).unwrap().iter().any(|name| name.ends_with(".spare"))
 }
 
-/// A node that has just kept a file, and has no next round.
+/// Returns a node that has just recycled a segment, and runs no further cleaning round.
 async fn with_spares() -> Cluster {
     let cluster = Cluster::alone_above(FREE_MIN).await;
     let keep = async {

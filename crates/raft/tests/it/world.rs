@@ -1,5 +1,5 @@
-//! What a node of a test stands on: a disk that may lose power, a flusher that can be held back, and
-//! connections that are counted and can fall silent.
+//! A test node's environment: a disk that can lose power, a flusher that can be paused, and
+//! connections that are counted and can drop traffic.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,16 +14,16 @@ use tidelog_log::sim::SimDisk;
 use tidelog_raft::{BoxedIo, Connector, Dial, TcpConnector};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The surroundings of one node; they outlive it, as a machine outlives a process.
+/// One node's environment. It outlives the node, as a machine outlives a process.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
     pub(crate) disk: Arc<dyn Disk>,
     /// The same disk, when it is a simulated one.
     pub(crate) sim: Option<SimDisk>,
     pub(crate) valve: Arc<Valve>,
-    /// Connections that the node has made and that are open.
+    /// The number of open connections that the node has made.
     pub(crate) open: Arc<AtomicUsize>,
-    /// Which life of its operating system this is.
+    /// The operating system's boot id.
     pub(crate) boot: String,
 }
 
@@ -40,7 +40,7 @@ impl World {
         let mut dirs: Vec<_> = data.ancestors().filter(|dir| dir.parent().is_some()).collect();
         dirs.reverse();
         dirs.into_iter().for_each(|dir| disk.create_dir(dir).unwrap());
-        // Durable from the beginning, as a data directory that an operator has made.
+        // Make the data directory durable from the start, as if an operator had created it.
         let disk = SimDisk::of(disk.image());
         Self::on(Arc::new(disk.clone()), Some(disk))
     }
@@ -50,7 +50,7 @@ impl World {
     }
 }
 
-/// A flusher that lets everything through, or holds it back until it is told.
+/// A flusher that can be paused.
 #[derive(Debug)]
 pub(crate) struct Valve {
     threads: ThreadFlusher,
@@ -71,18 +71,18 @@ impl Valve {
         Arc::new(Self { threads: ThreadFlusher::new(4).unwrap(), held: Mutex::default() })
     }
 
-    /// From now on nothing is written or synced.
+    /// Pauses all writes and fsyncs.
     pub(crate) fn hold(&self) {
         self.held.lock().unwrap().0.get_or_insert_default();
     }
 
-    /// Writes and syncs what waits, on the caller, and goes on holding back.
+    /// Runs the pending writes and fsyncs on the calling thread, and stays paused.
     pub(crate) fn let_through(&self) {
         let jobs = self.held.lock().unwrap().0.as_mut().map(std::mem::take);
         jobs.into_iter().flatten().for_each(|job| job.flush());
     }
 
-    /// Lets everything through again.
+    /// Resumes writes and fsyncs.
     pub(crate) fn release(&self) {
         let jobs = self.held.lock().unwrap().0.take();
         jobs.into_iter().flatten().for_each(|job| self.threads.submit(job));
@@ -99,24 +99,24 @@ impl Flusher for Valve {
     }
 }
 
-/// The connections of a cluster. A node can fall silent, as one whose machine hangs does: nothing is
-/// closed and nothing refused, but no byte reaches it or comes from it any more.
+/// A cluster's network. It can silence a node as if its machine had frozen: connections are neither
+/// closed nor refused, but no bytes pass.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wires {
     silent: Arc<Mutex<BTreeSet<String>>>,
-    /// Pairs of nodes between which nothing passes.
+    /// The pairs of nodes whose traffic is dropped.
     cut: Arc<Mutex<BTreeSet<[String; 2]>>>,
     /// Nodes whose outgoing connections are dropped.
     blocked: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Wires {
-    /// From now on, and for good, the node at `address` is silent.
+    /// Permanently silences the node at `address`.
     pub(crate) fn silence(&self, address: String) {
         self.silent.lock().unwrap().insert(address);
     }
 
-    /// Lets nothing pass between two nodes, or everything again, on connections that are made then.
+    /// Cuts the network between two nodes, or restores it for new connections.
     pub(crate) fn cut(&self, mut ends: [String; 2], is_cut: bool) {
         ends.sort_unstable();
         let mut cut = self.cut.lock().unwrap();
@@ -149,10 +149,10 @@ impl Wires {
     }
 }
 
-/// One node's way to the others: dials over TCP and counts what is open.
+/// One node's connector. It connects over TCP and counts the open connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
-    /// Where the node itself listens.
+    /// The node's own listen address.
     pub(crate) from: String,
     pub(crate) open: Arc<AtomicUsize>,
     pub(crate) wires: Wires,
@@ -178,7 +178,7 @@ struct Wire {
 }
 
 impl Wire {
-    /// What to poll; `None`, for ever, once one of the ends is silent.
+    /// Returns the stream to poll. Returns `None` permanently once either end is silent.
     fn alive(&mut self) -> Option<Pin<&mut BoxedIo>> {
         (!self.wires.are_silent(&self.ends)).then(|| Pin::new(&mut self.io))
     }
