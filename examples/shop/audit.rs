@@ -1,4 +1,4 @@
-//! Compares what was ordered with what each service did.
+//! Checks that each service processed every order exactly once.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
@@ -8,21 +8,21 @@ use crate::journal::{self, Entry};
 use crate::process::Launcher;
 use crate::services::{INITIAL_STOCK, Kind};
 
-/// What one service did.
+/// The audit counters of one service.
 #[derive(Debug)]
 struct Done {
     service: &'static str,
-    /// Orders that it saw, each counted once.
+    /// The number of distinct orders that it applied.
     seen: usize,
-    /// Orders that it never saw.
+    /// The number of orders that it never applied.
     missed: usize,
-    /// Events that it applied more than once, or that nobody ordered.
+    /// The number of events that it applied twice, or that match no order.
     wrong: usize,
-    /// Events that came again and were left alone.
+    /// The number of redelivered events that it skipped.
     replays: usize,
 }
 
-/// What came of it all.
+/// The result of the audit.
 #[derive(Debug)]
 pub(crate) struct Audit {
     orders: usize,
@@ -30,12 +30,12 @@ pub(crate) struct Audit {
     done: Vec<Done>,
     stock: i64,
     stock_expected: i64,
-    /// Products whose stock is not what their orders leave.
+    /// The number of products whose final stock does not match their orders.
     wrong_products: usize,
 }
 
 impl Audit {
-    /// Reads the journals of services that have ended.
+    /// Reads the journals after the services have stopped.
     pub(crate) fn read(launcher: &Launcher, consumers: &[Kind]) -> io::Result<Self> {
         let orders = journal::read(&launcher.journal(Kind::Order))?;
         let ordered: HashSet<&str> = orders.iter().map(|order| &*order.event_id).collect();
@@ -68,7 +68,7 @@ impl Audit {
         })
     }
 
-    /// Whether every service did its work for every order, once.
+    /// Returns whether every service processed every order exactly once.
     pub(crate) fn holds(&self) -> bool {
         let right = |done: &Done| done.missed == 0 && done.wrong == 0 && done.seen == self.orders;
         self.orders > 0
@@ -109,7 +109,7 @@ impl fmt::Display for Audit {
             "stock {stock}, expected {stock_expected} = {full} - {}",
             full - stock_expected
         )?;
-        let verdict = if self.holds() { "holds" } else { "FAILS" };
-        write!(f, "The audit {verdict}: each service does its work for each order once.")
+        let verdict = if self.holds() { "passed" } else { "FAILED" };
+        write!(f, "Audit {verdict}: each service must process every order exactly once.")
     }
 }

@@ -1,14 +1,14 @@
-//! What the order service publishes.
+//! The events that the order service publishes.
 
 use serde::{Deserialize, Serialize};
 
-/// The type of the one event that there is.
+/// The only event type.
 pub(crate) const ORDER_CREATED: &str = "OrderCreated";
 
-/// An event, as JSON on the wire.
+/// An event, which is encoded as JSON in the record's value.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Event {
-    /// Its own for each event: the same event may come more than once.
+    /// A unique id, which consumers use to detect redelivered events.
     pub(crate) event_id: String,
     #[serde(rename = "type")]
     pub(crate) kind: String,
@@ -26,7 +26,7 @@ pub(crate) struct Order {
 }
 
 impl Event {
-    /// An order of today.
+    /// Creates the event for a new order.
     pub(crate) fn order_created(user_id: &str, product_id: String, quantity: i64) -> Self {
         let data = Order {
             order_id: uuid::Uuid::new_v4().to_string(),

@@ -1,5 +1,5 @@
-//! What a service has done: its database, one JSON object a line, shared by all its processes, whatever
-//! language they are written in.
+//! A service's database: a file with one JSON object per line. All processes of the service share
+//! it, whatever their language.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{File, OpenOptions};
@@ -9,25 +9,26 @@ use std::path::Path;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
-/// One line: an event that was applied, or came again.
+/// One line of the journal: an event that was applied or skipped as a duplicate.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) event_id: String,
-    /// It had been applied before, and was left alone.
+    /// Whether the event was skipped because it had already been applied.
     pub(crate) replay: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) product_id: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) quantity: Option<i64>,
-    /// Of the product, afterwards.
+    /// The product's stock after the event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stock: Option<i64>,
 }
 
-/// The file and what is known of it.
+/// An open journal, and the state read from it so far.
 ///
-/// An event is applied once, whichever process gets it and however often: every line is written under a
-/// lock, after what other processes have written was read. A killed process gives its lock back.
+/// The journal makes processing idempotent. A process locks the file, reads what other processes
+/// have appended, and only then writes its own line. The operating system releases the lock if the
+/// process is killed.
 #[derive(Debug)]
 pub(crate) struct Journal {
     file: File,
@@ -42,8 +43,8 @@ impl Journal {
         Ok(Self { file, read_to: 0, done: HashSet::new(), stock: HashMap::new() })
     }
 
-    /// Applies an event with the entry that `make` makes from the stock of each product; gives that
-    /// entry, which says `replay` when the event had been applied before.
+    /// Applies an event by appending the entry that `make` computes from the current stock, and
+    /// returns the entry. If the event was already applied, the entry has `replay` set instead.
     pub(crate) fn record(
         &mut self,
         event_id: &str,
@@ -77,7 +78,8 @@ impl Journal {
         let mut line = String::new();
         while lines.read_line(&mut line)? > 0 {
             if !line.ends_with('\n') {
-                // Its writer was killed within it, so it was never done.
+                // A process was killed while writing this line, so its event was not applied.
+                // Truncate it.
                 return self.file.set_len(self.read_to);
             }
             self.read_to += line.len() as u64;
@@ -95,14 +97,14 @@ impl Journal {
     }
 }
 
-/// All whole lines of a journal that others write; none when it does not exist yet.
+/// Reads the complete lines of a journal without locking it. A missing file counts as empty.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<Entry>> {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(err) => return Err(err),
     };
-    // The last line may be in the making.
+    // Another process may still be writing the last line.
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
     whole.lines().map(|line| serde_json::from_str(line).map_err(io::Error::from)).collect()
 }

@@ -1,15 +1,15 @@
-//! The shop: four services on one stream of events, each its own processes and consumer group, on a
-//! cluster of three brokers. An inventory process and a broker are killed on the way; at the end an
-//! audit compares what was ordered with what each service did.
+//! A shop with four services on a cluster of three brokers. The order service publishes events, and
+//! three consumer groups process them. The example kills an inventory process and a broker along
+//! the way, and then checks that each service processed every order exactly once.
 //!
 //! ```text
 //! cargo run --release --example shop
 //! cargo run --release --example shop -- --mixed
 //! ```
-//! This one binary is the story, each service (`service KIND …`) and each broker (`server …`), started
-//! again as processes of their own. See README.md for the services in Python and Node.
+//! This binary runs the scenario, and starts itself again as each service (`service KIND …`) and
+//! each broker (`server …`). See README.md for the services in Python and Node.
 
-#![expect(clippy::print_stdout, reason = "the story is told on stdout")]
+#![expect(clippy::print_stdout, reason = "the example prints its progress")]
 
 mod audit;
 mod event;
@@ -24,10 +24,10 @@ use std::process::ExitCode;
 use clap::Parser;
 use process::{Language, Languages};
 
-/// Whatever ends an example early; its message is for people.
+/// An error that ends the example, and is printed to the user.
 pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// Run a shop of four services, kill some of it, and audit what is left
+/// Run a shop with four services, kill a consumer and a broker, and audit the result
 #[derive(Debug, Parser)]
 #[command(name = "shop", args_conflicts_with_subcommands = true)]
 struct Args {
@@ -37,39 +37,39 @@ struct Args {
     story: StoryArgs,
 }
 
-/// What else this binary is.
+/// The subcommands that the scenario starts as child processes.
 #[derive(Debug, clap::Subcommand)]
 enum Role {
-    /// Be one of the services
+    /// Run one service
     #[command(hide = true)]
     Service {
-        /// Which
+        /// The service to run
         kind: services::Kind,
-        /// Its arguments, the same in every language
+        /// The service's arguments, which are the same in every language
         #[command(flatten)]
         args: services::Args,
     },
 }
 
-/// Arguments of the story.
+/// The arguments of the scenario.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct StoryArgs {
-    /// Orders to create
+    /// Number of orders to create
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(12..=100_000))]
     orders: u32,
-    /// Seconds over which they are created
+    /// Seconds to spread the orders over
     #[arg(long, default_value_t = 8)]
     seconds: u32,
-    /// Order and inventory in Python; `TIDELOG_PYTHON` names the interpreter
+    /// Run the order and inventory services in Python; `TIDELOG_PYTHON` sets the interpreter
     #[arg(long)]
     python: bool,
-    /// Notification in Node; `TIDELOG_NODE_MODULES` names the folder of its modules
+    /// Run the notification service in Node; `TIDELOG_NODE_MODULES` sets the module directory
     #[arg(long)]
     node: bool,
-    /// One inventory process in Rust and one in Python, notification in Node
+    /// Run one inventory process in Rust and one in Python, and the notification service in Node
     #[arg(long, conflicts_with_all = ["python", "node"])]
     mixed: bool,
-    /// Directory for data, logs and journals, kept at the end; without it a temporary one
+    /// Directory to keep data, logs and journals in (default: a temporary directory)
     #[arg(long)]
     dir: Option<PathBuf>,
 }
@@ -89,7 +89,7 @@ impl StoryArgs {
 }
 
 fn main() -> ExitCode {
-    // A broker: the command line of `tidelog` takes it from here.
+    // When started as a broker, delegate to the `tidelog` command line.
     if std::env::args_os().nth(1).is_some_and(|role| role == "server") {
         return tidelog::main();
     }

@@ -1,4 +1,4 @@
-//! The services as processes, in whichever language they are written.
+//! Starts and stops the services as child processes, in Rust, Python or Node.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -12,7 +12,7 @@ use crate::services::Kind;
 
 const POLL: Duration = Duration::from_millis(20);
 
-/// What a service is written in.
+/// The language that a service is written in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Language {
     Rust,
@@ -20,7 +20,7 @@ pub(crate) enum Language {
     Node,
 }
 
-/// Who is written in what. Shipping is in Rust.
+/// The language of each service. The shipping service is always in Rust.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Languages {
     pub(crate) order: Language,
@@ -35,17 +35,17 @@ impl Languages {
     }
 }
 
-/// Starts services with what they have in common.
+/// Starts services with their common arguments.
 #[derive(Debug)]
 pub(crate) struct Launcher {
     pub(crate) bootstrap: String,
     pub(crate) topic: String,
-    /// Where journals and generated stubs are.
+    /// The directory for journals and generated stubs.
     pub(crate) dir: PathBuf,
 }
 
 impl Launcher {
-    /// Generates what the languages need.
+    /// Generates the gRPC stubs, if any service runs in Python.
     pub(crate) fn prepare(&self, languages: &Languages) -> Result<(), Error> {
         if !languages.has(Language::Python) {
             return Ok(());
@@ -60,10 +60,10 @@ impl Launcher {
         for file in std::fs::read_dir(proto.join("tidelog/v1"))? {
             command.arg(file?.path());
         }
-        let status = command.status().map_err(|err| format!("run {}: {err}", python()))?;
+        let status = command.status().map_err(|err| format!("cannot run {}: {err}", python()))?;
         if !status.success() {
-            let advice = "examples/shop/install DIR installs what it needs";
-            return Err(format!("no stubs for Python ({status}): {advice}").into());
+            let advice = "run examples/shop/install DIR to install the dependencies";
+            return Err(format!("cannot generate the Python stubs ({status}): {advice}").into());
         }
         Ok(())
     }
@@ -72,7 +72,7 @@ impl Launcher {
         self.dir.join(format!("{}.jsonl", kind.name()))
     }
 
-    /// Starts a process of a service.
+    /// Starts one process of a service.
     pub(crate) fn start(
         &self,
         kind: Kind,
@@ -85,9 +85,9 @@ impl Launcher {
         if kind != Kind::Order {
             command.args(["--group", kind.name()]);
         }
-        // A service in Rust ends when the other end closes, however this process ends.
+        // A Rust service exits when its stdin closes, so it cannot outlive this process.
         command.args(more).stdin(Stdio::piped());
-        let child = command.spawn().map_err(|err| format!("run {command:?}: {err}"))?;
+        let child = command.spawn().map_err(|err| format!("cannot run {command:?}: {err}"))?;
         Ok(Process { name: kind.name(), child })
     }
 
@@ -131,7 +131,7 @@ fn python() -> String {
     std::env::var("TIDELOG_PYTHON").unwrap_or_else(|_| "python3".to_owned())
 }
 
-/// A process of a service; killed when dropped.
+/// A service's process. Dropping it kills the process.
 #[derive(Debug)]
 pub(crate) struct Process {
     name: &'static str,
@@ -139,7 +139,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// SIGKILL: it has no time for anything.
+    /// Kills the process with SIGKILL, and returns its pid.
     pub(crate) fn kill(mut self) -> Result<u32, Error> {
         let pid = self.child.id();
         self.child.kill()?;
@@ -147,13 +147,13 @@ impl Process {
         Ok(pid)
     }
 
-    /// SIGTERM, and waits for an orderly end.
+    /// Sends SIGTERM, and waits for a graceful exit.
     pub(crate) async fn stop(mut self, within: Duration) -> Result<(), Error> {
         kill_process(Pid::from_child(&self.child), Signal::TERM)?;
         self.ended(within).await
     }
 
-    /// Waits until it ends by itself, with success.
+    /// Waits for the process to exit successfully.
     pub(crate) async fn ended(&mut self, within: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + within;
         loop {
@@ -161,26 +161,30 @@ impl Process {
                 Some(status) if status.success() => return Ok(()),
                 Some(status) => return Err(self.failed(status)),
                 None if Instant::now() >= deadline => {
-                    return Err(format!("{} does not end", self.name).into());
+                    return Err(format!(
+                        "the {} service did not exit within {within:?}",
+                        self.name
+                    )
+                    .into());
                 }
                 None => sleep(POLL).await,
             }
         }
     }
 
-    /// An error when it has ended, which it should not have.
+    /// Returns an error if the process has exited.
     pub(crate) fn still_runs(&mut self) -> Result<(), Error> {
         self.child.try_wait()?.map_or(Ok(()), |status| Err(self.failed(status)))
     }
 
     fn failed(&self, status: ExitStatus) -> Error {
-        format!("the {} service ended with {status}", self.name).into()
+        format!("the {} service exited unexpectedly ({status})", self.name).into()
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended already; nobody is left to be told otherwise.
+        // Ignore errors: the process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,4 +1,4 @@
-//! The services, each a process that does one thing with each event, once.
+//! The Rust implementations of the four services.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use crate::Error;
 use crate::event::{Event, ORDER_CREATED};
 use crate::journal::{Entry, Journal};
 
-/// What is there of each product to begin with.
+/// The initial stock of each product.
 pub(crate) const INITIAL_STOCK: i64 = 100;
-/// What each order takes.
+/// The quantity in each order.
 pub(crate) const QUANTITY: i64 = 2;
-/// The number of the first product; the seed's is `product456`.
+/// The number in the first product id, `product456`.
 const FIRST_PRODUCT: u32 = 456;
 
 /// A service.
@@ -28,7 +28,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Its name, also that of its group and its journal.
+    /// Returns the service's name, which is also the name of its consumer group and journal.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Order => "order",
@@ -39,25 +39,25 @@ impl Kind {
     }
 }
 
-/// What every service takes, whatever its language.
+/// The arguments that every service accepts, in every language.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Brokers, tried one after the other
+    /// Bootstrap broker addresses, separated by commas
     #[arg(long, value_delimiter = ',')]
     bootstrap: Vec<String>,
-    /// The topic of the events
+    /// Topic for the order events
     #[arg(long)]
     topic: String,
-    /// The consumer group, of those that consume
+    /// Consumer group (not used by the order service)
     #[arg(long, default_value = "")]
     group: String,
-    /// What the service has done
+    /// Path of the service's journal
     #[arg(long)]
     journal: PathBuf,
-    /// How many orders to create
+    /// Number of orders to create
     #[arg(long, default_value_t = 1)]
     orders: u32,
-    /// Of how many products
+    /// Number of distinct products
     #[arg(long, default_value_t = 1)]
     products: u32,
     /// Seconds between orders
@@ -65,7 +65,8 @@ pub(crate) struct Args {
     pause: f64,
 }
 
-/// Runs one: the order service to its last order, the others until SIGTERM or Ctrl-C.
+/// Runs a service. The order service exits after its last order, and the others on SIGTERM or
+/// Ctrl-C.
 pub(crate) async fn run(kind: Kind, args: &Args) -> Result<(), Error> {
     tidelog::local::parent_watch();
     let mut journal = Journal::open(&args.journal)?;
@@ -87,7 +88,7 @@ async fn create_orders(client: &Client, args: &Args, journal: &mut Journal) -> R
         let product = format!("product{}", FIRST_PRODUCT + number % args.products);
         let event = Event::order_created("user123", product, QUANTITY);
         let order = &event.data;
-        // By product: all changes of one stock happen in one place at a time, in order.
+        // Key by product, so that one consumer applies all stock changes of a product in order.
         let record = Record::to(args.topic.as_str())
             .key(order.product_id.clone())
             .value(serde_json::to_vec(&event)?);
@@ -101,7 +102,7 @@ async fn create_orders(client: &Client, args: &Args, journal: &mut Journal) -> R
     Ok(producer.close(Duration::from_secs(10)).await?)
 }
 
-/// Hands each event to `handle` until this process is asked to stop.
+/// Passes each event to `handle` until the process receives SIGTERM or SIGINT.
 async fn consume(
     client: &Client,
     args: &Args,
@@ -125,11 +126,11 @@ async fn consume(
                 if event.kind == ORDER_CREATED {
                     block_in_place(|| handle(&event))?;
                 }
-                // Done: it does not come again, unless this process dies before the next commit.
+                // The record is redelivered only if this process crashes before the next commit.
                 consumer.mark(&record);
             }
             Ok(None) => return Err("the consumer has ended".into()),
-            Err(err) if err.is_retriable() => eprintln!("going on: {}", tidelog::chain(&err)),
+            Err(err) if err.is_retriable() => eprintln!("retrying: {}", tidelog::chain(&err)),
             Err(err) => return Err(err.into()),
         }
     }

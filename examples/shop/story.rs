@@ -1,4 +1,4 @@
-//! What happens in the shop, in the order in which it happens.
+//! The scenario: starts the cluster and the services, injects failures, and runs the audit.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -20,13 +20,13 @@ const TOPIC: &str = "order_events";
 /// The partition whose leader is killed.
 const VICTIM: u32 = 0;
 const CONSUMERS: [Kind; 3] = [Kind::Inventory, Kind::Shipping, Kind::Notification];
-/// Orders of one product: its stock is never used up.
+/// The number of orders per product, chosen so that the stock never runs out.
 const ORDERS_PER_PRODUCT: u32 = 40;
-/// A long time for anything that should take a second or two.
+/// A generous timeout for steps that normally take a second or two.
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
-/// Tells it. Whatever runs ends with it, also when it is interrupted.
+/// Runs the scenario. All child processes are stopped when it ends or is interrupted.
 pub(crate) async fn tell(args: &StoryArgs) -> Result<Audit, Error> {
     let temporary = tempfile::Builder::new().prefix("tidelog-shop-").tempdir()?;
     let dir = match &args.dir {
@@ -59,7 +59,9 @@ async fn tell_in(args: &StoryArgs, dir: &Path) -> Result<Audit, Error> {
     cluster.ready(PATIENCE).await?;
     let client = connect(&cluster.bootstrap(), "shop").await?;
     create_topic(&client).await?;
-    say(&format!("{BROKERS} brokers are up, with topic {TOPIC} of {PARTITIONS} partitions"));
+    say(&format!(
+        "started {BROKERS} brokers and created topic {TOPIC} with {PARTITIONS} partitions"
+    ));
 
     let languages = args.languages();
     let bootstrap = cluster.bootstrap().join(",");
@@ -101,7 +103,7 @@ async fn tell_in(args: &StoryArgs, dir: &Path) -> Result<Audit, Error> {
     for kind in CONSUMERS {
         until_done(&launcher, kind, args.orders, &mut services).await?;
     }
-    say("every service is done");
+    say("all services have processed all orders");
     for service in services {
         service.stop(PATIENCE).await?;
     }
@@ -117,7 +119,7 @@ async fn create_topic(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Waits until a service has applied so many events.
+/// Waits until a service has applied at least `events` events.
 async fn until_done(
     launcher: &Launcher,
     kind: Kind,
@@ -135,21 +137,25 @@ async fn until_done(
         services.iter_mut().try_for_each(Process::still_runs)?;
         if Instant::now() >= deadline {
             let name = kind.name();
-            return Err(format!("{name} did {done} of {events} events in {PATIENCE:?}").into());
+            return Err(
+                format!("{name} applied only {done} of {events} events in {PATIENCE:?}").into()
+            );
         }
         sleep(POLL).await;
     }
 }
 
-/// The leader of the victim's partition, as soon as it is a wanted one.
+/// Polls until the `VICTIM` partition has a leader that satisfies `wanted`, and returns it.
 async fn leader(client: &Client, wanted: impl Fn(u32) -> bool) -> Result<u32, Error> {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        // A broker that is just being killed may answer with an error: only time decides.
+        // A broker that is being killed may return an error, so retry until the deadline.
         match leader_now(client, TOPIC, VICTIM).await {
             Ok(Some(leader)) if wanted(leader) => return Ok(leader),
             Err(err) if Instant::now() >= deadline => return Err(err.into()),
-            Ok(_) if Instant::now() >= deadline => return Err("no leader comes".into()),
+            Ok(_) if Instant::now() >= deadline => {
+                return Err("timed out waiting for a leader".into());
+            }
             Ok(_) | Err(_) => sleep(POLL).await,
         }
     }

@@ -1,4 +1,4 @@
-//! The client: connections and metadata, and what is made from them.
+//! The [`Client`] and its builder.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,17 +10,17 @@ use crate::{
     ProducerBuilder, ReaderBuilder, RunnerBuilder,
 };
 
-/// A client that looked its topics up more often would do little else.
+/// The lower bound of the metadata age, so that refreshes cannot run in a tight loop.
 const METADATA_AGE_MIN: Duration = Duration::from_millis(100);
 
-/// Connections to a cluster and what is known about it. Cheap to clone; all clones share both.
+/// A handle to a cluster. Clones are cheap, and share the connections and the metadata cache.
 #[derive(Clone, Debug)]
 pub struct Client {
     cluster: Arc<Cluster>,
 }
 
 impl Client {
-    /// A builder of a client that first asks the brokers at `bootstrap`, each a `host:port`.
+    /// Returns a builder for a client with the given bootstrap addresses, each in `host:port` form.
     pub fn builder<A: ToString>(bootstrap: impl IntoIterator<Item = A>) -> ClientBuilder {
         let bootstrap = bootstrap.into_iter().map(|address| address.to_string()).collect();
         ClientBuilder {
@@ -30,23 +30,24 @@ impl Client {
         }
     }
 
-    /// The id of the cluster.
+    /// Returns the id of the connected cluster.
     #[must_use]
     pub fn cluster_id(&self) -> String {
         self.cluster.cluster_id()
     }
 
-    /// A builder of a producer.
+    /// Returns a builder for a producer.
     pub fn producer(&self) -> ProducerBuilder {
         ProducerBuilder::new(Arc::clone(&self.cluster))
     }
 
-    /// A builder of a consumer, a member of `group`.
+    /// Returns a builder for a consumer that joins `group`.
     pub fn consumer(&self, group: impl Into<String>) -> ConsumerBuilder {
         ConsumerBuilder::new(Arc::clone(&self.cluster), group.into())
     }
 
-    /// A builder of a runner, which calls `handler` for each record of `topics` as a member of `group`.
+    /// Returns a builder for a runner that joins `group` and calls `handler` for each record in
+    /// `topics`.
     pub fn run<T: IntoTopicName>(
         &self,
         group: impl Into<String>,
@@ -56,7 +57,7 @@ impl Client {
         RunnerBuilder::records(self, group.into(), topics, handler)
     }
 
-    /// A builder of a runner, which calls `handler` for several records of a partition at a time.
+    /// Like [`Client::run`], but passes `handler` a batch of records from one partition at a time.
     pub fn run_batches<T: IntoTopicName>(
         &self,
         group: impl Into<String>,
@@ -70,19 +71,19 @@ impl Client {
         self.cluster.environment()
     }
 
-    /// A builder of a reader.
+    /// Returns a builder for a reader, which reads without a consumer group.
     pub fn reader(&self) -> ReaderBuilder {
         ReaderBuilder::new(Arc::clone(&self.cluster))
     }
 
-    /// What changes and describes the cluster.
+    /// Returns the admin client.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(Arc::clone(&self.cluster))
     }
 }
 
-/// Sets a [`Client`] up.
+/// Configures and connects a [`Client`].
 #[derive(Debug)]
 #[must_use]
 pub struct ClientBuilder {
@@ -92,48 +93,51 @@ pub struct ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// Names this client in the brokers' logs. Default `tidelog-client`.
+    /// Sets the name that identifies this client in broker logs. The default is `tidelog-client`.
     pub fn client_id(mut self, id: impl Into<String>) -> Self {
         self.config.client_id = id.into();
         self
     }
 
-    /// Connects to this cluster only, see [`Client::cluster_id`]. Default: to any.
+    /// Makes `connect` fail unless the cluster has this id, see [`Client::cluster_id`]. By default,
+    /// any cluster is accepted.
     pub fn cluster(mut self, id: impl Into<String>) -> Self {
         self.config.cluster_id = Some(id.into());
         self
     }
 
-    /// How long [`ClientBuilder::connect`] may take in all. Default 4 s. Too small gives up on brokers
-    /// that are busy; too large keeps a user waiting for an address that is wrong.
+    /// Sets the timeout of [`ClientBuilder::connect`]. The default is 4 s. A shorter timeout may
+    /// expire while brokers are busy, and a longer one delays the error for a wrong address.
     pub fn connect_timeout(mut self, within: Duration) -> Self {
         self.config.connect_timeout = within;
         self
     }
 
-    /// How long an administrative call may take. Default 15 s. Too small gives up on elections; too
-    /// large keeps a user waiting.
+    /// Sets the timeout of admin requests, metadata lookups and offset commits, including retries.
+    /// The default is 15 s. Keep it long enough to cover a leader election.
     pub fn request_timeout(mut self, within: Duration) -> Self {
         self.config.request_timeout = within.min(FOR_EVER);
         self
     }
 
-    /// How old what a producer knows of a topic may become before it looks for new partitions. Default
-    /// 60 s, at least 100 ms. Too small asks brokers for nothing; too large leaves new partitions empty.
+    /// Sets how often cached metadata is refreshed, and thus how soon a producer discovers new
+    /// partitions. The default is 60 s and the minimum is 100 ms. A shorter age adds load on the
+    /// brokers.
     pub fn metadata_age(mut self, age: Duration) -> Self {
         self.config.metadata_age = age.max(METADATA_AGE_MIN);
         self
     }
 
-    /// Where sockets, times and random numbers come from. Default: the real world.
+    /// Replaces the network, the wall clock and the source of randomness, for example in a
+    /// simulation.
     pub fn environment(mut self, environment: Environment) -> Self {
         self.environment = environment;
         self
     }
 
-    /// Sets by Kafka's name: `client.id`, `metadata.max.age.ms`, `request.timeout.ms`,
-    /// `socket.connection.setup.timeout.ms`.
-    /// What is wrong with it is told by [`ClientBuilder::connect`].
+    /// Sets an option by its Kafka name: `client.id`, `metadata.max.age.ms`, `request.timeout.ms`
+    /// or `socket.connection.setup.timeout.ms`. [`ClientBuilder::connect`] reports an unknown key
+    /// or an invalid value.
     pub fn set(mut self, key: &str, value: &str) -> Self {
         if let Err(error) = self.try_set(key, value) {
             self.refused.get_or_insert(error);
@@ -151,25 +155,26 @@ impl ClientBuilder {
             "socket.connection.setup.timeout.ms" => {
                 self.config.connect_timeout = millis(key, value)?;
             }
-            _ => return Err(refuse(key, value, "is not a setting of a client")),
+            _ => return Err(refuse(key, value, "is not a client setting")),
         }
         Ok(())
     }
 
-    /// Asks the bootstrap brokers for the cluster, all at once; the first that answers will do.
+    /// Connects to the cluster through the first bootstrap broker that responds.
     ///
-    /// Cancel safe: nothing is left behind.
+    /// This method is cancel safe.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] names every address with what was wrong with it, [`Error::NotFormed`]
-    /// says for whom the brokers wait. [`Error::Refused`] with `BROKER_NOT_AVAILABLE` means that the
-    /// brokers that answered were still starting when the connect timeout expired.
+    /// - [`Error::Unreachable`] if no broker responds. It lists the error for each address.
+    /// - [`Error::NotFormed`] if the cluster is still waiting for its initial brokers.
+    /// - [`Error::Refused`] with `BROKER_NOT_AVAILABLE` if the brokers that responded were still
+    ///   starting when the connect timeout expired.
     pub async fn connect(self) -> Result<Client, Error> {
         if let Some(error) = self.refused {
             return Err(error);
         }
         if self.config.bootstrap.is_empty() {
-            return Err(refuse("bootstrap.servers", "", "names no broker"));
+            return Err(refuse("bootstrap.servers", "", "must list at least one broker"));
         }
         let cluster = Arc::new(Cluster::new(self.config, self.environment)?);
         cluster.connect().await?;

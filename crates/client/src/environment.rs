@@ -1,4 +1,5 @@
-//! What a client needs of its surroundings: a seam, so that a simulated world can take their place.
+//! The client's access to the network, the wall clock and randomness. Simulations replace all
+//! three.
 
 use std::fmt;
 use std::future::Future;
@@ -16,19 +17,19 @@ pub trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 
-/// A byte stream to a broker, boxed.
+/// A boxed [`Io`].
 pub type BoxedIo = Box<dyn Io>;
 
-/// A dial in progress.
+/// The future returned by [`Connector::connect`].
 pub type Dial = Pin<Box<dyn Future<Output = io::Result<BoxedIo>> + Send>>;
 
-/// Dials brokers.
+/// Opens connections to brokers.
 pub trait Connector: Send + Sync + fmt::Debug + 'static {
-    /// Connects to `address`, a `host:port`. The client gives up by itself after its connect timeout.
+    /// Connects to `address`, in `host:port` form. The client applies its own timeout.
     fn connect(&self, address: String) -> Dial;
 }
 
-/// Dials over TCP with `TCP_NODELAY`.
+/// Connects over TCP with `TCP_NODELAY`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TcpConnector;
 
@@ -42,9 +43,10 @@ impl Connector for TcpConnector {
     }
 }
 
-/// The wall clock: stamps records, and tells how long a machine slept.
+/// A wall clock. The client uses it for record timestamps, and to measure time across a system
+/// suspend.
 pub trait Clock: Send + Sync + fmt::Debug + 'static {
-    /// The time.
+    /// Returns the current time.
     fn now(&self) -> Timestamp;
 }
 
@@ -59,9 +61,9 @@ impl Clock for SystemClock {
     }
 }
 
-/// Randomness: spreads load, decides nothing that must be safe.
+/// A source of random numbers for load balancing and ids. It need not be cryptographically secure.
 pub trait Entropy: Send + Sync + 'static {
-    /// A random number.
+    /// Returns a random number.
     fn next(&self) -> u64;
 }
 
@@ -71,14 +73,14 @@ impl<F: Fn() -> u64 + Send + Sync + 'static> Entropy for F {
     }
 }
 
-/// The surroundings of a client. The default is the real world.
+/// The network, clock and randomness of a client. The default uses TCP and the operating system.
 #[derive(Clone)]
 pub struct Environment {
-    /// Dials brokers.
+    /// Opens connections to brokers.
     pub connector: Arc<dyn Connector>,
-    /// Stamps records that come without a time, and tells how long a machine slept.
+    /// Provides default record timestamps, and measures time across a system suspend.
     pub clock: Arc<dyn Clock>,
-    /// Spreads load.
+    /// Provides random numbers, for example to choose a broker or a sticky partition.
     pub entropy: Arc<dyn Entropy>,
 }
 

@@ -1,4 +1,4 @@
-//! Why a call of the client failed.
+//! The error type shared by all parts of the client.
 
 use std::error::Error as _;
 use std::fmt::Write as _;
@@ -9,103 +9,105 @@ use tidelog_proto::v1;
 use tidelog_types::{ErrorCode, InvalidTopicName, Kind, PartitionId, TopicName, TopicPartition};
 use tonic::Status;
 
-/// Why a call of the client failed. Producer and reader have errors of their own around it.
+/// A failed client request. The producer, consumer and reader wrap it in their own error types.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// No broker answered, of all that the client knows.
-    #[error("no broker answered: {}", listed(.tried))]
+    /// None of the known brokers responded.
+    #[error("no broker responded: {}", listed(.tried))]
     Unreachable {
-        /// The addresses in the order of their failures.
+        /// The failed attempts, in the order in which they failed.
         tried: Vec<Attempt>,
     },
-    /// One broker could not be reached, or broke off.
+    /// The client could not connect to a broker, or the connection broke.
     #[error("broker {address} is unavailable: {reason}")]
     Unavailable {
-        /// Its address.
+        /// The broker's address, or `any` if the request was not for a particular broker.
         address: String,
-        /// What was observed.
+        /// The underlying failure, such as "connection refused".
         reason: String,
     },
-    /// A broker did not answer in time.
-    #[error("broker {address} gave no answer within {} ms", .after.as_millis())]
+    /// A broker did not respond in time.
+    #[error("broker {address} did not respond within {} ms", .after.as_millis())]
     TimedOut {
-        /// Its address.
+        /// The broker's address, or `any` if the request was not for a particular broker.
         address: String,
         /// How long the client waited.
         after: Duration,
     },
-    /// A broker refused the request.
+    /// A broker rejected the request.
     #[error(transparent)]
     Refused(Box<BrokerError>),
-    /// No such topic.
+    /// The topic does not exist.
     #[error("topic {topic} does not exist")]
     UnknownTopic {
-        /// The name.
+        /// The topic's name.
         topic: TopicName,
     },
     /// The topic was deleted, and a different topic now has its name. A producer writes its next record
     /// to the new topic. A reader must be built again.
     #[error("topic {topic} was deleted and re-created while it was in use")]
     TopicRecreated {
-        /// The name.
+        /// The topic's name.
         topic: TopicName,
     },
-    /// The topic has no such partition.
-    #[error("topic {topic} has {partitions} partitions, none of them is {partition}")]
+    /// The topic exists, but the partition does not.
+    #[error(
+        "partition {partition} of topic {topic} does not exist (partition count: {partitions})"
+    )]
     UnknownPartition {
         /// The topic.
         topic: TopicName,
-        /// The partition.
+        /// The requested partition.
         partition: PartitionId,
-        /// How many there are.
+        /// The topic's partition count.
         partitions: u32,
     },
-    /// The consumer does not hold the partition.
+    /// The partition is not assigned to this consumer.
     #[error("{partition} is not assigned to this consumer")]
     NotAssigned {
         /// The partition.
         partition: TopicPartition,
     },
-    /// A topic name breaks the rule.
+    /// A topic name is invalid.
     #[error(transparent)]
     InvalidTopic(#[from] InvalidTopicName),
-    /// A setting is unknown, or its value not allowed.
+    /// A setting has an unknown key or an invalid value.
     #[error("{key}={value:?}: {reason}")]
     Setting {
         /// The key.
         key: String,
         /// The value.
         value: String,
-        /// What is wrong.
+        /// Why the setting is invalid.
         reason: String,
     },
-    /// The brokers belong to another cluster than was asked for.
+    /// The brokers belong to a different cluster than [`crate::ClientBuilder::cluster`] requires.
     #[error("connected to cluster {found}, expected {expected}")]
     OtherCluster {
-        /// The cluster asked for.
+        /// The configured cluster id.
         expected: String,
-        /// The cluster found.
+        /// The cluster id that the brokers reported.
         found: String,
     },
-    /// The cluster has not formed yet.
+    /// The cluster has not finished bootstrapping.
     #[error("the cluster has not formed: {reason}")]
     NotFormed {
-        /// Whom the broker waits for.
+        /// What the broker is waiting for.
         reason: String,
     },
-    /// A broker answered what no broker should.
-    #[error("broker {address} answered what makes no sense: {reason}")]
+    /// A broker's response violates the protocol.
+    #[error("broker {address} sent an invalid response: {reason}")]
     Protocol {
-        /// Its address.
+        /// The broker's address, or `any` if the request was not for a particular broker.
         address: String,
-        /// What is wrong.
+        /// Why the response is invalid.
         reason: String,
     },
 }
 
 impl Error {
-    /// What a caller can do.
+    /// Returns the error's category, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self {
@@ -125,20 +127,20 @@ impl Error {
         }
     }
 
-    /// Whether the same call may succeed later.
+    /// Returns whether a retry may succeed.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         matches!(self.kind(), Kind::Retry | Kind::Redirect)
     }
 
-    /// Whether the component that failed is of no more use.
+    /// Returns whether the component that failed is now unusable.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         self.kind() == Kind::Fatal
     }
 
-    /// Whether what was asked for may have been done all the same, or may yet be: no answer came, or
-    /// a broker says so.
+    /// Returns whether the request may have taken effect despite the error, or may still do so.
+    /// That is the case if no response arrived, or if the broker reported an unknown outcome.
     #[must_use]
     pub fn maybe_written(&self) -> bool {
         match self {
@@ -148,7 +150,7 @@ impl Error {
         }
     }
 
-    /// The broker's error code, if a broker refused with one that this version knows.
+    /// Returns the broker's error code, if there is one and this client version knows it.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
@@ -161,7 +163,7 @@ impl Error {
         }
     }
 
-    /// The error of a call or stream that ended with `status`.
+    /// Converts the gRPC status of a failed call or stream.
     pub(crate) fn from_status(address: &str, status: &Status) -> Self {
         match v1::Error::from_status(status) {
             Some(error) => BrokerError::new(address, error).into(),
@@ -180,13 +182,13 @@ impl From<BrokerError> for Error {
     }
 }
 
-/// A broker that was tried in vain.
+/// A failed attempt to reach a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Attempt {
-    /// Its address.
+    /// The broker's address.
     pub address: String,
-    /// Why it did not answer.
+    /// Why the attempt failed.
     pub reason: String,
 }
 
@@ -194,29 +196,29 @@ impl Attempt {
     pub(crate) fn new(address: &str, error: &Error) -> Self {
         let reason = match error {
             Error::Unavailable { reason, .. } => reason.clone(),
-            Error::TimedOut { after, .. } => format!("no answer within {} ms", after.as_millis()),
+            Error::TimedOut { after, .. } => format!("no response within {} ms", after.as_millis()),
             error => error.to_string(),
         };
         Self { address: address.to_owned(), reason }
     }
 }
 
-/// What a broker refused.
+/// An error response from a broker.
 #[derive(Clone, Debug, Error)]
 #[error("{name}: {message} (broker {address})")]
 #[non_exhaustive]
 pub struct BrokerError {
     /// The broker's address.
     pub address: String,
-    /// The code; `None` when this version does not know it.
+    /// The error code, or `None` if this client version does not know it.
     pub code: Option<ErrorCode>,
-    /// The name of the code.
+    /// The name of the error code, such as `OFFSET_OUT_OF_RANGE`.
     pub name: String,
-    /// What the broker says.
+    /// The broker's error message.
     pub message: String,
-    /// Whether the same request may succeed later, or elsewhere.
+    /// Whether a retry may succeed, on this broker or another one.
     pub retriable: bool,
-    /// Whether what was asked for may have been done all the same.
+    /// Whether the request may have taken effect despite the error.
     pub maybe_written: bool,
     pub(crate) leader: Option<v1::LeaderHint>,
     pub(crate) retry_after: Option<Duration>,
@@ -236,7 +238,7 @@ impl BrokerError {
         }
     }
 
-    /// What a caller can do.
+    /// Returns the error's category, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self.code {
@@ -247,7 +249,7 @@ impl BrokerError {
     }
 }
 
-/// The innermost cause says most: "connection refused" rather than "transport error".
+/// Returns the root cause of `status`, such as "connection refused" rather than "transport error".
 fn reason(status: &Status) -> String {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = status.source();
     let mut innermost = None;

@@ -1,13 +1,14 @@
-//! The client of Tidelog.
+//! The Rust client for Tidelog, a partitioned and replicated log.
 //!
-//! One [`Client`] owns connections and metadata; it is cheap to clone and makes everything else:
+//! A [`Client`] holds the connections to a cluster and a cache of its metadata. It is cheap to
+//! clone, and it builds the other components:
 //!
-//! - [`Producer`]: batches records and writes them exactly once and in order. An acknowledgement means
-//!   that the record is on disk at a quorum.
-//! - [`Consumer`]: reads as a member of a group, which shares partitions and remembers how far they are.
-//! - [`Runner`]: a consumer that calls a handler, retries, and puts aside what cannot be handled.
-//! - [`Reader`]: reads partitions from a given position, without a consumer group.
-//! - [`Admin`]: creates, describes and deletes topics, moves groups, and looks into the cluster.
+//! - [`Producer`] batches records and writes them idempotently and in order.
+//! - [`Consumer`] reads as a member of a consumer group, and commits offsets.
+//! - [`Runner`] wraps a consumer. It calls your handler for each record, retries failures, and
+//!   sends records that keep failing to a dead-letter topic.
+//! - [`Reader`] reads partitions from a given position without a group, like Kafka's `assign()`.
+//! - [`Admin`] manages topics, groups and brokers, like Kafka's `AdminClient`.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -26,10 +27,70 @@
 //! # }
 //! ```
 //!
-//! With the feature `otel` traces go through topics, see [`TraceContext`].
+//! Builders have typed setters. The client, producer and consumer builders also have a `set` method
+//! that accepts Kafka's config names. An invalid setting is reported by `connect` or `build`.
 //!
-//! Time is `tokio::time`; sockets, the wall clock and randomness come from an [`Environment`], so that
-//! a client can run in a simulated network.
+//! # Connections and metadata
+//!
+//! The client uses Tidelog's gRPC API. It connects to a bootstrap address, discovers the other
+//! brokers, and caches the leader of each partition. A partition is a Raft group, and its leader
+//! epoch is the Raft term. When the cache is stale, the client follows the redirect in the broker's
+//! error or refreshes the metadata, and then retries. It never replaces a cached leader with one
+//! from an older epoch. Records travel on their own connections, so metadata requests don't queue
+//! behind them.
+//!
+//! # Producing
+//!
+//! [`Producer::enqueue`] copies a record into its partition's open batch and returns a
+//! [`Delivery`], which resolves when the leader acknowledges the batch. By default, that means a
+//! quorum of replicas has the batch on disk. There is no equivalent of `acks=0` or `acks=1`. The
+//! buffer is bounded, so `enqueue` applies backpressure when the brokers fall behind.
+//!
+//! The producer is always idempotent, as in KIP-98: each batch carries a producer id, an epoch and
+//! a sequence number, and the leader discards duplicates. Retries therefore neither duplicate nor
+//! reorder records, even across a failover. If a batch fails permanently, the producer bumps its
+//! epoch and continues (KIP-360). One delivery timeout covers all retries (KIP-91). There are no
+//! transactions.
+//!
+//! Records with a key are partitioned with murmur2, like in Kafka's Java client. Records without a
+//! key use sticky partitioning (KIP-480).
+//!
+//! # Consuming
+//!
+//! Groups rebalance incrementally, as in KIP-848: the coordinator computes the assignment and
+//! delivers it in heartbeat responses, and a partition moves only after its previous owner has
+//! released it. Unlike in Kafka, heartbeats are long polls, so a member learns of a change
+//! immediately. Static membership follows KIP-345.
+//!
+//! Delivery is at least once. The consumer differs from Kafka's in these ways:
+//!
+//! - It commits only records that you have marked as processed with [`Consumer::mark`], not
+//!   everything that it has returned. You can mark records in any order.
+//! - A [`StartPolicy`] (`auto.offset.reset`) is required. It applies only when the group has no
+//!   committed offset: an offset that is out of range is an error, never a silent reset.
+//! - Commits never move an offset backwards. Use [`Admin::seek_group`] to rewind a group, which
+//!   works while the group is running.
+//! - Background tasks fetch and send heartbeats, so there is no poll loop to keep alive.
+//!   `max.poll.interval.ms` is off by default.
+//!
+//! Consumers and readers keep one fetch stream open per partition. The leader pushes committed
+//! batches as far as the client's flow-control credit allows. The client verifies checksums and
+//! checks that offsets are contiguous. It also sends the leader epoch of its position, so that the
+//! leader can detect log truncation (KIP-320).
+//!
+//! # Errors
+//!
+//! The client retries transient failures until a timeout expires. The errors that it returns have a
+//! `kind` method that says how to react, see [`Kind`]. A write that times out may still have
+//! succeeded: check `maybe_written` before you send it again.
+//!
+//! # Tracing and simulation
+//!
+//! With the `otel` feature, OpenTelemetry traces propagate from producers to runners in record
+//! headers, see [`TraceContext`].
+//!
+//! Timers use `tokio::time`. Sockets, the wall clock and randomness come from an [`Environment`],
+//! so the client can run in a simulated network.
 
 pub mod admin;
 mod client;

@@ -1,4 +1,4 @@
-//! Settings of a cluster.
+//! Configures and starts a test cluster.
 
 use std::io;
 
@@ -11,10 +11,10 @@ use tokio::net::TcpListener;
 use crate::running::Running;
 use crate::{Cluster, Error, Seat};
 
-/// Listeners of one broker.
+/// The number of listeners per broker: client, internal and HTTP.
 const LISTENERS: usize = 3;
 
-/// Sets a [`Cluster`] up.
+/// Configures and starts a [`Cluster`].
 #[derive(Debug)]
 #[must_use]
 pub struct Builder {
@@ -29,20 +29,20 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// How many brokers: 1, 3 or 5. Default 3.
+    /// Sets the number of brokers: 1, 3 or 5. The default is 3.
     pub fn brokers(mut self, brokers: u32) -> Self {
         self.brokers = brokers;
         self
     }
 
-    /// Changes the configuration of every broker before it starts. Ids, addresses and directories must
-    /// stay as they are.
+    /// Changes the configuration of every broker before it starts. `change` must not modify broker
+    /// ids, addresses or directories.
     pub fn configure(mut self, change: fn(&mut Config)) -> Self {
         self.configure.push(change);
         self
     }
 
-    /// Starts the brokers and waits until they take requests.
+    /// Starts the brokers, and waits until they are ready to serve requests.
     ///
     /// # Errors
     /// See [`Error`].
@@ -62,8 +62,8 @@ impl Builder {
     }
 }
 
-/// Configurations that belong together: small threads and caches, for there are several brokers in one
-/// process.
+/// Returns the configuration of each broker. Thread pools and caches are small, because the brokers
+/// share one process.
 async fn configs(brokers: u32, dir: &TempDir) -> io::Result<Vec<Config>> {
     let ports = free_ports(brokers as usize * LISTENERS).await?;
     let at = |id: u32, listener: usize| HostPort {
@@ -82,7 +82,7 @@ async fn configs(brokers: u32, dir: &TempDir) -> io::Result<Vec<Config>> {
         config.listener.internal.bind = at(id, 1);
         config.listener.http.bind = at(id, 2);
         config.storage.flush_threads = 2;
-        // Whatever is left on the disk of whoever tests.
+        // Tests must also work on a disk that is nearly full.
         config.storage.free_min = ByteSize(0);
         config.storage.read_threads = 1;
         config.storage.tail_cache = ByteSize::mib(8);
@@ -91,7 +91,8 @@ async fn configs(brokers: u32, dir: &TempDir) -> io::Result<Vec<Config>> {
     Ok((1..=brokers).map(config).collect())
 }
 
-/// Ports that are free now. They are not held: a broker that is started again needs its own.
+/// Finds free ports and releases them again. Brokers use fixed ports so that they keep their
+/// addresses across restarts.
 async fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let mut held = Vec::new();
     for _ in 0..count {

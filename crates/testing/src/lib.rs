@@ -1,8 +1,12 @@
-//! Tidelog clusters in the process of a test: for tests of services that use Tidelog, and of Tidelog.
+//! Runs a Tidelog cluster inside a test process, to test your services or Tidelog itself.
 //!
-//! Brokers listen on loopback, on ports that were free, and keep their data in a temporary directory
-//! that goes with the [`Cluster`]. Each runs on a runtime of its own, so that [`Cluster::kill`] can end
-//! it at any point, as a crash would.
+//! A [`Cluster`] consists of real brokers, which elect leaders and replicate with Raft as in
+//! production. They listen on free loopback ports, and store their data in a temporary directory
+//! that is deleted with the cluster. Pass [`Cluster::bootstrap`] to any client to connect.
+//!
+//! Each broker has its own Tokio runtime, so [`Cluster::kill`] can stop all of its tasks at once,
+//! like a crash. [`Cluster::stop_broker`] shuts a broker down gracefully, and [`Cluster::restart`]
+//! brings it back with the same data and ports. Broker ids start at 1.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -17,7 +21,8 @@
 //! # }
 //! ```
 //!
-//! What it is not: a proof of durability. The data of a killed broker is in the operating system's cache.
+//! These clusters cannot test durability against power loss: a killed broker's unsynced writes
+//! survive in the operating system's page cache.
 
 mod builder;
 mod running;
@@ -33,49 +38,49 @@ pub use builder::Builder;
 
 use running::Running;
 
-/// How long a cluster may take to form, or a broker to be ready again.
+/// How long to wait for a started broker to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Pause between two looks at whether it is.
+/// The interval between readiness checks.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// How long a broker may take to stop in order.
+/// The timeout of a broker's graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a cluster is not there.
+/// A failure to start a cluster or a broker.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A broker does not start.
-    #[error("start broker {broker}")]
+    /// A broker failed to start.
+    #[error("cannot start broker {broker}")]
     Start {
-        /// Its number.
+        /// The broker id.
         broker: u32,
-        /// What is wrong.
+        /// The cause.
         source: Box<tidelog_broker::StartError>,
     },
-    /// A broker is not ready in time.
-    #[error("broker {broker} is not ready after {} s: it waits for {reason}", READY_TIMEOUT.as_secs())]
+    /// A broker did not become ready in time.
+    #[error("broker {broker} is not ready after {} s, still waiting for {reason}", READY_TIMEOUT.as_secs())]
     NotReady {
-        /// Its number.
+        /// The broker id.
         broker: u32,
-        /// What it waits for.
+        /// What the broker is waiting for.
         reason: String,
     },
-    /// The operating system refuses a port, a directory or a thread.
-    #[error("set the cluster up")]
+    /// A port, a directory or a thread could not be allocated.
+    #[error("cannot set up the test cluster")]
     Io(#[from] std::io::Error),
 }
 
-/// A cluster in this process. Dropped, it is gone at once, with its data.
+/// An in-process cluster. Dropping it kills the brokers and deletes their data.
 #[derive(Debug)]
 pub struct Cluster {
     seats: Vec<Seat>,
-    /// Removed once the brokers are gone.
+    /// Deleted after the brokers have stopped.
     _dir: TempDir,
 }
 
-/// A broker, running or not.
+/// A broker's configuration, and the broker itself while it is running.
 #[derive(Debug)]
 struct Seat {
     config: Config,
@@ -83,7 +88,7 @@ struct Seat {
 }
 
 impl Cluster {
-    /// A cluster of `brokers` brokers, 1, 3 or 5, that takes requests.
+    /// Starts a cluster of 1, 3 or 5 brokers, and waits until it is ready to serve requests.
     ///
     /// # Errors
     /// See [`Error`].
@@ -91,53 +96,53 @@ impl Cluster {
         Self::builder().brokers(brokers).start().await
     }
 
-    /// A cluster with settings of its own.
+    /// Returns a builder for a cluster with custom settings.
     pub fn builder() -> Builder {
         Builder::default()
     }
 
-    /// The addresses for clients, of all brokers, running or not.
+    /// Returns the client addresses of all brokers, including stopped ones.
     #[must_use]
     pub fn bootstrap(&self) -> Vec<String> {
         self.seats.iter().map(|seat| seat.config.listener.client.bind.to_string()).collect()
     }
 
-    /// The numbers of the brokers that are running.
+    /// Returns the ids of the running brokers.
     #[must_use]
     pub fn running(&self) -> Vec<u32> {
         let running = self.seats.iter().filter(|seat| seat.running.is_some());
         running.map(|seat| seat.config.broker().0).collect()
     }
 
-    /// Ends broker `id` at once: it hands nothing over and says nothing to anybody. One that does not
-    /// run stays so.
+    /// Kills broker `id` like a crash, without transferring leadership or notifying its peers. Does
+    /// nothing if it is not running.
     ///
     /// # Panics
-    /// When there is no such broker.
+    /// If the broker does not exist.
     pub fn kill(&mut self, id: u32) {
         if let Some(running) = self.seat(id).running.take() {
             running.kill();
         }
     }
 
-    /// Stops broker `id` in order: it hands its leaderships over first.
+    /// Stops broker `id` gracefully. It first transfers the leadership of its partitions.
     ///
     /// # Panics
-    /// When there is no such broker.
+    /// If the broker does not exist.
     pub async fn stop_broker(&mut self, id: u32) {
         if let Some(running) = self.seat(id).running.take() {
             running.stop(STOP_TIMEOUT).await;
         }
     }
 
-    /// Starts broker `id` again, on its data and its ports, and waits until it is ready. One that runs
-    /// is only waited for.
+    /// Starts broker `id` with its previous data and ports unless it is running, and waits until it
+    /// is ready.
     ///
     /// # Errors
     /// See [`Error`].
     ///
     /// # Panics
-    /// When there is no such broker.
+    /// If the broker does not exist.
     pub async fn restart(&mut self, id: u32) -> Result<(), Error> {
         let seat = self.seat(id);
         if seat.running.is_none() {
@@ -146,16 +151,16 @@ impl Cluster {
         seat.ready().await
     }
 
-    /// The data directory of broker `id`.
+    /// Returns the data directory of broker `id`.
     ///
     /// # Panics
-    /// When there is no such broker.
+    /// If the broker does not exist.
     #[must_use]
     pub fn data_dir(&self, id: u32) -> &Path {
         &self.seats[index(id, self.seats.len())].config.data_dir
     }
 
-    /// Stops all brokers in order and removes their data.
+    /// Stops all brokers gracefully and deletes their data.
     pub async fn stop(mut self) {
         for seat in &mut self.seats {
             if let Some(running) = seat.running.take() {
@@ -195,6 +200,9 @@ impl Seat {
 }
 
 fn index(id: u32, brokers: usize) -> usize {
-    assert!((1..=brokers).contains(&(id as usize)), "brokers are 1 to {brokers}, not {id}");
+    assert!(
+        (1..=brokers).contains(&(id as usize)),
+        "broker {id} does not exist: valid ids are 1 to {brokers}"
+    );
     id as usize - 1
 }

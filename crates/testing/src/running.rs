@@ -1,4 +1,4 @@
-//! A broker on a runtime of its own.
+//! Runs one broker on its own Tokio runtime.
 
 use std::time::{Duration, Instant};
 
@@ -8,14 +8,14 @@ use tokio::time::sleep;
 
 use crate::Error;
 
-/// Threads of a broker's runtime.
+/// The number of worker threads in a broker's runtime.
 const WORKER_THREADS: usize = 2;
 
-/// How long a broker that was killed may take to let go of its directory and its ports: its threads end
-/// what they are at.
+/// How long to wait for a killed broker to release its directory lock and ports. Its threads first
+/// finish their current work.
 const LET_GO_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pause between two tries to start.
+/// The interval between attempts to start a broker.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
 /// A running broker.
@@ -53,23 +53,24 @@ impl Running {
         }
     }
 
-    /// What the broker waits for; `None` when it takes requests.
+    /// Returns what the broker is waiting for, or `None` if it is ready.
     pub(crate) fn not_ready(&self) -> Option<String> {
         self.broker.not_ready()
     }
 
-    /// Ends every task of the broker where it stands; sockets close.
+    /// Aborts all of the broker's tasks, which closes its sockets.
     pub(crate) fn kill(self) {
         let Self { broker, runtime } = self;
-        // First: a broker that is dropped while its tasks run would hand its leaderships over.
+        // Shut down the runtime first. If its tasks were still running, dropping the broker would
+        // transfer its leaderships.
         runtime.shutdown_background();
         drop(broker);
     }
 
-    /// Stops the broker in order.
+    /// Stops the broker gracefully.
     pub(crate) async fn stop(self, within: Duration) {
         let Self { broker, runtime } = self;
-        // A panic while it stops shows in its own words.
+        // Ignore the join error: the panic hook has already printed any panic.
         drop(runtime.spawn(async move { broker.stop(within).await }).await);
         runtime.shutdown_background();
     }

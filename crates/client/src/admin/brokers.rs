@@ -1,4 +1,4 @@
-//! Brokers that are to go, and replicas spread over those that stay.
+//! Drains and removes brokers, and rebalances replicas across the cluster.
 
 use futures_util::FutureExt;
 use tidelog_proto::v1;
@@ -8,63 +8,63 @@ use super::Admin;
 use super::facts::topic_name;
 use crate::Error;
 
-/// A plan of which replicas should rather be elsewhere.
+/// A plan that rebalances replicas across brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rebalance {
-    /// The partitions that move, or are to be led by another of their brokers; 1,000 at most.
+    /// The partitions whose replicas or preferred leader change. At most 1,000 are listed.
     pub moves: Vec<PlannedMove>,
-    /// What the brokers carry that may be given replicas, by id.
+    /// The load of each broker that can receive replicas, ordered by broker id.
     pub loads: Vec<PlannedLoad>,
 }
 
-/// A partition of a plan.
+/// The planned reassignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PlannedMove {
-    /// The partition; the cluster's own are among them.
+    /// The partition, which may belong to an internal topic.
     pub partition: TopicPartition,
-    /// Its brokers as they were; the first should lead.
+    /// The replicas before the move. The first is the preferred leader.
     pub before: Vec<BrokerId>,
-    /// Its brokers as they are to be.
+    /// The replicas after the move.
     pub replicas: Vec<BrokerId>,
-    /// Bytes of its log, as far as a broker told.
+    /// The size of the partition's log in bytes, if a broker reported it.
     pub log_bytes: u64,
 }
 
-/// What a broker carries, before a plan and after it.
+/// A broker's load before and after a rebalance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PlannedLoad {
     /// The broker.
     pub broker: BrokerId,
-    /// Replicas, before and after.
+    /// The number of replicas, before and after.
     pub replicas: (u64, u64),
-    /// Bytes of their logs, before and after.
+    /// The total log size in bytes, before and after.
     pub log_bytes: (u64, u64),
-    /// Partitions that it should lead, before and after.
+    /// The number of partitions that have it as their preferred leader, before and after.
     pub leaders: (u64, u64),
 }
 
 impl Admin {
-    /// Has all replicas of a broker moved to others, and lets it take no new ones. The cluster goes on by
-    /// itself, whatever becomes of the caller: [`BrokerFacts::replicas`] shows how far it is. Gives the
-    /// number of replicas to move.
+    /// Starts moving all replicas off `broker`, and stops placing new ones on it. Returns the
+    /// number of replicas to move. The drain continues in the background even if this client exits,
+    /// and [`BrokerFacts::replicas`] shows its progress.
     ///
     /// [`BrokerFacts::replicas`]: super::BrokerFacts::replicas
     ///
     /// # Errors
-    /// When there is no such broker, a partition has more replicas than there are other brokers, or no
-    /// broker could take the call.
+    /// If the broker does not exist, too few brokers would remain for a partition's replication
+    /// factor, or no broker can serve the request.
     pub async fn drain_broker(&self, broker: BrokerId) -> Result<u32, Error> {
         self.drain(broker, false).await
     }
 
-    /// Drains a broker no more: what it has it keeps, and it may be given replicas again. Partitions on
-    /// their way go on. Gives the number of replicas that it has.
+    /// Cancels a drain and returns the broker's replica count. The broker keeps its remaining
+    /// replicas and can receive new ones. Moves that have already started continue.
     ///
     /// # Errors
-    /// When there is no such broker, or none could take the call.
+    /// If the broker does not exist, or no broker can serve the request.
     pub async fn cancel_drain(&self, broker: BrokerId) -> Result<u32, Error> {
         self.drain(broker, true).await
     }
@@ -77,11 +77,11 @@ impl Admin {
         Ok(answer.await?.replicas)
     }
 
-    /// Takes a drained broker out of the cluster, for good. Its process ends by itself; a broker that
-    /// comes under its id later is another one, and has to come with an empty directory.
+    /// Permanently removes a drained broker from the cluster. Its process then exits. A broker that
+    /// later reuses the id must start with an empty data directory.
     ///
     /// # Errors
-    /// When there is no such broker, it is not drained, or no broker could take the call.
+    /// If the broker does not exist or is not drained, or no broker can serve the request.
     pub async fn remove_broker(&self, broker: BrokerId) -> Result<(), Error> {
         let answer = self.change(|mut client, timeout_ms| {
             let request = v1::RemoveBrokerRequest { broker_id: broker.0, timeout_ms };
@@ -90,20 +90,20 @@ impl Admin {
         answer.await.map(|_| ())
     }
 
-    /// Spreads replicas over the brokers that are alive and not being drained: evenly by number, as far
-    /// as racks allow, then by bytes, and who should lead. Gives what moves; the cluster brings it about
-    /// as by [`Admin::move_partitions`].
+    /// Rebalances replicas across the live brokers that are not draining, and returns the plan. It
+    /// evens out replica counts as far as racks allow, then log sizes, then preferred leaders. The
+    /// moves run in the background, as with [`Admin::move_partitions`].
     ///
     /// # Errors
-    /// When no broker could take the call; then nothing moves.
+    /// If no broker can serve the request.
     pub async fn rebalance(&self) -> Result<Rebalance, Error> {
         self.rebalanced(false).await
     }
 
-    /// As [`Admin::rebalance`], and moves nothing.
+    /// Returns the plan of [`Admin::rebalance`] without applying it.
     ///
     /// # Errors
-    /// When no broker could take the call.
+    /// If no broker can serve the request.
     pub async fn plan_rebalance(&self) -> Result<Rebalance, Error> {
         self.rebalanced(true).await
     }

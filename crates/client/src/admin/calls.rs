@@ -1,4 +1,4 @@
-//! Offsets, leaders, Raft groups, cluster and health.
+//! Lists offsets, transfers leadership, and inspects Raft groups, brokers and cluster health.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::error::BrokerError;
 type DescribedRaft = Option<v1::describe_partition_raft_result::Result>;
 
 impl Admin {
-    /// Looks offsets up, each at its partition's leader.
+    /// Looks up offsets at each partition's leader.
     pub async fn list_offsets(
         &self,
         items: impl IntoIterator<Item = (TopicPartition, OffsetAt)>,
@@ -29,7 +29,7 @@ impl Admin {
         self.look_up(items.into_iter().collect(), self.cluster.request_timeout()).await
     }
 
-    /// As [`Admin::list_offsets`], for at most about `within`.
+    /// Like [`Admin::list_offsets`], with a timeout of roughly `within`.
     pub(crate) async fn look_up(
         &self,
         items: Vec<(TopicPartition, OffsetAt)>,
@@ -72,8 +72,8 @@ impl Admin {
         partitions.into_iter().zip(results).collect()
     }
 
-    /// Hands leadership of partitions over: to the given broker, or to a live one of the leader's
-    /// choice. Gives the leader after it.
+    /// Transfers the leadership of each partition to the given broker, or with `None` to a live
+    /// replica that the current leader picks. Returns the new leaders.
     pub async fn transfer_leaders(
         &self,
         items: impl IntoIterator<Item = (TopicPartition, Option<BrokerId>)>,
@@ -110,7 +110,7 @@ impl Admin {
         results.collect()
     }
 
-    /// Shows the Raft groups of partitions, as their leaders see them.
+    /// Describes the Raft group of each partition, as seen by its leader.
     pub async fn describe_rafts(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -125,11 +125,11 @@ impl Admin {
         partitions.into_iter().zip(results).collect()
     }
 
-    /// Shows the Raft groups of partitions as the broker at `address` sees them: a leader knows how far
-    /// each replica is, another replica speaks for itself.
+    /// Describes the Raft group of each partition, as seen by the broker at `address`. A leader
+    /// reports the progress of every replica, and a follower only its own.
     ///
     /// # Errors
-    /// When that broker does not answer.
+    /// If that broker does not respond.
     pub async fn describe_rafts_at(
         &self,
         address: &str,
@@ -143,12 +143,12 @@ impl Admin {
         Ok(partitions.into_iter().zip(answers).collect())
     }
 
-    /// Has the broker at `address` read all of its replica of a partition again, at most
-    /// `bytes_per_second` (0: as fast as it can), and mend what is damaged. Takes as long as that takes,
-    /// `within` at most.
+    /// Makes the broker at `address` verify its whole replica of `partition` and repair any
+    /// corruption. It reads at most `bytes_per_second`, where 0 means unlimited. Waits up to
+    /// `within` for the result.
     ///
     /// # Errors
-    /// When that broker does not answer, or hosts no replica that takes part in its group.
+    /// If that broker does not respond, or has no replica of the partition that is in service.
     pub async fn scrub_at(
         &self,
         address: &str,
@@ -162,18 +162,18 @@ impl Admin {
         self.cluster.ask(address, within, ask).await.map(ScrubFacts::from)
     }
 
-    /// Describes the cluster, as whichever broker answers first sees it.
+    /// Describes the cluster, as seen by the first broker that responds.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// If no broker responds.
     pub async fn cluster(&self) -> Result<ClusterFacts, Error> {
         self.cluster.describe(self.cluster.request_timeout()).await.map(ClusterFacts::from)
     }
 
-    /// Tells whether the cluster is well, as whichever broker answers first sees it.
+    /// Returns the cluster's health, as seen by the first broker that responds.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// If no broker responds.
     pub async fn health(&self) -> Result<Health, Error> {
         let ask = |channel| async move {
             admin(channel).cluster_health(v1::ClusterHealthRequest {}).await
@@ -182,10 +182,11 @@ impl Admin {
         Health::read("any", answer)
     }
 
-    /// Shows the configuration that the broker at `address` runs with, in TOML; secrets are hidden.
+    /// Returns the effective configuration of the broker at `address` as TOML, with secrets
+    /// redacted.
     ///
     /// # Errors
-    /// When that broker does not answer, or is of a version that does not know the call.
+    /// If that broker does not respond, or is too old to support the request.
     pub async fn configuration_at(&self, address: &str) -> Result<String, Error> {
         let request = v1::DescribeConfigurationRequest {};
         let ask = |channel| async move { admin(channel).describe_configuration(request).await };
@@ -193,11 +194,11 @@ impl Admin {
         Ok(answer.toml)
     }
 
-    /// Partitions whose replica on the broker at `address` takes no part in its group, for its disk failed or is damaged.
-    /// It comes back by itself once it is whole again.
+    /// Lists the replicas on the broker at `address` that are out of service because of a disk
+    /// failure or corruption. A replica rejoins its Raft group automatically once it is repaired.
     ///
     /// # Errors
-    /// When that broker does not answer.
+    /// If that broker does not respond.
     pub async fn out_of_service(&self, address: &str) -> Result<Vec<TopicPartition>, Error> {
         let replicas = self.hosted_replicas(address).await?;
         replicas.iter().filter(|replica| replica.out_of_service).map(partition_of).collect()
@@ -219,10 +220,11 @@ impl Admin {
         Ok(self.cluster.ask(address, self.cluster.request_timeout(), ask).await?.replicas)
     }
 
-    /// Changes what the broker at `address` logs, until it stops. Gives what it logged before.
+    /// Sets the log filter of the broker at `address` until it restarts. Returns the previous
+    /// filter.
     ///
     /// # Errors
-    /// When the filter is malformed, or that broker does not answer.
+    /// If the filter is malformed, or that broker does not respond.
     pub async fn set_log_level(&self, address: &str, filter: &str) -> Result<String, Error> {
         let request = v1::SetLogLevelRequest { filter: filter.to_owned() };
         let ask = |channel| async move { admin(channel).set_log_level(request).await };

@@ -1,4 +1,4 @@
-//! What administrative calls take and give.
+//! The parameters and results of admin requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,18 +15,18 @@ use crate::Error;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: TopicName,
-    /// How many partitions; the cluster's default when `None`.
+    /// The partition count, or `None` for the cluster's default.
     pub partitions: Option<u32>,
-    /// How many replicas of each; the cluster's default when `None`.
+    /// The replication factor, or `None` for the cluster's default.
     pub replication_factor: Option<u32>,
-    /// Configs that differ from the cluster's, by name.
+    /// Topic configs that override the cluster's defaults, by name.
     pub configs: BTreeMap<String, String>,
 }
 
 impl NewTopic {
-    /// A topic with the cluster's defaults.
+    /// Specifies a topic that uses the cluster's defaults.
     #[must_use]
     pub fn new(name: TopicName) -> Self {
         Self { name, partitions: None, replication_factor: None, configs: BTreeMap::new() }
@@ -39,14 +39,14 @@ impl NewTopic {
         self
     }
 
-    /// Sets the number of replicas.
+    /// Sets the replication factor.
     #[must_use]
     pub fn replication_factor(mut self, replicas: u32) -> Self {
         self.replication_factor = Some(replicas);
         self
     }
 
-    /// Sets a config.
+    /// Sets a topic config, such as `retention.ms`.
     #[must_use]
     pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.configs.insert(name.into(), value.into());
@@ -54,76 +54,76 @@ impl NewTopic {
     }
 }
 
-/// A topic that was created.
+/// The result of creating a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CreatedTopic {
-    /// Its id; `None` when it was only checked whether it could be created.
+    /// The topic's id, or `None` after a dry run.
     pub id: Option<TopicId>,
-    /// How many partitions it has.
+    /// The partition count.
     pub partitions: u32,
-    /// How many replicas each has.
+    /// The replication factor.
     pub replication_factor: u32,
 }
 
-/// A topic in a list.
+/// An entry in the result of [`Admin::list_topics`](super::Admin::list_topics).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicSummary {
-    /// Its name.
+    /// The topic's name.
     pub name: TopicName,
-    /// Its id.
+    /// The topic's unique id.
     pub id: TopicId,
-    /// How many partitions it has.
+    /// The partition count.
     pub partitions: u32,
-    /// How many replicas each has.
+    /// The replication factor.
     pub replication_factor: u32,
 }
 
-/// A topic.
+/// A topic with its partitions and configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicFacts {
-    /// Its name.
+    /// The topic's name.
     pub name: TopicName,
-    /// Its id.
+    /// The topic's unique id. It changes if the topic is deleted and re-created.
     pub id: TopicId,
-    /// When it was created.
+    /// When the topic was created.
     pub created: Timestamp,
-    /// Its partitions, by number.
+    /// The partitions, ordered by number.
     pub partitions: Vec<PartitionFacts>,
-    /// Its configs, by name.
+    /// The effective configs, ordered by name.
     pub configs: Vec<ConfigFacts>,
 }
 
 impl TopicFacts {
-    /// The value of a config, as text; `None` for a name that the cluster does not know.
+    /// Returns the value of a config, or `None` if the cluster does not know the name.
     #[must_use]
     pub fn config(&self, name: &str) -> Option<&str> {
         self.configs.iter().find(|config| config.name == name).map(|config| &*config.value)
     }
 }
 
-/// A partition.
+/// The leader and replicas of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionFacts {
-    /// Its number.
+    /// The partition number.
     pub partition: PartitionId,
-    /// Its leader, while one is known.
+    /// The current leader, if known.
     pub leader: Option<LeaderFacts>,
-    /// The brokers that hold a replica, or should; the first should lead.
+    /// The brokers that are assigned a replica. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// Those replicas whose brokers are heard from.
+    /// The replicas whose brokers are alive.
     pub alive_replicas: Vec<BrokerId>,
-    /// The brokers that still hold a replica and are to give it up: the partition moves.
+    /// The replicas that a reassignment is removing.
     pub leaving_replicas: Vec<BrokerId>,
-    /// The brokers that are to hold a replica and do not vote yet.
+    /// The replicas that a reassignment is adding. They are not voters yet.
     pub joining_replicas: Vec<BrokerId>,
 }
 
 impl PartitionFacts {
-    /// Whether all replicas are where they should be, and nowhere else.
+    /// Returns whether the partition has no reassignment in progress.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.leaving_replicas.is_empty() && self.joining_replicas.is_empty()
@@ -134,21 +134,21 @@ impl PartitionFacts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeaderFacts {
-    /// The broker.
+    /// The leader's broker id.
     pub broker: BrokerId,
-    /// Its address; `None` when it is not known.
+    /// The leader's address, if known.
     pub address: Option<String>,
-    /// Its epoch.
+    /// The leader epoch.
     pub epoch: i32,
 }
 
-/// A config as it holds.
+/// The effective value of a topic config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigFacts {
-    /// Its name.
+    /// The config's name.
     pub name: String,
-    /// Its value.
+    /// The config's value.
     pub value: String,
     /// Where the value comes from.
     pub source: ConfigSource,
@@ -158,69 +158,69 @@ pub struct ConfigFacts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConfigSource {
-    /// From somewhere that this version does not know.
+    /// A source that this client version does not know.
     Unknown,
     /// The built-in default.
     Default,
-    /// Set for the cluster.
+    /// A cluster-wide topic default.
     Cluster,
-    /// Set for the topic.
+    /// An override on the topic.
     Topic,
 }
 
-/// The cluster.
+/// A cluster and its brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterFacts {
-    /// Its id.
+    /// The cluster id.
     pub id: String,
-    /// The broker that answered.
+    /// The broker that served this request.
     pub answered_by: BrokerId,
-    /// The version of the broker that answered.
+    /// The software version of the broker that served this request.
     pub version: String,
-    /// Its feature level.
+    /// The cluster's current feature level, which is like Kafka's `metadata.version`.
     pub feature_level: FeatureLevel,
-    /// The newest feature level that all brokers support, which [`Admin::finalize_upgrade`] may raise it
-    /// to.
+    /// The highest feature level that all brokers support. [`Admin::finalize_upgrade`] can raise
+    /// the cluster's level up to this one.
     ///
     /// [`Admin::finalize_upgrade`]: super::Admin::finalize_upgrade
     pub feature_level_common: FeatureLevel,
-    /// The leader of the metadata group, while there is one.
+    /// The controller (the leader of the metadata Raft group), if there is one.
     pub controller: Option<BrokerId>,
-    /// The brokers, by id.
+    /// The brokers, ordered by id.
     pub brokers: Vec<BrokerFacts>,
 }
 
-/// A broker.
+/// A broker in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BrokerFacts {
-    /// Its id.
+    /// The broker id.
     pub id: BrokerId,
-    /// Raised when it comes back with an empty disk.
+    /// A counter that increases each time the broker rejoins with an empty data directory.
     pub incarnation: u32,
-    /// Its rack.
+    /// The broker's rack, if configured.
     pub rack: Option<String>,
-    /// Whether the broker that answered hears from it.
+    /// Whether the broker that served this request considers this broker alive.
     pub alive: bool,
-    /// Whether it is being drained: its replicas go elsewhere, and it is given no new ones.
+    /// Whether the broker is draining: its replicas are moving away and it receives no new ones.
     pub draining: bool,
-    /// Partitions that have a replica there, or whose group may still need one, the cluster's own
-    /// included.
+    /// The number of partitions, including internal ones, that have a replica on this broker or
+    /// whose Raft group may still need it.
     pub replicas: u32,
-    /// What it ran when it registered last; `None` when that version does not say.
+    /// The software that the broker ran when it last registered. Older versions don't report it.
     pub software: Option<SoftwareFacts>,
-    /// Where clients reach it.
+    /// The address that clients connect to.
     pub address: String,
-    /// All of its listeners.
+    /// All of the broker's listeners.
     pub listeners: Vec<Listener>,
 }
 
-/// What a broker runs.
+/// The software that a broker runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SoftwareFacts {
-    /// Its version.
+    /// The release version.
     pub version: String,
     /// The commit that it was built from, or `unknown`.
     pub commit: String,
@@ -232,60 +232,61 @@ pub struct SoftwareFacts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Listener {
-    /// Its name: `client`, `internal` or `http`.
+    /// The listener's name: `client`, `internal` or `http`.
     pub name: String,
-    /// Its advertised host.
+    /// The advertised host.
     pub host: String,
-    /// Its advertised port.
+    /// The advertised port.
     pub port: u16,
 }
 
-/// The health of the cluster in one word.
+/// The overall health of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum HealthStatus {
-    /// All brokers, leaders and replicas are there.
+    /// All brokers are alive, and every partition has a leader and all of its replicas.
     Healthy,
-    /// Everything can be written and read, but a broker or replica is missing.
+    /// All partitions are available, but a broker or a replica is down.
     Degraded,
-    /// Something cannot be written.
+    /// A partition or the cluster's metadata cannot be written.
     Unavailable,
 }
 
-/// The health of the cluster, as one broker sees it.
+/// The cluster's health, as seen by one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
-    /// The whole, in one word.
+    /// The overall status.
     pub status: HealthStatus,
-    /// The whole, in one sentence.
+    /// A one-sentence summary for operators.
     pub summary: String,
-    /// The broker that answered.
+    /// The broker that served this request.
     pub answered_by: BrokerId,
-    /// The leader of the metadata group, while there is one.
+    /// The controller (the leader of the metadata Raft group), if there is one.
     pub controller: Option<BrokerId>,
-    /// Brokers that are not heard from.
+    /// The brokers that are down or unreachable.
     pub dead_brokers: Vec<BrokerId>,
-    /// What becomes of the replicas of each of them; empty when a broker of an older version answered.
+    /// The state of each dead broker's replicas. Empty if an older broker served this request.
     pub outages: Vec<OutageFacts>,
-    /// How long a broker may be gone until its replicas are made anew elsewhere; zero: for ever. `None`
-    /// when nobody is dead, or the leader of the metadata was not reached.
+    /// How long a broker can be down before its replicas are rebuilt on other brokers. Zero
+    /// disables rebuilding. `None` if no broker is down, or the controller was unreachable.
     pub rebuild_after: Option<Duration>,
-    /// Brokers whose disk is nearly full: they take no records.
+    /// The brokers that reject produce requests because their disk is nearly full.
     pub low_on_space: Vec<BrokerId>,
-    /// Brokers whose wall clock is more than an hour off those of most others: they go by the others'.
+    /// The brokers whose wall clock differs from the majority's by more than an hour. They use the
+    /// majority's time instead.
     pub clocks_off: Vec<BrokerId>,
     /// Pairs of brokers that can connect in only one direction.
     pub one_way_links: Vec<OneWayLink>,
-    /// How many partitions there are.
+    /// The total number of partitions.
     pub partitions: u32,
-    /// Partitions without a leader; the first 1,000.
+    /// The first 1,000 partitions that have no leader.
     pub leaderless: Vec<TopicPartition>,
-    /// How many partitions are without a leader.
+    /// The number of partitions that have no leader.
     pub leaderless_count: u32,
-    /// Partitions with a replica missing or far behind; the first 1,000.
+    /// The first 1,000 partitions with a replica that is down or lagging far behind.
     pub under_replicated: Vec<TopicPartition>,
-    /// How many partitions have a replica missing or far behind.
+    /// The number of under-replicated partitions.
     pub under_replicated_count: u32,
 }
 
@@ -299,83 +300,85 @@ pub struct OneWayLink {
     pub to: BrokerId,
 }
 
-/// A broker that is gone, and what becomes of its replicas. Beyond its id nothing is known while the
-/// leader of the metadata is not reached.
+/// A dead broker and the state of its replicas. If the controller is unreachable, only `broker` is
+/// set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OutageFacts {
-    /// The broker.
+    /// The dead broker.
     pub broker: BrokerId,
-    /// For how long the leader of the metadata has missed it; it may be gone for longer.
+    /// How long the controller has seen the broker as down. The outage may have started earlier.
     pub gone: Option<Duration>,
-    /// In what time its replicas are made anew elsewhere, zero for now; `None`: they are not.
+    /// The time until its replicas are rebuilt on other brokers. Zero means now, and `None` means
+    /// that no rebuild is scheduled.
     pub rebuild_in: Option<Duration>,
-    /// Whether it is being drained.
+    /// Whether the broker is draining.
     pub draining: bool,
-    /// Partitions that should have a replica on it.
+    /// The number of replicas assigned to the broker.
     pub replicas: u32,
-    /// Partitions that should have none on it any more, and still count it as a member.
+    /// The number of partitions that were reassigned away from the broker, but still have it in
+    /// their Raft group.
     pub moving: u32,
-    /// Which brokers would be given how many of the replicas.
+    /// The brokers that would receive its replicas, with the number that each would receive.
     pub rebuilt_on: Vec<(BrokerId, u32)>,
-    /// Replicas that no broker that is alive can take.
+    /// The number of replicas that no live broker can accept.
     pub without_place: u32,
-    /// Replicas of partitions that cannot move, for most of their voters are gone.
+    /// The number of replicas that cannot move because their partition has lost its quorum.
     pub without_quorum: u32,
 }
 
-/// What to look up in a partition.
+/// Selects the offset to look up in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OffsetAt {
-    /// The first record that is still there.
+    /// The log start offset.
     Earliest,
-    /// Behind the last committed record.
+    /// The high watermark: the offset after the last committed record.
     Latest,
-    /// The first record of this time or later, or else the end.
+    /// The first record with this timestamp or a later one, or the high watermark if there is none.
     Timestamp(Timestamp),
-    /// This offset: when its record was appended.
+    /// This exact offset. Use it to find out when the record was appended.
     Offset(Offset),
 }
 
-/// An offset that was looked up.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListedOffset {
     /// The offset.
     pub offset: Offset,
-    /// For a timestamp: the time of the record at the offset, if there is one. For an offset: when the
-    /// leader appended its record, if there is one.
+    /// The record's timestamp for [`OffsetAt::Timestamp`], or the time when the leader appended it
+    /// for [`OffsetAt::Offset`]. `None` if there is no record at the offset.
     pub timestamp: Option<Timestamp>,
 }
 
-/// The Raft group of a partition, as one of its replicas sees it.
+/// A partition's Raft group, as seen by one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RaftFacts {
-    /// The broker of the replica that answered.
+    /// The broker that served this request.
     pub answered_by: BrokerId,
-    /// Whether that replica leads.
+    /// Whether that broker is the leader.
     pub leads: bool,
-    /// The leader, while there is one.
+    /// The current leader, if known.
     pub leader: Option<BrokerId>,
-    /// The term, which is the leader epoch.
+    /// The Raft term, which is also the leader epoch.
     pub term: Term,
-    /// The last entry of the log.
+    /// The index of the last log entry.
     pub last_log: Option<LogIndex>,
-    /// The last committed entry.
+    /// The commit index.
     pub committed: Option<LogIndex>,
-    /// The last applied entry.
+    /// The index of the last applied entry.
     pub applied: Option<LogIndex>,
-    /// The last entry below the log start.
+    /// The index of the last entry that was deleted from the start of the log.
     pub purged: Option<LogIndex>,
-    /// The log start.
+    /// The log start offset.
     pub log_start: Offset,
     /// The high watermark.
     pub high_watermark: Offset,
-    /// The members of the group.
+    /// The members of the Raft group.
     pub replicas: Vec<ReplicaFacts>,
-    /// Why the replica stepped out, if it did.
+    /// Why the replica is quarantined, if it is.
     pub quarantined: Option<String>,
 }
 
@@ -383,31 +386,33 @@ pub struct RaftFacts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaFacts {
-    /// Its broker.
+    /// The replica's broker.
     pub broker: BrokerId,
-    /// Its incarnation.
+    /// The broker's incarnation, see [`BrokerFacts::incarnation`].
     pub incarnation: u32,
-    /// Whether it votes.
+    /// Whether the replica is a voter rather than a learner.
     pub voter: bool,
-    /// Whether the broker that answered hears from it.
+    /// Whether the broker that served this request considers the replica's broker alive.
     pub alive: bool,
-    /// The last entry that it is known to have on disk; only a leader knows.
+    /// The Raft match index: the last entry known to be on the replica's disk. Only a leader
+    /// reports it.
     pub matched: Option<LogIndex>,
-    /// How many entries of the leader it lacks; only a leader knows.
+    /// How many entries the replica is behind the leader. Only a leader reports it.
     pub lag_entries: Option<u64>,
 }
 
-/// What reading a replica again has shown.
+/// The result of scrubbing a replica. Each list has one line of text per finding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScrubFacts {
-    /// Bytes that were read.
+    /// The number of bytes verified.
     pub bytes: u64,
-    /// Damage that was mended at once, in a line each.
+    /// Corruption that was repaired immediately.
     pub mended: Vec<String>,
-    /// Damage for which the replica leaves its group until it is whole again, in a line each.
+    /// Corruption that quarantined the replica. It stays out of its Raft group until it is
+    /// repaired.
     pub stepped_out: Vec<String>,
-    /// Damage that no other replica could help with yet, in a line each.
+    /// Corruption that remains, because no other replica could supply the data yet.
     pub left: Vec<String>,
 }
 
@@ -430,11 +435,11 @@ impl From<TopicFacts> for CreatedTopic {
 }
 
 impl TopicFacts {
-    /// How many replicas a partition has, or should; the most, where they differ.
+    /// Returns the replication factor. If the partitions differ, returns the highest.
     #[must_use]
     pub fn replication_factor(&self) -> u32 {
         let replicas = self.partitions.iter().map(|partition| partition.replicas.len());
-        // Fits: a partition has 15 at most.
+        // The cast is safe: a partition has at most 15 replicas.
         replicas.max().unwrap_or_default() as u32
     }
 
@@ -530,7 +535,7 @@ impl From<v1::BrokerSoftware> for SoftwareFacts {
     }
 }
 
-/// A broker that knows of no levels leaves them out.
+/// Converts a feature level from the wire. Brokers that predate feature levels send 0.
 fn level(said: u32) -> FeatureLevel {
     if said == 0 { FeatureLevel::FIRST } else { FeatureLevel(said) }
 }
@@ -542,7 +547,7 @@ impl Health {
             v1::HealthStatus::Degraded => HealthStatus::Degraded,
             v1::HealthStatus::Unavailable => HealthStatus::Unavailable,
             v1::HealthStatus::Unspecified => {
-                return Err(Error::protocol(address, "health without a status"));
+                return Err(Error::protocol(address, "the health status is missing"));
             }
         };
         let partitions = |named: &[v1::TopicPartition]| {
@@ -625,7 +630,8 @@ impl From<v1::ReplicaRaft> for ReplicaFacts {
 }
 
 pub(super) fn offset(address: &str, wire: i64) -> Result<Offset, Error> {
-    Offset::from_wire(wire).ok_or_else(|| Error::protocol(address, format!("offset {wire}")))
+    Offset::from_wire(wire)
+        .ok_or_else(|| Error::protocol(address, format!("invalid offset {wire}")))
 }
 
 pub(super) fn topic_name(address: &str, name: &str) -> Result<TopicName, Error> {
@@ -633,7 +639,7 @@ pub(super) fn topic_name(address: &str, name: &str) -> Result<TopicName, Error> 
 }
 
 pub(super) fn topic_id(address: &str, id: &str) -> Result<TopicId, Error> {
-    id.parse().map_err(|_| Error::protocol(address, format!("topic id {id:?}")))
+    id.parse().map_err(|_| Error::protocol(address, format!("invalid topic id {id:?}")))
 }
 
 fn brokers(ids: Vec<u32>) -> Vec<BrokerId> {

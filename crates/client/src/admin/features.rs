@@ -1,4 +1,4 @@
-//! The cluster's feature level.
+//! Finalizes a rolling upgrade by raising the cluster's feature level.
 
 use futures_util::FutureExt;
 use tidelog_proto::v1;
@@ -7,44 +7,46 @@ use tidelog_types::FeatureLevel;
 use super::Admin;
 use crate::Error;
 
-/// What became of a feature level, or would.
+/// The result of raising the feature level, or of a dry run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finalized {
-    /// The level before.
+    /// The feature level before the change.
     pub previous: FeatureLevel,
-    /// The level after it.
+    /// The feature level after the change.
     pub level: FeatureLevel,
-    /// What the levels above the previous one allow, by level.
+    /// The features that the change enables, ordered by level.
     pub features: Vec<FeatureFacts>,
 }
 
-/// What becomes possible at a feature level.
+/// A feature that a feature level enables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FeatureFacts {
-    /// The level.
+    /// The level that enables the feature.
     pub level: FeatureLevel,
-    /// Its name, in one word.
+    /// The feature's short name.
     pub name: String,
-    /// What it allows, in one line.
+    /// A one-line description of the feature.
     pub allows: String,
 }
 
 impl Admin {
-    /// Raises the feature level of the cluster to `level`, or to the newest that all brokers support. It
-    /// never goes back, and no broker can go back to a version that does not support it.
+    /// Raises the cluster's feature level to `level`, or with `None` to the highest level that all
+    /// brokers support. This is irreversible: brokers can no longer be downgraded to a version that
+    /// lacks the level.
     ///
     /// # Errors
-    /// When a broker does not support the level, it would go back, or no broker could take the call.
+    /// If a broker does not support the level, the level is below the current one, or no broker can
+    /// serve the request.
     pub async fn finalize_upgrade(&self, level: Option<FeatureLevel>) -> Result<Finalized, Error> {
         self.finalized(level, false).await
     }
 
-    /// As [`Admin::finalize_upgrade`], and changes nothing.
+    /// Returns what [`Admin::finalize_upgrade`] would change, without changing it.
     ///
     /// # Errors
-    /// As there.
+    /// The same as [`Admin::finalize_upgrade`].
     pub async fn check_finalize(&self, level: Option<FeatureLevel>) -> Result<Finalized, Error> {
         self.finalized(level, true).await
     }

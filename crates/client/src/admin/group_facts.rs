@@ -1,4 +1,4 @@
-//! What calls about groups take and give.
+//! The parameters and results of admin requests about consumer groups.
 
 use std::time::Duration;
 
@@ -9,117 +9,118 @@ use super::LeaderFacts;
 use crate::Error;
 use crate::group::{ANY, CommittedOffset, partition};
 
-/// How a group is.
+/// The state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupState {
-    /// In a way that this version does not know.
+    /// A state that this client version does not know.
     Unknown,
-    /// It has no members.
+    /// The group has no members.
     Empty,
-    /// A partition is on its way to its next holder.
+    /// A rebalance is in progress: at least one partition is moving to a new owner.
     Reconciling,
-    /// Every partition is where it should be.
+    /// Every member owns its target assignment.
     Stable,
 }
 
-/// A group in a list.
+/// An entry in the result of [`Admin::list_groups`](super::Admin::list_groups).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupSummary {
-    /// Its id.
+    /// The group id.
     pub group: GroupName,
-    /// How it is.
+    /// The group's state.
     pub state: GroupState,
-    /// How many members it has.
+    /// The number of members.
     pub members: u32,
 }
 
-/// A group.
+/// A consumer group with its members, offsets and lag.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct GroupFacts {
-    /// Its id.
+    /// The group id.
     pub group: GroupName,
-    /// How it is.
+    /// The group's state.
     pub state: GroupState,
-    /// Its epoch.
+    /// The group epoch.
     pub epoch: u32,
-    /// The broker that leads its coordinator, while one is known.
+    /// The group's coordinator, if known.
     pub coordinator: Option<LeaderFacts>,
-    /// Its members, by id.
+    /// The members, ordered by member id.
     pub members: Vec<MemberFacts>,
-    /// In order: the partitions that have a committed offset, are held by a member, or were added and
-    /// written to while the group had no members.
+    /// The sorted partitions that have a committed offset or an owner, or that were added and
+    /// received records while the group was empty.
     pub partitions: Vec<GroupPartition>,
 }
 
-/// A member of a group.
+/// A member of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberFacts {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// Its instance id, if it is static.
+    /// The instance id of a static member.
     pub instance_id: Option<String>,
-    /// Name of its client.
+    /// The client id.
     pub client_id: String,
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: u32,
-    /// Topics that it names.
+    /// The topics that the member subscribes to by name.
     pub topics: Vec<String>,
-    /// Its pattern.
+    /// The regular expression that the member subscribes to, if any.
     pub topic_pattern: Option<String>,
-    /// What it holds.
+    /// The partitions that the member owns.
     pub holdings: Vec<HoldingFacts>,
-    /// Without a sign of life for so long it loses them.
+    /// How long the member can go without a heartbeat before it loses its partitions.
     pub session_timeout: Duration,
 }
 
-/// A partition that a member holds.
+/// A partition that a member owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HoldingFacts {
     /// The partition.
     pub partition: TopicPartition,
-    /// Epoch under which it was granted.
+    /// The epoch in which the partition was assigned to the member.
     pub granted_epoch: u32,
-    /// It was asked back and is not given up yet.
+    /// Whether the coordinator has revoked the partition and is waiting for the member to release
+    /// it.
     pub revoking: bool,
 }
 
-/// How far a group is in a partition.
+/// A group's progress in one partition.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct GroupPartition {
     /// The partition.
     pub partition: TopicPartition,
-    /// The member that holds it.
+    /// The id of the member that owns the partition.
     pub member: Option<String>,
-    /// What is committed.
+    /// The committed offset.
     pub committed: Option<CommittedOffset>,
-    /// How far that is from the end; an error when the partition's leader did not tell. `None` while a
-    /// member holds the partition and has not committed its first position.
+    /// The consumer lag, or an error if the lookup at the partition's leader failed. `None` if the
+    /// owner has not committed its initial position yet.
     pub lag: Option<Result<GroupLag, Error>>,
 }
 
-/// How far a group is from the end of a partition.
+/// A group's lag in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupLag {
-    /// The end of the partition.
+    /// The partition's high watermark.
     pub high_watermark: Offset,
     /// How many retained records the group has not committed. In a compacted topic this is an upper
     /// bound, because it includes offsets whose records were compacted away.
     pub records: u64,
     /// How many records retention or a trim deleted before the group committed them.
     pub deleted_records: u64,
-    /// How long ago the leader appended the first record that is not done; zero at the end. `None` when
-    /// that record is gone by retention.
+    /// The age of the first record at or after the committed offset, by its append time. Zero if
+    /// the group has caught up, and `None` if retention has deleted that record.
     pub time: Option<Duration>,
 }
 
-/// What a group is to be moved in: all partitions of a topic, or one.
+/// The partitions whose offsets [`Admin::seek_group`](super::Admin::seek_group) resets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SeekTarget {
@@ -142,7 +143,7 @@ impl From<TopicPartition> for SeekTarget {
 }
 
 impl SeekTarget {
-    /// The topic.
+    /// Returns the target's topic.
     #[must_use]
     pub fn topic(&self) -> &TopicName {
         match self {
@@ -150,7 +151,7 @@ impl SeekTarget {
         }
     }
 
-    /// The partitions, of a topic that has so many.
+    /// Lists the target's partitions, given the topic's partition count.
     pub(super) fn partitions(&self, count: u32) -> Vec<TopicPartition> {
         match self {
             Self::Partition(partition) => vec![partition.clone()],
@@ -161,13 +162,13 @@ impl SeekTarget {
     }
 }
 
-/// Where a group was moved in a partition.
+/// The result of resetting a group's offset in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Sought {
-    /// What was committed before.
+    /// The committed offset before the reset.
     pub before: Option<Offset>,
-    /// What is committed now, or would be.
+    /// The new committed offset. After a dry run, the offset that would be committed.
     pub offset: Offset,
 }
 

@@ -1,4 +1,4 @@
-//! Groups: list, describe, move, delete.
+//! Lists, describes and deletes consumer groups, and resets their offsets.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,16 +19,16 @@ use crate::group::{
 };
 use crate::{Error, Position};
 
-/// How long one broker may take to list all groups: it asks every coordinator.
+/// The timeout per broker for listing groups. The broker has to query every coordinator.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most partitions of one call.
+/// The most partitions in one request.
 const ITEMS_MAX: usize = 10_000;
 
 impl Admin {
-    /// Lists all groups, by id.
+    /// Lists all consumer groups, ordered by id.
     ///
     /// # Errors
-    /// When no broker answers in time.
+    /// If no broker responds in time.
     pub async fn list_groups(&self) -> Result<Vec<GroupSummary>, Error> {
         let call =
             |channel| async move { client(channel).list_groups(v1::ListGroupsRequest {}).await };
@@ -37,7 +37,7 @@ impl Admin {
         answer.groups.into_iter().map(GroupSummary::read).collect()
     }
 
-    /// Describes a group, with how far it is from the end of each partition, in records and in time.
+    /// Describes a consumer group, including its lag in each partition in records and in time.
     ///
     /// ```no_run
     /// # async fn example(client: tidelog_client::Client) -> Result<(), tidelog_client::Error> {
@@ -51,7 +51,7 @@ impl Admin {
     /// ```
     ///
     /// # Errors
-    /// When there is no such group, or no broker answers in time.
+    /// If the group does not exist, or no broker responds in time.
     pub async fn describe_group(&self, group: &str) -> Result<GroupFacts, Error> {
         let calls = self.group_calls(group)?;
         let call = |channel| async move {
@@ -64,15 +64,16 @@ impl Admin {
         Ok(facts)
     }
 
-    /// Looks up how far the end of each partition is.
+    /// Fills in the lag of each partition.
     async fn measure(&self, partitions: &mut [GroupPartition]) {
-        // A partition without an offset or a holder is new, and will be read from its beginning.
+        // A partition with no offset and no owner is new, so the group will read it from the start.
         let is_measured = |it: &&mut GroupPartition| it.committed.is_some() || it.member.is_none();
         let partitions: Vec<_> = partitions.iter_mut().filter(is_measured).collect();
         let mut items = Vec::new();
         for partition in &partitions {
             let next = partition.committed.as_ref().map_or(Offset::ZERO, |it| it.offset);
-            // The time first: what comes between the two is lag, and has none before.
+            // Look up the append time before the high watermark. Otherwise, a record appended in
+            // between would give a time lag although the record lag is zero.
             let asked = [OffsetAt::Offset(next), OffsetAt::Earliest, OffsetAt::Latest];
             items.extend(asked.map(|at| (partition.partition.clone(), at)));
         }
@@ -103,24 +104,26 @@ impl Admin {
         }
     }
 
-    /// Moves a group in partitions, or in all partitions of topics, forward or back; also while it has
-    /// members, which go on from there. With `dry_run` it only tells what would be.
+    /// Resets a group's committed offsets, forwards or backwards, for single partitions or whole
+    /// topics. The group may be running: its members continue from the new offsets. With `dry_run`,
+    /// returns the result without applying it.
     ///
     /// ```no_run
     /// # async fn example(client: tidelog_client::Client) -> Result<(), Box<dyn std::error::Error>> {
     /// use tidelog_client::{Position, TopicName};
     ///
     /// let orders = TopicName::new("orders")?;
-    /// let would = client.admin().seek_group("billing", [(orders, Position::Earliest)], true).await?;
-    /// for (partition, sought) in would {
-    ///     println!("{partition}: {:?}", sought?);
+    /// let preview = client.admin().seek_group("billing", [(orders, Position::Earliest)],
+    /// true).await?;
+    /// for (partition, reset) in preview {
+    ///     println!("{partition}: {:?}", reset?);
     /// }
     /// # Ok(())
     /// # }
     /// ```
     ///
     /// # Errors
-    /// When a topic does not exist, or the group cannot be reached.
+    /// If a topic does not exist, or the group's coordinator is unreachable.
     pub async fn seek_group<T: Into<SeekTarget>>(
         &self,
         group: &str,
@@ -154,7 +157,7 @@ impl Admin {
         Ok(results)
     }
 
-    /// The offsets that positions stand for, each at its partition's leader.
+    /// Resolves each position to an offset by asking the partition's leader.
     async fn resolve(
         &self,
         wanted: Vec<(TopicPartition, Position)>,
@@ -162,7 +165,7 @@ impl Admin {
         let items = wanted.iter().map(|(partition, position)| {
             let at = match position {
                 Position::Earliest => OffsetAt::Earliest,
-                // To be compared with.
+                // An explicit offset is checked against the high watermark below.
                 Position::Latest | Position::Offset(_) => OffsetAt::Latest,
                 Position::Timestamp(time) => OffsetAt::Timestamp(*time),
             };
@@ -173,8 +176,10 @@ impl Admin {
             listed.into_iter().zip(wanted).map(|((partition, listed), (_, position))| {
                 let offset = listed.and_then(|listed| match position {
                     Position::Offset(offset) if offset > listed.offset => {
-                        let message =
-                            format!("{partition} ends at {}, asked for {offset}", listed.offset);
+                        let message = format!(
+                            "offset {offset} is past the end of {partition}, which ends at {}",
+                            listed.offset
+                        );
                         let error = v1::Error::new(ErrorCode::OffsetOutOfRange, message);
                         Err(BrokerError::new(ANY, error).into())
                     }
@@ -210,7 +215,8 @@ impl Admin {
             offset: offset.to_wire(),
         });
         let group_id = calls.group().to_string();
-        // Kept over repeats: a seek whose answer was lost is done once.
+        // Retries reuse the id, so the coordinator applies the reset once even if a response is
+        // lost.
         let seek_id = crate::group::uuid(self.cluster.environment());
         let request = v1::SeekGroupRequest { group_id, targets: targets.collect(), seek_id };
         let call = |channel| {
@@ -222,16 +228,16 @@ impl Admin {
         let results = answer.results.into_iter().map(|result| match result.result {
             Some(Outcome::Before(before)) => Ok(Offset::from_wire(before.offset)),
             Some(Outcome::Error(error)) => Err(BrokerError::new(ANY, error).into()),
-            None => Err(Error::protocol(ANY, "no result for a target")),
+            None => Err(Error::protocol(ANY, "no result for a partition")),
         });
         Ok(results.collect())
     }
 
-    /// Deletes a group and what it has committed. When the answer to a try was lost, and there is no
-    /// such group at the next, it counts as deleted.
+    /// Deletes a group and its committed offsets. If a retry finds that the group does not exist,
+    /// the deletion counts as successful, because the lost earlier attempt may have deleted it.
     ///
     /// # Errors
-    /// When there is no such group, when it has members, or when it cannot be reached.
+    /// If the group does not exist or has members, or its coordinator is unreachable.
     pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
         let calls = self.group_calls(group)?;
         let tries = AtomicU32::new(0);
@@ -251,10 +257,10 @@ impl Admin {
         }
     }
 
-    /// Forgets what a group has committed for partitions that no member subscribes to.
+    /// Deletes a group's committed offsets for partitions that no member subscribes to.
     ///
     /// # Errors
-    /// When the group cannot be reached.
+    /// If the group's coordinator is unreachable.
     pub async fn delete_group_offsets(
         &self,
         group: &str,
@@ -281,10 +287,10 @@ impl Admin {
         Ok(partitions.into_iter().zip(results).collect())
     }
 
-    /// Commits offsets for a group without members, and makes the group.
+    /// Commits offsets for a group that has no members. Creates the group if it does not exist.
     ///
     /// # Errors
-    /// When the group cannot be reached.
+    /// If the group's coordinator is unreachable.
     pub async fn commit_group_offsets<O: Into<OffsetCommit>>(
         &self,
         group: &str,
@@ -295,7 +301,7 @@ impl Admin {
         let mut ids = HashMap::new();
         for partition in &partitions {
             if !ids.contains_key(&partition.topic) {
-                // Unknown topics are refused by the coordinator, each on its own.
+                // Ignore lookup errors: the coordinator rejects each unknown topic individually.
                 let id = self.cluster.topic(&partition.topic).await.map(|facts| facts.id);
                 ids.insert(partition.topic.clone(), id.unwrap_or_default());
             }

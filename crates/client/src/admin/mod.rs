@@ -1,7 +1,11 @@
-//! Administration: topics, leaders, groups, and a look into the cluster.
+//! The admin client, which manages topics, partitions, consumer groups and brokers.
 //!
-//! Calls about several items give one result per item, in their order. The call as a whole fails only
-//! when no item could be looked at.
+//! A request for several items returns one result per item, in request order. The request as a
+//! whole fails only if no item could be processed.
+//!
+//! Requests about a partition go to its leader. Metadata changes go to any broker, which forwards
+//! them to the controller (the leader of the metadata Raft group). Methods that take an `address`
+//! contact only that broker. Methods named `check_*` or `plan_*` are dry runs.
 
 mod brokers;
 mod calls;
@@ -48,26 +52,26 @@ pub use stop::{CanStop, StopRisk};
 use crate::Error;
 use crate::cluster::{Backoff, Cluster, RESPONSE_BYTES_MAX};
 
-/// One result per item, with the item that it is for.
+/// The result of each item in a request, paired with the item's key.
 pub type PerItem<K, T> = Vec<(K, Result<T, Error>)>;
 
-/// The answers to the items of one call, in their order.
+/// A pending response with one result per item, in request order.
 type Answers<R> = BoxFuture<'static, Result<Response<Vec<R>>, Status>>;
 
-/// The answer to a call about one thing.
+/// A pending response to a request for a single item.
 type Answer<R> = BoxFuture<'static, Result<Response<R>, Status>>;
 
-/// Changes and describes the cluster. Cheap to clone.
+/// Manages and inspects the cluster. Clones are cheap.
 ///
-/// All calls retry for as long as the client's request timeout lets them, see
-/// [`crate::ClientBuilder::request_timeout`]. All are cancel safe in that nothing of this client is
-/// left in between; a change that was sent may take place all the same.
+/// Requests are retried until the [`crate::ClientBuilder::request_timeout`] expires. Dropping a
+/// future leaves the client in a consistent state, but a change that was already sent may still
+/// take effect.
 #[derive(Clone)]
 pub struct Admin {
     cluster: Arc<Cluster>,
 }
 
-/// Items of one call, as brokers allow them: topics, or partitions.
+/// The most topics or partitions that a broker accepts in one request.
 const ITEMS_MAX: usize = 1_000;
 
 impl Admin {
@@ -75,12 +79,12 @@ impl Admin {
         Self { cluster }
     }
 
-    /// Waits until every partition of `topic` has a leader, for at most `within`.
+    /// Waits up to `within` for every partition of `topic` to have a leader.
     ///
-    /// Cancel safe.
+    /// This method is cancel safe.
     ///
     /// # Errors
-    /// When the topic does not exist, or time is up: [`Error::TimedOut`].
+    /// If the topic does not exist, or with [`Error::TimedOut`] if the timeout expires.
     pub async fn wait_for_leaders(&self, topic: &TopicName, within: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + within;
         let mut backoff = Backoff::short();
@@ -96,7 +100,8 @@ impl Admin {
         }
     }
 
-    /// Sends each item to the leader of its partition, and again while there is another one to try.
+    /// Sends each item to the leader of its partition, and retries retriable failures for up to
+    /// `within`.
     async fn by_leader<R, T>(
         &self,
         partitions: &[TopicPartition],
@@ -154,7 +159,7 @@ impl Admin {
             }
             sleep(pause).await;
         }
-        let unasked = || Err(Error::protocol("any", "no answer for the item"));
+        let unasked = || Err(Error::protocol("any", "no result for an item"));
         results.into_iter().map(|result| result.unwrap_or_else(unasked)).collect()
     }
 
@@ -170,7 +175,8 @@ impl Admin {
         }
     }
 
-    /// Follows the hint of a refusal, or else asks for the leader anew.
+    /// Updates the cached leader from the redirect in `error`, or else refreshes the topic's
+    /// metadata.
     async fn look_for_leader(&self, partition: &TopicPartition, error: &Error) {
         let metadata = self.cluster.metadata();
         let hint = match error {
@@ -182,7 +188,7 @@ impl Admin {
         }
         let leader = metadata.leader(&partition.topic, partition.partition);
         let avoid = leader.as_ref().map(|leader| &*leader.address);
-        // When nobody can be asked, the next try says so.
+        // If the refresh fails, the next attempt reports the error.
         let _ = self.cluster.refresh(&partition.topic, avoid).await;
     }
 }

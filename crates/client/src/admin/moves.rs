@@ -1,4 +1,4 @@
-//! Where the replicas of partitions should be.
+//! Reassigns the replicas of partitions.
 
 use futures_util::FutureExt;
 use tidelog_proto::v1;
@@ -7,25 +7,25 @@ use tidelog_types::{BrokerId, TopicPartition};
 use super::Admin;
 use crate::Error;
 
-/// Where the replicas of one partition should be.
+/// The target replicas of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMove {
     /// The partition.
     pub partition: TopicPartition,
-    /// The brokers, 1 to 15; the first should lead.
+    /// The 1 to 15 brokers that will host a replica. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
 }
 
 impl Admin {
-    /// Tells where the replicas of partitions should be, all or none of it, and gives how many were to
-    /// be somewhere else until now. The cluster brings it about while the partitions are used: see
-    /// [`PartitionFacts::is_settled`]. Telling something else meanwhile turns a move round.
+    /// Reassigns partitions atomically, and returns the number whose assignment changed. The
+    /// replicas move in the background while the partitions stay available: see
+    /// [`PartitionFacts::is_settled`]. A new reassignment replaces one that is in progress.
     ///
     /// [`PartitionFacts::is_settled`]: super::PartitionFacts::is_settled
     ///
     /// # Errors
-    /// When a partition or a broker is unknown, a number of replicas is not allowed, or no broker could
-    /// take the call; then nothing moves.
+    /// If a partition or broker does not exist, a replica count is invalid, or no broker can serve
+    /// the request. If any move is invalid, none is applied.
     pub async fn move_partitions(
         &self,
         moves: impl IntoIterator<Item = PartitionMove>,
@@ -33,10 +33,10 @@ impl Admin {
         self.moves(moves, false).await
     }
 
-    /// Checks whether partitions could be moved so, and moves none.
+    /// Checks that [`Admin::move_partitions`] would accept the moves, without starting them.
     ///
     /// # Errors
-    /// As [`Admin::move_partitions`].
+    /// The same as [`Admin::move_partitions`].
     pub async fn check_moves(
         &self,
         moves: impl IntoIterator<Item = PartitionMove>,

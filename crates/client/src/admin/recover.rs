@@ -1,4 +1,4 @@
-//! What is left to do when a majority is lost for good.
+//! Unsafe recovery of Raft groups that have permanently lost their quorum.
 
 use std::time::Duration;
 
@@ -9,48 +9,52 @@ use super::facts::{offset, topic_name};
 use super::{Admin, admin};
 use crate::Error;
 
-/// How much longer the caller waits than the broker that it asks.
+/// How much the client's timeout exceeds the broker's.
 const SLACK: Duration = Duration::from_secs(5);
 
-/// What goes on with the replicas of one broker, or would.
+/// The result of an unsafe recovery, or of a dry run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnsafeRecovery {
-    /// The brokers that are lost.
+    /// The brokers that are declared permanently lost.
     pub lost: Vec<BrokerId>,
-    /// The groups, the metadata first.
+    /// The affected Raft groups, starting with the metadata Raft group.
     pub groups: Vec<RecoveredGroup>,
-    /// Partitions of which no replica is left.
+    /// The partitions that have no surviving replica.
     pub gone: Vec<TopicPartition>,
 }
 
-/// A group that goes on with what one broker holds.
+/// A Raft group that is recovered from the replica on one surviving broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecoveredGroup {
-    /// The partition; `None` for the metadata.
+    /// The partition, or `None` for the metadata Raft group.
     pub partition: Option<TopicPartition>,
-    /// The offset after the last record that is left.
+    /// The log end offset of the surviving replica.
     pub end_offset: Offset,
-    /// What was committed for certain, as far as the broker knows.
+    /// The surviving replica's high watermark. Records below it are known to be committed.
     pub high_watermark: Offset,
-    /// When the last entry was appended that is left.
+    /// When the last surviving entry was appended.
     pub append_time: Timestamp,
-    /// The entry in which the group begins anew, once it does.
+    /// The index of the entry that restarts the Raft group, once it is recovered.
     pub recovered_at: Option<LogIndex>,
-    /// Why it does not go on, if it does not.
+    /// Why the Raft group was not recovered, if it was not.
     pub refusal: Option<String>,
 }
 
 impl Admin {
-    /// Has the broker at `address`, which must be `broker`, go on alone with groups whose majority is `lost`
-    /// for good, within `within`. Whatever the lost brokers alone held is gone, acked or not; they are shut
-    /// out, and may never come back. Without `partitions`: with all groups that need it, the metadata among
-    /// them. What each comes to stands in the answer.
+    /// Forces Raft groups that have permanently lost their quorum to continue with only the replica
+    /// on `broker`, which must be the broker at `address`. Waits up to `within`, and returns the
+    /// outcome for each Raft group.
+    ///
+    /// **This can lose acknowledged records**: anything that only the `lost` brokers had is gone.
+    /// Those brokers are fenced and must never return.
+    ///
+    /// If `partitions` is empty, recovers every Raft group that needs it, including the metadata.
     ///
     /// # Errors
-    /// When that broker does not answer, one of the lost answers anybody, or another broker that is left
-    /// does not agree; then no group goes on.
+    /// If that broker does not respond, any broker can still reach a `lost` one, or another
+    /// surviving broker rejects the recovery. In the last two cases, nothing is recovered.
     pub async fn unsafe_recover_at(
         &self,
         address: &str,
@@ -62,11 +66,11 @@ impl Admin {
         self.recover_at(address, broker, lost, partitions, false, within).await
     }
 
-    /// As [`Admin::unsafe_recover_at`], and changes nothing. If `lost` is empty, it is taken to be those
-    /// brokers that do not answer.
+    /// Returns what [`Admin::unsafe_recover_at`] would do, without doing it. If `lost` is empty,
+    /// every broker that does not respond is treated as lost.
     ///
     /// # Errors
-    /// As [`Admin::unsafe_recover_at`].
+    /// The same as [`Admin::unsafe_recover_at`].
     pub async fn plan_unsafe_recovery_at(
         &self,
         address: &str,
@@ -95,7 +99,7 @@ impl Admin {
             timeout_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX),
         };
         let ask = |channel| async move { admin(channel).unsafe_recover(request).await };
-        // The broker comes first: it tells which groups were not done in time.
+        // Let the broker time out first, so that it can report which Raft groups did not finish.
         let answer = self.cluster.ask(address, within + SLACK, ask).await?;
         let groups = answer.groups.into_iter().map(|group| read(address, group));
         let gone = answer.gone.iter().map(TopicPartition::try_from);

@@ -1,4 +1,4 @@
-//! Whether a broker may be stopped.
+//! Checks whether a broker can be stopped safely.
 
 use tidelog_proto::v1;
 use tidelog_types::{BrokerId, TopicPartition};
@@ -6,40 +6,41 @@ use tidelog_types::{BrokerId, TopicPartition};
 use super::{Admin, admin};
 use crate::Error;
 
-/// Whether a broker may be stopped, and what speaks against it.
+/// Whether a broker can be stopped safely, and if not, why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CanStop {
-    /// Whether every group keeps its majority without the broker.
+    /// Whether every Raft group keeps its quorum without the broker.
     pub can_stop: bool,
-    /// The whole, in one sentence.
+    /// A one-sentence summary for operators.
     pub summary: String,
-    /// What needs the broker; at most 1,000 are named.
+    /// The first 1,000 Raft groups that need the broker.
     pub risks: Vec<StopRisk>,
-    /// Risks, all of them counted.
+    /// The total number of Raft groups that need the broker.
     pub risk_count: u32,
 }
 
-/// What a broker is needed for.
+/// A Raft group that would be at risk if the broker stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StopRisk {
-    /// The partition; `None` is the cluster's metadata.
+    /// The partition, or `None` for the metadata Raft group.
     pub partition: Option<TopicPartition>,
     /// Why the broker is needed, in one line.
     pub reason: String,
 }
 
 impl Admin {
-    /// Tells whether `broker` may be stopped: whether each group keeps, without it, a majority of
-    /// replicas that have everything. Replicas that are about to have it are waited for, up to 2 s.
+    /// Checks whether every Raft group would keep a quorum of caught-up replicas if `broker`
+    /// stopped. Waits up to 2 s for replicas that are close to catching up.
     ///
-    /// It holds for the moment only: ask again before the next broker is stopped.
+    /// The result is only a snapshot. In a rolling restart, check again before stopping each
+    /// broker.
     ///
-    /// Cancel safe.
+    /// This method is cancel safe.
     ///
     /// # Errors
-    /// When there is no such broker, or none answers.
+    /// If the broker does not exist, or no broker responds.
     pub async fn can_stop(&self, broker: BrokerId) -> Result<CanStop, Error> {
         let request = v1::CanStopRequest { broker_id: broker.0 };
         let ask = |channel| async move { admin(channel).can_stop(request).await };

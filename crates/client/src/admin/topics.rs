@@ -1,4 +1,4 @@
-//! Topics: create, delete, describe, list, change.
+//! Creates, deletes, describes, lists and reconfigures topics.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -20,18 +20,18 @@ use crate::Error;
 use crate::cluster::{Backoff, RESPONSE_BYTES_MAX, one_of};
 use crate::error::BrokerError;
 
-/// How long one broker may try before another one is asked.
+/// The timeout per broker, after which the client tries the next one.
 const TRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Where answers come from, when any broker may have given them.
+/// The address shown in errors when any broker may have sent the response.
 const ANY: &str = "any";
 
 impl Admin {
-    /// Creates topics. Each exists once its result says so; its leaders are elected right after, see
-    /// [`Admin::wait_for_leaders`]. When the answer to a try was lost, and a topic exists at the next,
-    /// it counts as created.
+    /// Creates topics. Their leaders are elected shortly after this returns, see
+    /// [`Admin::wait_for_leaders`]. If a response is lost and the retry finds that a topic exists,
+    /// the topic counts as created.
     ///
     /// # Errors
-    /// When no broker could take the call.
+    /// If no broker can serve the request.
     pub async fn create_topics(
         &self,
         topics: impl IntoIterator<Item = NewTopic>,
@@ -39,10 +39,10 @@ impl Admin {
         self.create(topics, false).await
     }
 
-    /// Checks whether topics could be created, and creates none.
+    /// Checks that [`Admin::create_topics`] would accept the topics, without creating them.
     ///
     /// # Errors
-    /// When no broker could take the call.
+    /// If no broker can serve the request.
     pub async fn check_topics(
         &self,
         topics: impl IntoIterator<Item = NewTopic>,
@@ -77,7 +77,7 @@ impl Admin {
                     (created.partitions, created.replication_factor);
                 Ok(Some(CreatedTopic { id, partitions, replication_factor }))
             }
-            // An earlier try may have created it.
+            // An earlier attempt, whose response was lost, may have created the topic.
             Some(Outcome::Error(error)) if in_doubt && !validate_only && is_there(&error) => {
                 Ok(None)
             }
@@ -97,22 +97,23 @@ impl Admin {
         Ok(created)
     }
 
-    /// Gives `topic` more partitions, so that it has `partitions` of them. Records of a key may go to
-    /// another partition from then on. Producers notice within [`ClientBuilder::metadata_age`].
+    /// Increases the partition count of `topic` to `partitions`. Existing keys may then map to
+    /// different partitions. Producers discover the change within [`ClientBuilder::metadata_age`].
     ///
     /// [`ClientBuilder::metadata_age`]: crate::ClientBuilder::metadata_age
     ///
     /// # Errors
-    /// When the topic does not exist or has more already, or no broker could take the call.
+    /// If the topic does not exist or already has more partitions, or no broker can serve the
+    /// request.
     pub async fn create_partitions(&self, topic: &TopicName, partitions: u32) -> Result<(), Error> {
         self.add_partitions(topic, partitions, false).await?;
         self.cluster.refresh(topic, None).await
     }
 
-    /// Checks whether [`Admin::create_partitions`] would take that, and adds none.
+    /// Checks that [`Admin::create_partitions`] would accept the count, without adding partitions.
     ///
     /// # Errors
-    /// As there.
+    /// The same as [`Admin::create_partitions`].
     pub async fn check_partitions(&self, topic: &TopicName, partitions: u32) -> Result<(), Error> {
         self.add_partitions(topic, partitions, true).await
     }
@@ -137,11 +138,11 @@ impl Admin {
         results.pop().unwrap_or_else(|| Err(Error::protocol(ANY, "no result for the topic")))
     }
 
-    /// Deletes topics with all their records. When the answer to a try was lost, and a topic does not
-    /// exist at the next, it counts as deleted.
+    /// Deletes topics and all their records. If a response is lost and the retry finds that a topic
+    /// does not exist, the topic counts as deleted.
     ///
     /// # Errors
-    /// When no broker could take the call.
+    /// If no broker can serve the request.
     pub async fn delete_topics(
         &self,
         topics: impl IntoIterator<Item = TopicName>,
@@ -167,11 +168,11 @@ impl Admin {
         Ok(names.into_iter().zip(results).collect())
     }
 
-    /// Changes configs of `topic`; `None` takes a setting away. All of them are changed, or none.
+    /// Changes configs of `topic` atomically. A value of `None` removes the topic's override.
     ///
     /// # Errors
-    /// When the topic or a config does not exist, a value is not allowed, or no broker could take the
-    /// call.
+    /// If the topic does not exist, a config is unknown, a value is invalid, or no broker can serve
+    /// the request.
     pub async fn alter_configs(
         &self,
         topic: &TopicName,
@@ -180,10 +181,10 @@ impl Admin {
         self.change_configs(topic, changes, false).await
     }
 
-    /// Checks whether [`Admin::alter_configs`] would take that, and changes nothing.
+    /// Checks that [`Admin::alter_configs`] would accept the changes, without making them.
     ///
     /// # Errors
-    /// As there.
+    /// The same as [`Admin::alter_configs`].
     pub async fn check_configs(
         &self,
         topic: &TopicName,
@@ -213,13 +214,15 @@ impl Admin {
         results.pop().unwrap_or_else(|| Err(Error::protocol(ANY, "no result for the topic")))
     }
 
-    /// Describes topics, with partitions and configs; each once, however often it is named.
+    /// Describes topics with their partitions and configs. Duplicate names are ignored.
     ///
-    /// Any broker answers, from what it has heard: a change may show a moment late, and one answer may be older than the
-    /// one before. To wait for a change, wait for what it leads to, not for all to be at rest.
+    /// Any broker can serve this request from its own copy of the metadata. A response can
+    /// therefore be slightly stale, and even older than the previous response. To wait for a
+    /// change, poll for its expected result: a topic that looks settled may not show the change
+    /// yet.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// If no broker responds.
     pub async fn describe_topics(
         &self,
         topics: impl IntoIterator<Item = TopicName>,
@@ -248,9 +251,9 @@ impl Admin {
     /// Describes one topic.
     ///
     /// # Errors
-    /// When it does not exist, or no broker answers.
+    /// If the topic does not exist, or no broker responds.
     pub async fn describe_topic(&self, topic: &TopicName) -> Result<TopicFacts, Error> {
-        // A topic just created may be unknown to a broker that lags; this asks several.
+        // A lagging broker may not know a new topic yet. The refresh asks several brokers.
         self.cluster.refresh(topic, None).await?;
         let mut backoff = Backoff::long();
         let deadline = Instant::now() + Duration::from_secs(1);
@@ -266,10 +269,10 @@ impl Admin {
         }
     }
 
-    /// Lists all topics, in the order of their names.
+    /// Lists all topics, ordered by name.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// If no broker responds.
     pub async fn list_topics(&self) -> Result<Vec<TopicSummary>, Error> {
         let mut topics = Vec::<TopicSummary>::new();
         loop {
@@ -295,7 +298,7 @@ impl Admin {
         }
     }
 
-    /// As [`Admin::at_controller`], for a call about one thing that any try may repeat.
+    /// Like [`Admin::at_controller`], for an idempotent request with a single result.
     pub(super) async fn change<R>(
         &self,
         call: impl Fn(AdminServiceClient<Channel>, u32) -> Answer<R>,
@@ -316,14 +319,16 @@ impl Admin {
             async move { Ok(answer.await?.map(|answer| vec![answer])) }.boxed()
         };
         let mut results = self.at_controller(1, call, |answer, _| Ok(answer)).await?;
-        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY, "no answer to the call")))
+        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY, "the result is missing")))
     }
 
-    /// Sends items to one broker after the other, since any may forward, and where hints point. Items
-    /// that failed for now are sent again. Never to two brokers at once: the slower one would find the
-    /// change made, and refuse it.
+    /// Sends a metadata change to the controller, and retries the items that fail with a retriable
+    /// error. Any broker can forward the request, so this tries them in turn and follows redirects.
+    /// It never asks two brokers at once: the slower one would find the change already made, and
+    /// reject it.
     ///
-    /// `read` is told whether an earlier try got no answer, so that the change may be made already.
+    /// The second argument of `read` is true if an earlier attempt got no response, and so may
+    /// already have made the change.
     pub(super) async fn at_controller<R, T>(
         &self,
         items: usize,
@@ -379,7 +384,7 @@ impl Admin {
         if results.iter().all(Option::is_none) && !failed.is_empty() {
             return Err(one_of(failed));
         }
-        let unasked = || Err(Error::protocol(ANY, "no answer for the item"));
+        let unasked = || Err(Error::protocol(ANY, "no result for an item"));
         Ok(results.into_iter().map(|result| result.unwrap_or_else(unasked)).collect())
     }
 

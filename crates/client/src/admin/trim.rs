@@ -1,4 +1,4 @@
-//! Deleting the oldest records of partitions.
+//! Deletes the oldest records of partitions, like Kafka's `deleteRecords`.
 
 use futures_util::FutureExt;
 use tidelog_proto::v1;
@@ -12,11 +12,11 @@ use crate::cluster::RESPONSE_BYTES_MAX;
 use crate::error::BrokerError;
 
 impl Admin {
-    /// Deletes the records of partitions that lie before an offset, or all of them where there is
-    /// none. Gives the log start after it, which may be higher: it never goes back. Their bytes leave
-    /// the disks segment by segment.
+    /// Deletes the records below the given offset in each partition, or all records for `None`.
+    /// Returns the new log start offset, which can be higher than requested because it never moves
+    /// backwards. Disk space is freed one whole segment at a time.
     ///
-    /// Not cancel safe: what was sent may be deleted all the same.
+    /// If the future is dropped after the request was sent, the records may still be deleted.
     pub async fn trim_partitions(
         &self,
         items: impl IntoIterator<Item = (TopicPartition, Option<Offset>)>,

@@ -1,4 +1,4 @@
-//! Calls that any broker takes, one broker after the other: what goes wrong at one is tried at the next.
+//! Sends a request that any broker can serve, failing over from one broker to the next.
 
 use std::future::Future;
 use std::sync::Mutex;
@@ -11,25 +11,25 @@ use tonic::{Response, Status};
 use super::{Backoff, Cluster, locked, one_of};
 use crate::Error;
 
-/// The broker that answered last. Asking it again saves looking for one that lives.
+/// The broker that responded last. It is tried first, because it is probably still alive.
 #[derive(Debug, Default)]
 pub(crate) struct Preferred(Mutex<Option<String>>);
 
-/// How long calls may take.
+/// The timeouts of a request that fails over between brokers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
-    /// One broker, until the next is asked.
+    /// The timeout per broker.
     pub(crate) each: Duration,
-    /// All of them together.
+    /// The total timeout.
     pub(crate) all: Duration,
 }
 
 impl Cluster {
-    /// Calls one broker at a time until one answers; a refusal that will not pass is an answer too.
-    /// The call may be carried out more than once.
+    /// Tries one broker at a time until a broker returns a response or a non-retriable error. The
+    /// request may be executed more than once.
     ///
-    /// Not at several brokers at once, as [`Cluster::ask_any`] does: these calls change something, or
-    /// wait on purpose.
+    /// Unlike [`Cluster::ask_any`], this never has two attempts in flight, so it suits writes and
+    /// long polls.
     pub(crate) async fn ask_in_turn<T, F>(
         &self,
         preferred: &Preferred,

@@ -1,4 +1,4 @@
-//! Connections: HTTP/2 with every limit stated.
+//! Opens HTTP/2 connections to brokers, with explicit limits and timeouts.
 
 use std::time::Duration;
 
@@ -7,21 +7,22 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::{Environment, Error};
 
-/// A dial that takes longer has failed.
+/// The timeout for establishing a connection.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How much a broker may send on one stream, and on one connection, before it is read.
+/// The HTTP/2 flow-control windows, per stream and per connection.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
-/// How much a broker may send at a time. Smaller: more system calls for each batch. Larger: one stream holds the others up.
+/// The largest HTTP/2 frame that a broker may send. Smaller frames cost more system calls per
+/// batch, and larger ones let one stream delay the others.
 const FRAME_BYTES_MAX: u32 = 128 << 10;
-/// A connection over which nothing came for so long is asked for a sign of life, and then given up.
+/// An idle connection is pinged at this interval, and closed if the ping times out.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The largest message with batches in it: the largest batch that any topic may allow, 16 MiB, and
-/// what a fetch adds to it.
+/// The size limit of messages that carry batches: the largest batch that a topic can allow (16
+/// MiB), plus the rest of a fetch response.
 pub(crate) const BATCH_MESSAGE_BYTES_MAX: usize = 25 << 20;
-/// The largest answer to any other call.
+/// The size limit of all other responses.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 pub(super) fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, Error> {
@@ -34,14 +35,14 @@ pub(super) fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, Error
         .rsplit_once(':')
         .is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err())
     {
-        return Err(refused("is not host:port".to_owned()));
+        return Err(refused("must be host:port".to_owned()));
     }
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|_| refused("is not host:port".to_owned()))?;
+        .map_err(|_| refused("must be host:port".to_owned()))?;
     let endpoint = endpoint.user_agent(client_id).map_err(|_| Error::Setting {
         key: "client.id".to_owned(),
         value: client_id.to_owned(),
-        reason: "is not plain text".to_owned(),
+        reason: "must not contain control characters".to_owned(),
     })?;
     Ok(endpoint
         .connect_timeout(DIAL_TIMEOUT)
@@ -53,7 +54,7 @@ pub(super) fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, Error
         .keep_alive_while_idle(true))
 }
 
-/// A connection to `address` that is made at its first use, and again after it broke.
+/// Returns a channel to `address` that connects on first use and reconnects after a failure.
 pub(super) fn dial(
     environment: &Environment,
     address: &str,

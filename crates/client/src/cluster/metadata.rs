@@ -1,4 +1,4 @@
-//! What the client knows of brokers, topics and leaders. It may be old; epochs tell what is newer.
+//! The cache of brokers, topics and leaders. It can be stale, and leader epochs order its updates.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -8,7 +8,7 @@ use tidelog_types::{BrokerId, PartitionId, TopicName, TopicPartition};
 
 use super::locked;
 
-/// The leader of a partition, as last heard.
+/// The last known leader of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leader {
     pub(crate) broker: BrokerId,
@@ -16,7 +16,7 @@ pub(crate) struct Leader {
     pub(crate) epoch: i32,
 }
 
-/// A topic, as last heard.
+/// The cached metadata of a topic.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicFacts {
     pub(crate) id: String,
@@ -24,7 +24,8 @@ pub(crate) struct TopicFacts {
     /// `max.message.bytes`.
     pub(crate) batch_bytes_max: Option<usize>,
     create_time_ms: i64,
-    /// A broker does not know it: whatever is heard next counts, though it seems older.
+    /// Set when a broker has rejected this topic id. A different topic with the same name then
+    /// replaces this entry even if its creation time is older.
     is_doubtful: bool,
     leaders: Vec<Option<Leader>>,
 }
@@ -67,7 +68,8 @@ impl Metadata {
         locked(&self.known).topics.remove(topic);
     }
 
-    /// A broker refuses the topic with this id. It may lag, or the clock that told when topics were created was wrong.
+    /// Records that a broker rejected this topic id. Either that broker is lagging, or the topic
+    /// was re-created and clock skew gave the new one an older creation time.
     pub(crate) fn doubt_topic(&self, topic: &TopicName, id: &str) {
         if let Some(facts) =
             locked(&self.known).topics.get_mut(topic).filter(|facts| facts.id == id)
@@ -88,8 +90,8 @@ impl Metadata {
         known.brokers = named.map(|broker| (broker.id, broker.address.clone())).collect();
     }
 
-    /// Takes a description over. Of two topics of one name the younger counts, of two leaders the
-    /// one of the higher epoch.
+    /// Merges a topic description into the cache. If two topics have the same name, the newer one
+    /// wins. If two leaders conflict, the higher epoch wins.
     pub(crate) fn learn_topic(&self, topic: &TopicName, described: v1::TopicDescription) {
         let mut known = locked(&self.known);
         let Known { brokers, topics, .. } = &mut *known;
@@ -124,7 +126,7 @@ impl Metadata {
         }
     }
 
-    /// Takes a hint over; tells whether it was news.
+    /// Merges a leader hint into the cache, and returns whether the cached leader changed.
     pub(crate) fn learn_leader(&self, partition: &TopicPartition, hint: v1::LeaderHint) -> bool {
         let mut known = locked(&self.known);
         let Known { brokers, topics, .. } = &mut *known;
@@ -138,7 +140,7 @@ impl Metadata {
     }
 }
 
-/// The leader that a hint names, if its address is known.
+/// Converts a leader hint. Returns `None` if the leader's address is unknown.
 fn leader(hint: v1::LeaderHint, brokers: &BTreeMap<u32, String>) -> Option<Leader> {
     let address = match hint.known_address() {
         Some(address) => address,
@@ -149,7 +151,8 @@ fn leader(hint: v1::LeaderHint, brokers: &BTreeMap<u32, String>) -> Option<Leade
 
 fn take_newer(slot: &mut Option<Leader>, leader: Leader) -> bool {
     let newer = slot.as_ref().is_none_or(|known| {
-        // The same leadership at another address: the broker came back elsewhere.
+        // Also accept the same leader and epoch at a new address: the broker has restarted
+        // elsewhere.
         known.epoch < leader.epoch
             || (known.epoch == leader.epoch
                 && known.broker == leader.broker

@@ -1,4 +1,8 @@
-//! The cluster as a client sees it: brokers, connections, topics and their leaders.
+//! The client's connections to brokers, and its cache of cluster metadata.
+//!
+//! There are three ways to send a request. [`Cluster::ask`] calls one broker. [`Cluster::ask_any`]
+//! hedges a read across brokers. [`Cluster::ask_in_turn`] fails over from one broker to the next,
+//! for requests that must not run concurrently.
 
 mod any;
 mod channel;
@@ -30,13 +34,13 @@ use crate::{Environment, Error};
 use metadata::Metadata;
 use refresh::Flights;
 
-/// How long one broker is waited for before the next is asked too.
+/// How long to wait for a broker before sending the same request to the next one as well.
 const HEDGE: Duration = Duration::from_millis(150);
 
 /// How long the client looks for a ready broker once it has the response of one that is not ready.
 const READY_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How a client talks to its cluster.
+/// The settings of a [`crate::ClientBuilder`].
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterConfig {
     pub(crate) bootstrap: Vec<String>,
@@ -60,10 +64,10 @@ impl ClusterConfig {
     }
 }
 
-/// Connections and metadata, shared by everything that a client made.
+/// The connections and metadata shared by a client and all components built from it.
 ///
-/// Calls go over one connection per broker, which `control` keeps; streams of records have
-/// connections of their own, so that an answer about leaders never waits behind megabytes.
+/// Unary requests share one connection per broker, kept in `control`. Produce and fetch streams use
+/// separate connections, so that a metadata response never queues behind record data.
 pub(crate) struct Cluster {
     config: ClusterConfig,
     environment: Environment,
@@ -72,11 +76,11 @@ pub(crate) struct Cluster {
     flights: Flights,
 }
 
-/// Pause before brokers that are starting, or have no cluster yet, are asked again.
+/// The retry backoff while brokers are starting or the cluster is bootstrapping.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Asks one broker about its cluster. One that has just started knows of none yet; that is a refusal
-/// like any other that may pass, so that another broker is asked.
+/// Sends `DescribeCluster` to one broker. If the broker has not joined a cluster yet, returns a
+/// retriable error so that the caller tries another broker.
 async fn describe(channel: Channel) -> Result<Response<DescribeClusterResponse>, Status> {
     let described = MetadataServiceClient::new(channel)
         .max_decoding_message_size(RESPONSE_BYTES_MAX)
@@ -123,12 +127,12 @@ impl Cluster {
         self.config.request_timeout
     }
 
-    /// How old what is known of a topic may become before it is looked up again.
+    /// Returns the interval between periodic metadata refreshes.
     pub(crate) fn metadata_age(&self) -> Duration {
         self.config.metadata_age
     }
 
-    /// Learns of the cluster from whichever broker answers first.
+    /// Fetches the initial metadata, and checks the cluster id if one is configured.
     pub(crate) async fn connect(&self) -> Result<(), Error> {
         let described = self.describe_formed(self.config.connect_timeout).await?;
         match &self.config.cluster_id {
@@ -139,7 +143,8 @@ impl Cluster {
         }
     }
 
-    /// Describes the cluster, retrying for `within` while brokers answer but cannot serve yet.
+    /// Describes the cluster, retrying for up to `within` while brokers respond but cannot serve
+    /// yet.
     async fn describe_formed(&self, within: Duration) -> Result<DescribeClusterResponse, Error> {
         let deadline = Instant::now() + within;
         let mut told = None;
@@ -152,14 +157,15 @@ impl Cluster {
                     told = Some(refusal);
                     sleep(CONNECT_PAUSE).await;
                 }
-                // The last question may have had no time for an answer: the one before says more.
+                // The last attempt may have hit the deadline, so the earlier rejection is more
+                // informative.
                 (Err(Error::Unreachable { .. }), Some(refusal)) => return Err(refusal),
                 (described, _) => return described,
             }
         }
     }
 
-    /// The cluster as whichever broker answers first describes it.
+    /// Describes the cluster through the first broker that responds, and caches the broker list.
     pub(crate) async fn describe(
         &self,
         within: Duration,
@@ -169,13 +175,14 @@ impl Cluster {
         Ok(described)
     }
 
-    /// A connection of its own to `address`, made when it is first used and again when it broke.
+    /// Returns a new, unshared channel to `address`. It connects lazily and reconnects after a
+    /// failure.
     pub(crate) fn dial(&self, address: &str) -> Result<Channel, Error> {
         channel::dial(&self.environment, address, &self.config.client_id)
     }
 
-    /// Every address that may answer, once each: brokers that the cluster named, then bootstrap ones.
-    /// They start at a random one, to spread load; `avoid` comes last.
+    /// Lists the addresses to try, without duplicates: the known brokers, then the bootstrap
+    /// addresses. The list starts at a random broker to spread the load, and `avoid` comes last.
     pub(crate) fn addresses(&self, avoid: Option<&str>) -> Vec<String> {
         let mut addresses = self.metadata.broker_addresses();
         if !addresses.is_empty() {
@@ -192,7 +199,7 @@ impl Cluster {
         addresses
     }
 
-    /// Calls the broker at `address`, for at most `within`.
+    /// Sends a request to the broker at `address`, with a timeout of `within`.
     pub(crate) async fn ask<T, F>(
         &self,
         address: &str,
@@ -222,15 +229,15 @@ impl Cluster {
             Err(_) => Error::TimedOut { address: address.to_owned(), after: within },
         };
         if !matches!(error, Error::Refused(_)) {
-            // Whatever is wrong with the connection, the next call shall not find it again.
+            // The connection may be broken, so make the next request open a new one.
             locked(&self.control).remove(address);
         }
         Err(error)
     }
 
-    /// Calls one broker after the other, without waiting long for any, until one answers. A refusal
-    /// is an answer, unless another broker may know better. The response of a broker that is not ready
-    /// may be out of date, so it counts only if no ready broker answers.
+    /// Sends a hedged request: tries another broker whenever an attempt fails or is slow, and
+    /// returns the first response or non-retriable error. A response from a broker that is not
+    /// ready may be stale, so it is used only if no ready broker responds.
     pub(crate) async fn ask_any<T, F>(
         &self,
         within: Duration,
@@ -289,7 +296,8 @@ impl fmt::Debug for Cluster {
     }
 }
 
-/// What to tell when all failed: a refusal says more than silence.
+/// Picks the error to report after every broker failed. A broker's rejection is more informative
+/// than a connection failure.
 pub(crate) fn one_of(failed: Vec<(String, Error)>) -> Error {
     let refusal = failed.iter().find(|(_, error)| matches!(error, Error::Refused(_)));
     match refusal {
@@ -303,7 +311,7 @@ fn unreachable(failed: &[(String, Error)]) -> Error {
     Error::Unreachable { tried }
 }
 
-/// The refusal of a broker that belongs to no cluster, under its own name.
+/// Converts a `CLUSTER_NOT_FORMED` rejection to [`Error::NotFormed`].
 fn not_formed(error: Error) -> Error {
     match error {
         Error::Refused(refusal) if refusal.code == Some(ErrorCode::ClusterNotFormed) => {
@@ -313,12 +321,12 @@ fn not_formed(error: Error) -> Error {
     }
 }
 
-/// Nothing that panics runs under these locks, and what they guard is whole at any time.
+/// Locks `mutex`, ignoring poisoning. The client never leaves guarded state half-updated.
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A pause that doubles from one try to the next.
+/// Exponential backoff between retries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     next: Duration,
@@ -328,12 +336,13 @@ pub(crate) struct Backoff {
 impl Backoff {
     const MIN: Duration = Duration::from_millis(20);
 
-    /// While a leader is looked for: elections take a few hundred milliseconds, asking costs little.
+    /// The backoff for finding a leader. Elections take a few hundred milliseconds, and polling is
+    /// cheap.
     pub(crate) const fn short() -> Self {
         Self { next: Self::MIN, max: Duration::from_millis(100) }
     }
 
-    /// For anything else.
+    /// The backoff for all other retries.
     pub(crate) const fn long() -> Self {
         Self { next: Self::MIN, max: Duration::from_millis(200) }
     }

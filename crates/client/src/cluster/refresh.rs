@@ -1,4 +1,5 @@
-//! Asks brokers about a topic: several at once, since one of them may be the one that just died.
+//! Refreshes a topic's metadata. It queries several brokers at once, because one may have just
+//! failed.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -19,27 +20,28 @@ use super::{Backoff, Cluster, RESPONSE_BYTES_MAX, TopicFacts, locked, unreachabl
 use crate::Error;
 use crate::error::BrokerError;
 
-/// How many brokers are asked at once.
+/// The number of brokers queried in parallel.
 const ASKED_AT_ONCE: usize = 3;
-/// After one broker has answered, how long the others may take: theirs may be newer.
+/// How long to wait for the other brokers after the first response. Their metadata may be newer.
 const GRACE: Duration = Duration::from_millis(20);
-/// A broker that says nothing for so long is passed over.
+/// The timeout per broker.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
-/// What was just created may be unknown for a moment to brokers that lag: they are asked again.
+/// The delays before retrying an unknown topic or partition. Lagging brokers may not know a new one
+/// yet.
 const UNKNOWN_RETRIES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(200)];
 
-/// After an answer brokers are left alone so many times as long as it took: while a cluster is busy everybody
-/// asks, and an answer about a thousand partitions is work.
+/// After a refresh, the next one waits for this multiple of its duration. This limits the load when
+/// many clients refresh large topics on a busy cluster.
 const REST: u32 = 4;
 const REST_MAX: Duration = Duration::from_millis(500);
 
 type Refresh = BoxFuture<'static, Result<(), Error>>;
 
-/// Refreshes under way, by topic: who wants the same waits for the same.
+/// The refreshes in progress, by topic. Concurrent callers share one refresh.
 #[derive(Default)]
 pub(super) struct Flights {
     under_way: Mutex<HashMap<TopicName, WeakShared<Refresh>>>,
-    /// Until when nobody is asked again.
+    /// The earliest time at which the next refresh may start.
     rest: Mutex<Option<Instant>>,
 }
 
@@ -50,7 +52,7 @@ impl fmt::Debug for Flights {
 }
 
 impl Cluster {
-    /// The topic, from memory or else from the brokers, for at most the request timeout.
+    /// Returns a topic's metadata from the cache. On a miss, fetches it within the request timeout.
     pub(crate) async fn topic(self: &Arc<Self>, topic: &TopicName) -> Result<TopicFacts, Error> {
         let deadline = Instant::now() + self.request_timeout();
         let mut unknown = UNKNOWN_RETRIES.iter();
@@ -75,21 +77,22 @@ impl Cluster {
         }
     }
 
-    /// The topic as it is now: it may have more partitions than when it was looked up. Where no broker answers, or
-    /// those that do lag, what is in memory counts.
+    /// Refreshes and returns a topic's metadata, since partitions may have been added. Falls back
+    /// to the cache if the brokers are unreachable or lagging.
     pub(crate) async fn topic_now(
         self: &Arc<Self>,
         topic: &TopicName,
     ) -> Result<TopicFacts, Error> {
         if self.metadata().topic(topic).is_some() {
-            // Whoever calls a broker with old facts is told what is wrong with them.
+            // A failed refresh is harmless: brokers reject requests that are based on stale
+            // metadata.
             drop(self.refresh(topic, None).await);
         }
         self.topic(topic).await
     }
 
-    /// The topic of `partition`, which it has: when it does not, the brokers are asked again, for it may
-    /// just have been added.
+    /// Returns the metadata of the partition's topic, and checks that the partition exists. If it
+    /// does not, refreshes and retries, because the partition may have just been added.
     pub(crate) async fn topic_of(
         self: &Arc<Self>,
         partition: &TopicPartition,
@@ -111,8 +114,8 @@ impl Cluster {
         }
     }
 
-    /// Asks for `topic` anew; `avoid` is the broker whose word is least worth. Fails when no broker
-    /// knows the topic or none answers.
+    /// Refreshes the metadata of `topic`, asking the broker at `avoid` last. Fails if no broker
+    /// responds or none knows the topic.
     pub(crate) async fn refresh(
         self: &Arc<Self>,
         topic: &TopicName,
@@ -211,7 +214,7 @@ impl Cluster {
                 Ok(())
             }
             Some(Described::Error(error)) => Err(BrokerError::new(address, error).into()),
-            None => Err(Error::protocol(address, "no result for the topic asked about")),
+            None => Err(Error::protocol(address, "no result for the topic")),
         }
     }
 }

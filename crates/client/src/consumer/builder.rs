@@ -1,4 +1,4 @@
-//! Sets a consumer up.
+//! Configures and starts a [`Consumer`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::group::{Calls, group_name};
 use crate::settings::{FOR_EVER, millis, number, refuse, size};
 use crate::{Error, IntoTopicName};
 
-/// Bounds that the coordinator sets for timeouts.
+/// The range of session and rebalance timeouts that the coordinator accepts.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(1_800);
 
@@ -59,12 +59,12 @@ impl Config {
     }
 }
 
-/// Listens to nothing.
+/// The default rebalance listener, which does nothing.
 struct Deaf;
 
 impl RebalanceListener for Deaf {}
 
-/// Sets a [`Consumer`] up.
+/// Configures and starts a [`Consumer`].
 #[must_use]
 pub struct ConsumerBuilder {
     cluster: Arc<Cluster>,
@@ -81,7 +81,7 @@ impl ConsumerBuilder {
         Self { cluster, group, config, start: None, listener, refused: None }
     }
 
-    /// Subscribes to topics, besides those named before. They need not exist yet.
+    /// Adds topics to the subscription. They need not exist yet.
     pub fn topics<T: IntoTopicName>(mut self, topics: impl IntoIterator<Item = T>) -> Self {
         for topic in topics {
             match topic.into_topic_name() {
@@ -92,27 +92,27 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Subscribes to all topics whose whole name matches `pattern`, a regular expression in the syntax
-    /// of RE2; also to those that are created later.
+    /// Subscribes to every topic whose full name matches `pattern`, including topics created later.
+    /// The pattern is a regular expression in RE2 syntax.
     pub fn topic_pattern(mut self, pattern: impl Into<String>) -> Self {
         self.config.pattern = Some(pattern.into());
         self
     }
 
-    /// The group, checked or not.
+    /// Returns the group id, which may not have been validated yet.
     pub(crate) fn group(&self) -> &str {
         &self.group
     }
 
-    /// Where the group begins with partitions that it has committed nothing for. Required.
+    /// Sets where to start in partitions that have no committed offset. This setting is required.
     pub fn start(mut self, start: StartPolicy) -> Self {
         self.start = Some(start);
         self
     }
 
-    /// Makes the consumer a static member: one that joins under the same id takes its partitions over,
-    /// so that a restart within the session timeout moves none. It does not leave the group when it is
-    /// closed. Default: dynamic.
+    /// Makes the consumer a static member (KIP-345). It does not leave the group when it closes,
+    /// and the next consumer with the same id takes over its partitions. A restart within the
+    /// session timeout therefore causes no rebalance. By default, the consumer is a dynamic member.
     pub fn instance_id(mut self, id: &str) -> Self {
         match InstanceId::new(id) {
             Ok(id) => self.config.instance_id = Some(id),
@@ -124,69 +124,72 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Without a sign of life for so long the consumer loses its partitions. Default 10 s, 1 s to
-    /// 30 min. Too small takes a hiccup for death; too large keeps partitions waiting after a crash.
+    /// Sets how long the coordinator waits for a heartbeat before it reassigns this consumer's
+    /// partitions. The default is 10 s, and the range is 1 s to 30 min. A shorter timeout detects
+    /// crashes sooner, but may expire during a brief stall.
     pub fn session_timeout(mut self, within: Duration) -> Self {
         self.config.session_timeout = within;
         self
     }
 
-    /// How long giving partitions up may take, [`RebalanceListener::revoked`] included. Default 60 s,
-    /// 1 s to 30 min. Too small loses partitions in the middle of work; too large lets one slow
-    /// consumer keep others waiting.
+    /// Sets how long the consumer may take to release revoked partitions, including the call to
+    /// [`RebalanceListener::revoked`]. The default is 60 s, and the range is 1 s to 30 min. If it
+    /// is too short, work in progress is lost. If it is too long, one slow consumer delays the
+    /// others.
     pub fn rebalance_timeout(mut self, within: Duration) -> Self {
         self.config.rebalance_timeout = within;
         self
     }
 
-    /// How often the marked records are committed. Default 5 s. Smaller repeats less after a crash and
-    /// costs a write each time.
+    /// Sets how often marked records are committed. The default is 5 s. A shorter interval
+    /// redelivers fewer records after a crash, but each commit costs a write.
     pub fn auto_commit(mut self, every: Duration) -> Self {
         (self.config.auto_commit, self.config.auto_commit_interval) = (true, every);
         self
     }
 
-    /// Commits only when told, and what is marked when partitions are given up.
+    /// Disables periodic commits. Marked records are still committed when a partition is revoked or
+    /// the consumer closes.
     pub fn manual_commit(mut self) -> Self {
         self.config.auto_commit = false;
         self
     }
 
-    /// How many bytes may have been sent and not yet handed out, of all partitions together. Default
-    /// 32 MiB; a partition gets at least 64 KiB of it. Too small costs throughput, too large memory.
+    /// Sets the size of the fetch buffer, which all partitions share. The default is 32 MiB, and
+    /// each partition gets at least 64 KiB. A larger buffer trades memory for throughput.
     pub fn buffer_bytes(mut self, bytes: usize) -> Self {
         self.config.buffer_bytes = bytes;
         self
     }
 
-    /// Leaves the group when records were handed out and for so long none of them was marked: for
-    /// applications that hang rather than die. Only for those that mark. Default `None`: as long as the
-    /// process lives it may take its time.
+    /// Makes the consumer leave the group if delivered records are outstanding and none is marked
+    /// for this long. This detects a hung application, like Kafka's `max.poll.interval.ms`. Use it
+    /// only if the application marks records. By default, there is no deadline.
     pub fn processing_deadline(mut self, within: Option<Duration>) -> Self {
         self.config.processing_deadline = within;
         self
     }
 
-    /// Who is told when partitions come and go. Default: nobody.
+    /// Sets the listener that is called when partitions are assigned, revoked or lost.
     pub fn listener(mut self, listener: impl RebalanceListener) -> Self {
         self.listener = Arc::new(listener);
         self
     }
 
-    /// How long a partition may be without a leader, or the group without a coordinator, before that is
-    /// told as an error. The consumer goes on trying all the same. Default 60 s.
+    /// Sets how long a partition or the coordinator can be unavailable before the consumer reports
+    /// an error. It keeps retrying afterwards. The default is 60 s.
     pub fn unavailable_timeout(mut self, within: Duration) -> Self {
         self.config.fetch.unavailable_timeout = within;
         self
     }
 
-    /// The largest size that a compressed batch may inflate to. Default 64 MiB.
+    /// Sets the largest size that a batch may have after decompression. The default is 64 MiB.
     pub fn inflate_bytes_max(mut self, bytes: usize) -> Self {
         self.config.fetch.inflate_bytes_max = bytes;
         self
     }
 
-    /// Sets by Kafka's name: `group.id`, `group.instance.id`, `session.timeout.ms`,
+    /// Sets an option by its Kafka name: `group.id`, `group.instance.id`, `session.timeout.ms`,
     /// `rebalance.timeout.ms`, `enable.auto.commit`, `auto.commit.interval.ms`, `auto.offset.reset`
     /// (`earliest`, `latest`, `none`), `max.poll.interval.ms` (the processing deadline),
     /// `fetch.max.bytes` (the buffer), `fetch.min.bytes`. The order of different keys does not matter.
@@ -222,7 +225,7 @@ impl ConsumerBuilder {
             ("fetch.min.bytes", _) => {
                 config.fetch.min_bytes = number(key, value)?.min(1 << 20) as u32;
             }
-            _ => return Err(refuse(key, value, "is not a setting of a consumer")),
+            _ => return Err(refuse(key, value, "is not a consumer setting")),
         }
         Ok(())
     }
@@ -232,41 +235,42 @@ impl ConsumerBuilder {
         self.config.rebalance_timeout / 2
     }
 
-    /// Checks the settings; gives the start policy.
+    /// Validates the settings, and returns the start policy.
     pub(crate) fn check(&self) -> Result<StartPolicy, Error> {
         if let Some(error) = &self.refused {
             return Err(error.clone());
         }
         if self.config.topics.is_empty() && self.config.pattern.is_none() {
-            return Err(refuse("topics", "", "name a topic, or give a pattern"));
+            return Err(refuse("topics", "", "subscribe to at least one topic or to a pattern"));
         }
         let bounded = |key: &str, timeout: Duration| {
             if (TIMEOUT_MIN..=TIMEOUT_MAX).contains(&timeout) {
                 return Ok(());
             }
-            Err(refuse(key, &timeout.as_millis().to_string(), "must be 1000 to 1800000"))
+            Err(refuse(key, &timeout.as_millis().to_string(), "must be between 1000 and 1800000"))
         };
         bounded("session.timeout.ms", self.config.session_timeout)?;
         bounded("rebalance.timeout.ms", self.config.rebalance_timeout)?;
         let positive = |key: &str, period: Option<Duration>| match period {
-            Some(Duration::ZERO) => Err(refuse(key, "0", "must be above 0")),
+            Some(Duration::ZERO) => Err(refuse(key, "0", "must be greater than 0")),
             _ => Ok(()),
         };
         positive("auto.commit.interval.ms", self.config.auto_commit_every())?;
         positive("max.poll.interval.ms", self.config.processing_deadline)?;
         self.start.ok_or_else(|| {
-            let reason = "is required: say where a group begins that has committed nothing";
+            let reason =
+                "is required: set a start policy for partitions without a committed offset";
             refuse("auto.offset.reset", "", reason)
         })
     }
 
-    /// Checks the settings, and begins to join the group in the background.
+    /// Validates the settings, and starts joining the group in the background.
     ///
-    /// Cancel safe: nothing is left behind.
+    /// This method is cancel safe.
     ///
     /// # Errors
-    /// [`Error::Setting`] when a setting is missing or refused. What is wrong with the group is told by
-    /// [`Consumer::recv`].
+    /// [`Error::Setting`] if a setting is missing or invalid. A failure to join the group is
+    /// reported later, by [`Consumer::recv`].
     pub async fn build(self) -> Result<Consumer, Error> {
         let start = self.check()?;
         let Self { cluster, group, config, listener, .. } = self;

@@ -1,4 +1,4 @@
-//! Commits: under the present epoch, and again when that has changed.
+//! Commits offsets under the current member epoch, and retries if the epoch changes meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use super::reading::Reading;
 use crate::cluster::Backoff;
 use crate::{Error, OffsetCommit};
 
-/// An offset to commit, for a partition as it is held.
+/// An offset to commit, tied to the assignment under which it was read.
 #[derive(Debug)]
 pub(super) struct Commit {
     reading: Arc<Reading>,
     offset: OffsetCommit,
-    /// A try without an answer may have taken effect.
+    /// Whether an earlier attempt may have committed the offset although its response was lost.
     maybe_written: bool,
 }
 
@@ -35,18 +35,17 @@ impl Commit {
     }
 }
 
-/// What one call left over.
+/// The commits that must be retried after one attempt.
 struct Left {
-    /// To be sent again.
     again: Vec<Commit>,
-    /// Whether the epoch was not the present one.
+    /// Whether the coordinator rejected the member epoch as stale.
     stale: bool,
-    /// Why the last of them failed.
+    /// The last error.
     last: Option<Error>,
 }
 
 impl Core {
-    /// Commits what is marked in `readings`.
+    /// Commits the marked records of the given partitions.
     pub(super) async fn commit_marked(
         &self,
         readings: &[Arc<Reading>],
@@ -59,7 +58,7 @@ impl Core {
         self.commit(due.collect(), within).await
     }
 
-    /// Commits offsets of held partitions, and tries again for as long as it may help.
+    /// Commits offsets of owned partitions, and retries retriable failures for up to `within`.
     pub(super) async fn commit(
         &self,
         commits: Vec<Commit>,
@@ -87,7 +86,8 @@ impl Core {
             let in_time = if !tried.stale {
                 timeout_at(deadline, sleep(backoff.next())).await.is_ok()
             } else if self.member().as_ref() == Some(&member) {
-                // The answer that tells the new epoch is on its way.
+                // Our member epoch is stale. Wait for the heartbeat response that carries the new
+                // one.
                 timeout_at(deadline, heard.changed()).await.is_ok()
             } else {
                 Instant::now() < deadline
@@ -101,7 +101,8 @@ impl Core {
         }
     }
 
-    /// Whether what is to be committed still belongs to what is held.
+    /// Returns whether the consumer still owns the commit's partition under the same assignment
+    /// epoch.
     fn holds(&self, commit: &Commit) -> bool {
         let Commit { reading, .. } = commit;
         self.is_granted(&reading.partition, reading.granted_epoch)
@@ -154,7 +155,7 @@ impl Core {
     }
 }
 
-/// The first error counts.
+/// Records `error` unless there is an earlier one.
 fn fail(outcome: &mut Result<(), CommitError>, error: CommitError) {
     if outcome.is_ok() {
         *outcome = Err(error);

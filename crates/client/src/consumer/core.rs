@@ -1,4 +1,4 @@
-//! What a consumer, its streams and its tasks share.
+//! The state shared by a consumer, its partition streams and its background tasks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +18,7 @@ use crate::fetch::{Credit, Fetcher, Place, Source};
 use crate::group::Calls;
 use crate::{Error, Position};
 
-/// What a consumer, its streams and its tasks share. Only the membership task changes what is held.
+/// The consumer's shared state. Only the membership task adds and removes owned partitions.
 pub(super) struct Core {
     pub(super) cluster: Arc<Cluster>,
     pub(super) config: Config,
@@ -27,44 +27,46 @@ pub(super) struct Core {
     source: Arc<Source>,
     credit: Credit,
     state: Mutex<State>,
-    /// Counts the answers to heartbeats, for those who wait for news.
+    /// Counts heartbeat responses, so that a commit can wait for a new member epoch.
     pub(super) heard: watch::Sender<u64>,
-    /// Asks for a heartbeat at once.
+    /// Notified to request an immediate heartbeat.
     pub(super) poke: Notify,
-    /// Told when the application asks for records.
+    /// Notified when the application polls for records.
     pub(super) wanted: Notify,
 }
 
 struct State {
     member: Option<Member>,
-    /// What is to be held, as last heard.
+    /// The latest target assignment from the coordinator.
     target: Option<Arc<Target>>,
     held: BTreeMap<TopicPartition, Arc<Reading>>,
-    /// What was committed for partitions that were given up, with the epoch of their grant: they may
-    /// come back before that is known.
+    /// The assignment epoch and the last committed position of each released partition. The
+    /// coordinator can return a partition with an older committed offset than the one we just
+    /// committed.
     given_up: BTreeMap<TopicPartition, (u32, Place)>,
     events: mpsc::UnboundedSender<Event>,
-    /// Whether each partition has a stream of its own.
+    /// Whether the application has called `partition_streams`.
     streamed: bool,
 }
 
-/// As whom the consumer commits.
+/// The member id and epoch that commits are sent with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) id: String,
     pub(super) epoch: u32,
 }
 
-/// What an assignment changes.
+/// The difference between the owned partitions and the target assignment.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    /// The revision of the assignment.
+    /// The revision of the target assignment.
     pub(super) revision: u64,
-    /// To be given up; hands out nothing any more.
+    /// The revoked partitions, which have stopped delivering records.
     pub(super) gone: Vec<Arc<Reading>>,
-    /// Was granted anew, and has ended when that was heard.
+    /// The partitions whose assignment epoch changed, for example after an offset reset. They count
+    /// as lost.
     pub(super) moved: Vec<TopicPartition>,
-    /// Whether some of that is not to be held any more either.
+    /// Whether any of the lost partitions is also missing from the target assignment.
     pub(super) freed: bool,
 }
 
@@ -104,11 +106,12 @@ impl Core {
         locked(&self.state).member.clone()
     }
 
-    /// Takes in as whom the consumer commits from now on, and what it is to hold as such.
+    /// Stores the member epoch and the target assignment from a heartbeat response.
     ///
-    /// What was granted anew ends together with the old epoch, long before it is reconciled: marks of
-    /// before a seek must not be committed under the epoch of after it. What is being revoked under the grant
-    /// that is known here may be committed until it is given up.
+    /// A partition whose assignment epoch changed is ended here rather than during reconciliation.
+    /// Otherwise, marks from before an offset reset could be committed under the new member epoch,
+    /// and undo the reset. A partition that is being revoked under its known epoch can be committed
+    /// until it is released.
     pub(super) fn adopt(&self, member: Member, target: &Arc<Target>) {
         let mut state = locked(&self.state);
         (state.member, state.target) = (Some(member), Some(Arc::clone(target)));
@@ -129,19 +132,21 @@ impl Core {
         locked(&self.state).held.get(partition).cloned()
     }
 
-    /// Whether `partition` is held under this grant, and what is marked of it counts.
+    /// Returns whether `partition` is owned under assignment epoch `epoch`, and can still be
+    /// committed.
     pub(super) fn is_granted(&self, partition: &TopicPartition, epoch: u32) -> bool {
         let reading = self.reading(partition);
         reading.is_some_and(|reading| reading.granted_epoch == epoch && reading.is_held())
     }
 
-    /// A partition whose marks are not all known to be committed.
+    /// Returns a partition that has marked records that are not known to be committed.
     pub(super) fn first_due(&self) -> Option<TopicPartition> {
         let held = self.held().into_iter().find(|reading| reading.due().is_some());
         held.map(|reading| reading.partition.clone())
     }
 
-    /// Compares what is held with what is to be held, and stops what has to go.
+    /// Compares the owned partitions with the target assignment. Stops the revoked partitions and
+    /// removes the lost ones.
     pub(super) fn part_with(&self) -> Changes {
         let mut state = locked(&self.state);
         let Some(target) = state.target.clone() else { return Changes::default() };
@@ -161,7 +166,7 @@ impl Core {
         changes
     }
 
-    /// No longer holds partitions.
+    /// Releases revoked partitions.
     pub(super) fn give_up(&self, readings: &[Arc<Reading>]) {
         let mut state = locked(&self.state);
         for reading in readings {
@@ -175,7 +180,7 @@ impl Core {
         self.credit.divide(self.config.buffer_bytes, state.held.len());
     }
 
-    /// Holds nothing, and is no member; gives what was held.
+    /// Clears the membership and the assignment, and returns the partitions that were lost.
     pub(super) fn lose_all(&self) -> Vec<TopicPartition> {
         let mut state = locked(&self.state);
         (state.member, state.target) = (None, None);
@@ -185,8 +190,8 @@ impl Core {
         held.into_keys().collect()
     }
 
-    /// Holds what was granted and is not held yet. That is what was heard last: an older grant would be
-    /// committed under the newer epoch.
+    /// Takes ownership of newly assigned partitions. This must use the latest target assignment, or
+    /// else offsets from an outdated assignment would be committed under the new member epoch.
     pub(super) fn take(&self) -> Vec<Arc<Reading>> {
         let mut state = locked(&self.state);
         let Some(target) = state.target.clone() else { return Vec::new() };
@@ -207,7 +212,8 @@ impl Core {
         new
     }
 
-    /// Tells the application that partitions are new, when each has a stream. Those that it asked for meanwhile it has.
+    /// Emits a stream for each new partition that has none yet, if the application uses partition
+    /// streams.
     pub(super) fn present(&self, readings: &[Arc<Reading>]) {
         let state = locked(&self.state);
         let is_new = |reading: &&Arc<Reading>| !reading.has_stream.load(Ordering::Relaxed);
@@ -216,7 +222,7 @@ impl Core {
         }
     }
 
-    /// Replaces the reading of a partition, after a seek; fails when it is not held as before.
+    /// Replaces a partition's cursor for a seek. Fails if `old` is no longer the active cursor.
     pub(super) fn restart(&self, old: &Arc<Reading>) -> Result<Arc<Reading>, Error> {
         let mut state = locked(&self.state);
         let held = state.held.get_mut(&old.partition).filter(|held| Arc::ptr_eq(held, old));
@@ -226,7 +232,7 @@ impl Core {
         };
         *held = Arc::new(old.again());
         let new = Arc::clone(held);
-        // That of before has ended, whether the application was given it or not.
+        // The old cursor has ended, so never emit a stream for it.
         old.has_stream.store(true, Ordering::Relaxed);
         if state.streamed {
             state.give_stream(&new);
@@ -234,19 +240,19 @@ impl Core {
         Ok(new)
     }
 
-    /// Begins to hand out a partition's records from `start` on.
+    /// Starts fetching and delivering a partition at `start`.
     pub(super) fn begin(&self, reading: &Arc<Reading>, start: Place) {
         self.begin_from(reading, start, false);
     }
 
-    /// Begins at `start`, or later when records began there a moment ago, and that is all that was asked for.
+    /// Like [`Core::begin`]. With `or_later`, skips ahead if retention has just deleted `start`.
     pub(super) fn begin_from(&self, reading: &Arc<Reading>, start: Place, or_later: bool) {
         let (source, credit) = (Arc::clone(&self.source), self.credit.clone());
         let task = read(source, credit, Arc::clone(reading), start, or_later);
         reading.begin(start, || tokio::spawn(task).abort_handle());
     }
 
-    /// Gives each partition a stream of its own from now on.
+    /// Switches to one stream per partition, and returns the channel that emits the streams.
     pub(super) fn split(&self) -> mpsc::UnboundedReceiver<Event> {
         let (events, receiver) = mpsc::unbounded_channel();
         let mut state = locked(&self.state);
@@ -258,12 +264,12 @@ impl Core {
         receiver
     }
 
-    /// Tells the application what is wrong.
+    /// Reports an error to the application.
     pub(super) fn tell(&self, error: ConsumeError) {
         self.send(Event::Failed(error));
     }
 
-    /// Tells the application that there will be no more.
+    /// Tells the application that the consumer has ended.
     pub(super) fn finish(&self) {
         self.send(Event::Ended);
     }
@@ -272,7 +278,8 @@ impl Core {
         ConsumeError::Group { group: self.calls.group().clone(), source: Box::new(error) }
     }
 
-    /// Notes that the application asks for records.
+    /// Records that the application polled, so that a consumer that missed its processing deadline
+    /// rejoins.
     pub(super) fn want(&self) {
         if self.config.processing_deadline.is_some() {
             self.wanted.notify_one();
@@ -280,7 +287,7 @@ impl Core {
     }
 
     fn send(&self, event: Event) {
-        // It fails when the consumer is gone, and then nobody wants to know.
+        // The send fails only if the consumer was dropped.
         let _ = locked(&self.state).events.send(event);
     }
 }
@@ -288,7 +295,7 @@ impl Core {
 impl State {
     fn give_stream(&self, reading: &Arc<Reading>) {
         reading.has_stream.store(true, Ordering::Relaxed);
-        // It fails when the streams are gone, and then nobody wants them.
+        // The send fails only if the application dropped its `PartitionStreams`.
         let _ = self.events.send(Event::Ready(Arc::clone(reading)));
     }
 
@@ -306,7 +313,7 @@ impl fmt::Debug for Core {
     }
 }
 
-/// Reads a partition from `start` on, and again after what may pass.
+/// Fetches a partition from `start`, and restarts the fetcher after retriable errors.
 async fn read(
     source: Arc<Source>,
     credit: Credit,

@@ -1,4 +1,4 @@
-//! Why a consumer cannot go on, or could not commit.
+//! The errors of consuming and committing.
 
 use std::time::Duration;
 
@@ -7,54 +7,54 @@ use tidelog_types::{ErrorCode, GroupName, Kind, TopicPartition};
 
 use crate::{Error, ReadError};
 
-/// Why records do not come.
+/// An error from [`Consumer::recv`](super::Consumer::recv).
 ///
-/// After an error that [`ConsumeError::is_retriable`] the consumer goes on by itself. After one that
-/// [`ConsumeError::is_fatal`] it is of no more use. After any other, one partition stands still until
-/// it is sought to another place.
+/// If [`ConsumeError::is_retriable`], the consumer recovers automatically. If
+/// [`ConsumeError::is_fatal`], the consumer is unusable. Any other error stops one partition until
+/// you seek it to another position.
 #[derive(Clone, Debug, ThisError)]
 #[non_exhaustive]
 pub enum ConsumeError {
     /// A partition cannot be read.
     #[error(transparent)]
     Partition(#[from] ReadError),
-    /// Nothing is committed for a partition, and the start policy says that this is an error.
-    #[error("group {group} has committed nothing for {partition}")]
+    /// A partition has no committed offset, and the start policy is `StartPolicy::Error`.
+    #[error("group {group} has no committed offset for {partition}")]
     NoOffset {
         /// The group.
         group: GroupName,
         /// The partition.
         partition: TopicPartition,
     },
-    /// The place to begin at could not be found, or not be committed.
-    #[error("cannot tell where to begin with {partition}")]
+    /// The initial position in a partition could not be looked up or committed.
+    #[error("cannot determine the start offset of {partition}")]
     Start {
         /// The partition.
         partition: TopicPartition,
-        /// Why.
+        /// The cause.
         #[source]
         source: Box<Error>,
     },
-    /// The group cannot be reached, or refuses the consumer.
+    /// The group's coordinator is unreachable, or has rejected the consumer.
     #[error("group {group} is not available")]
     Group {
         /// The group.
         group: GroupName,
-        /// Why.
+        /// The cause.
         #[source]
         source: Box<Error>,
     },
-    /// Records were handed out, and none was marked for too long: the consumer left the group. It joins
-    /// again when the next record is asked for.
-    #[error("no record was marked for {} ms", .after.as_millis())]
+    /// The consumer left the group because no delivered record was marked within the processing
+    /// deadline. It rejoins when the application polls again.
+    #[error("left the group because no record was marked as processed for {} ms", .after.as_millis())]
     ProcessingDeadline {
-        /// The deadline.
+        /// The processing deadline.
         after: Duration,
     },
 }
 
 impl ConsumeError {
-    /// What a caller can do.
+    /// Returns the error's category, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self {
@@ -67,25 +67,25 @@ impl ConsumeError {
         }
     }
 
-    /// Whether the consumer goes on by itself.
+    /// Returns whether the consumer recovers automatically.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         matches!(self.kind(), Kind::Retry | Kind::Redirect)
     }
 
-    /// Whether the consumer is of no more use.
+    /// Returns whether the consumer is now unusable.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         matches!(self, Self::Group { .. }) && !self.is_retriable()
     }
 
-    /// Whether something was written all the same: never, since receiving writes nothing.
+    /// Always returns `false`, because receiving records writes nothing.
     #[must_use]
     pub fn maybe_written(&self) -> bool {
         false
     }
 
-    /// The partition that stands still, if it is one.
+    /// Returns the affected partition, if the error concerns only one.
     #[must_use]
     pub fn partition(&self) -> Option<&TopicPartition> {
         match self {
@@ -95,7 +95,7 @@ impl ConsumeError {
         }
     }
 
-    /// The broker's error code, if a broker's answer was the reason.
+    /// Returns the broker's error code, if a broker caused the error.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
@@ -105,49 +105,50 @@ impl ConsumeError {
     }
 }
 
-/// Why an offset was not committed, or is not known to be. Of several the first; the others were tried
-/// all the same.
+/// A commit that failed, or whose outcome is unknown. If several partitions fail, this is the first
+/// error. The other partitions were still attempted.
 #[derive(Clone, Debug, ThisError)]
 #[non_exhaustive]
 pub enum CommitError {
-    /// The consumer does not hold the partition, or no more in the way it did: somebody else has it, or
-    /// will read it again.
-    #[error("{partition} is not held any more")]
+    /// The consumer does not own the partition, or the partition was reassigned or reset since the
+    /// records were read. Its current owner will receive them again.
+    #[error("cannot commit {partition}: this consumer no longer owns it")]
     NotHeld {
         /// The partition.
         partition: TopicPartition,
-        /// Whether it may be committed all the same, by a try whose answer was lost.
+        /// Whether an earlier attempt may have committed the offset although its response was lost.
         maybe_written: bool,
     },
-    /// The coordinator refused the offset.
-    #[error("the offset of {partition} was refused")]
+    /// The coordinator rejected the commit.
+    #[error("the coordinator rejected the offset commit for {partition}")]
     Refused {
         /// The partition.
         partition: TopicPartition,
-        /// Whether it may be committed all the same, by a try whose answer was lost.
+        /// Whether an earlier attempt may have committed the offset although its response was lost.
         maybe_written: bool,
-        /// Why.
+        /// The cause.
         #[source]
         source: Box<Error>,
     },
-    /// No answer came in time. The offset may be committed or not.
-    #[error("the offset of {partition} was not committed within {} ms", .after.as_millis())]
+    /// The commit timed out. The offset may or may not be committed.
+    #[error("the offset commit for {partition} timed out after {} ms", .after.as_millis())]
     TimedOut {
         /// The partition.
         partition: TopicPartition,
-        /// How long it was tried.
+        /// The timeout.
         after: Duration,
-        /// The last thing that went wrong.
+        /// The last error.
         #[source]
         source: Option<Box<Error>>,
     },
-    /// The group could not be left; the session timeout ends the membership.
-    #[error("the group could not be left")]
+    /// The consumer could not leave the group. The coordinator removes it after the session
+    /// timeout.
+    #[error("cannot leave the group")]
     Leave(#[source] Box<Error>),
 }
 
 impl CommitError {
-    /// What a caller can do.
+    /// Returns the error's category, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self {
@@ -157,19 +158,20 @@ impl CommitError {
         }
     }
 
-    /// Whether the same commit may succeed later.
+    /// Returns whether a retry may succeed.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         matches!(self.kind(), Kind::Retry | Kind::Redirect)
     }
 
-    /// Whether the consumer is of no more use. A commit never says so; the next record does.
+    /// Returns whether the cause is fatal. Use the next `recv`, not this, to find out whether the
+    /// consumer is still usable.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         self.kind() == Kind::Fatal
     }
 
-    /// Whether the offset may be committed all the same.
+    /// Returns whether the offset may have been committed despite the error.
     #[must_use]
     pub fn maybe_written(&self) -> bool {
         match self {
@@ -181,7 +183,7 @@ impl CommitError {
         }
     }
 
-    /// The broker's error code, if a broker's answer was the reason.
+    /// Returns the broker's error code, if a broker caused the error.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {

@@ -1,4 +1,4 @@
-//! What partitions tell the consumer, and how.
+//! The events that background tasks send to the application's side of a consumer.
 
 use std::sync::Arc;
 
@@ -7,34 +7,32 @@ use tokio::sync::mpsc;
 use super::reading::Reading;
 use super::{ConsumeError, ConsumerRecord};
 
-/// What a consumer gets to hear.
+/// An event for `Consumer::recv` or `PartitionStreams`.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A partition has records, or an error.
+    /// A partition has records or an error to deliver.
     Ready(Arc<Reading>),
-    /// Something is wrong with all of it.
+    /// An error that affects the whole consumer.
     Failed(ConsumeError),
-    /// There will be no more.
+    /// The consumer has ended.
     Ended,
 }
 
-/// Where partitions announce themselves when they have records.
+/// How a partition signals that it has records.
 #[derive(Clone, Debug)]
 pub(super) enum Announce {
-    /// To the consumer, whose records all come one after the other.
+    /// It sends an event to the consumer, which merges all partitions.
     Consumer(mpsc::UnboundedSender<Event>),
-    /// To nobody: the partition has a stream of its own, which is woken.
+    /// It wakes its own partition stream.
     Stream,
 }
 
-/// What was taken out of a reading.
+/// The result of polling a partition's cursor.
 pub(super) enum Taken {
-    /// A record.
     Record(ConsumerRecord),
-    /// An error.
     Failure(ConsumeError),
-    /// Nothing for now.
+    /// No record is available yet.
     Nothing,
-    /// Nothing, and there will be nothing.
+    /// The partition has stopped, and will deliver no more records.
     Ended,
 }

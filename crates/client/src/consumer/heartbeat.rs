@@ -1,4 +1,4 @@
-//! Heartbeats: what a member says, and what it is told.
+//! Builds heartbeat requests, and decodes the target assignment from their responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,25 +16,25 @@ use crate::Error;
 use crate::fetch::Place;
 use crate::group::{ANY, CommittedOffset, partition};
 
-/// The longest that a heartbeat waits for a change.
+/// The longest time that the coordinator may hold a heartbeat while waiting for a change.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// How much later than promised an answer may come, at most.
+/// The longest time to wait for a response beyond the heartbeat's `max_wait_ms`.
 const GRACE_MAX: Duration = Duration::from_millis(1_500);
-/// Before the next heartbeat, when one failed, or came back early without news.
+/// The backoff after a heartbeat that failed, or that returned early without a change.
 const EARLY_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a member is to hold.
+/// The member's target assignment.
 #[derive(Debug)]
 pub(super) struct Target {
     pub(super) revision: u64,
     pub(super) member_epoch: u32,
     pub(super) partitions: BTreeMap<TopicPartition, Grant>,
-    /// The epochs of what it is to give up, and holds still.
+    /// The partitions that the member must release, with their assignment epochs.
     pub(super) revoking: BTreeMap<TopicPartition, u32>,
     session_timeout: Duration,
 }
 
-/// A partition that a member is to hold.
+/// A partition in the target assignment.
 #[derive(Debug)]
 pub(super) struct Grant {
     pub(super) topic_id: String,
@@ -42,32 +42,32 @@ pub(super) struct Grant {
     pub(super) committed: Option<Place>,
 }
 
-/// Whether a heartbeat waits for a change.
+/// Whether a heartbeat is a long poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Beat {
-    /// It is answered at once.
+    /// The coordinator responds immediately.
     Now,
-    /// It is answered when something changes, or the wait is over.
+    /// The coordinator responds when the assignment changes or the wait expires.
     Wait,
 }
 
-/// What has to be known to make the next heartbeat.
+/// The state carried from one heartbeat to the next.
 #[derive(Debug)]
 pub(super) struct Heart {
     member_id: String,
-    /// Sent until it is answered once.
+    /// Sent with every heartbeat until the first response arrives.
     subscription: Option<v1::Subscription>,
     session_timeout: Duration,
-    /// The revision that was heard last.
+    /// The assignment revision in the latest response.
     revision: u64,
-    /// Something was given up for this revision, and the next heartbeat has to say so.
+    /// The revision whose revocation is complete, and must be acknowledged in the next heartbeat.
     acknowledge: Option<u64>,
-    /// The present heartbeat says so. It must not be given up for another: a late copy of it could free
-    /// what was granted after it was made.
+    /// The revision that the in-flight heartbeat acknowledges. That heartbeat must not be replaced:
+    /// if it arrived late, it could release partitions that were assigned after it was sent.
     acknowledging: Option<u64>,
-    /// When the present heartbeat was made, if it waits.
+    /// When the in-flight heartbeat was created, if it is a long poll.
     waiting_since: Option<Instant>,
-    /// The next one has to pause first.
+    /// Whether the next heartbeat must back off first.
     early: bool,
 }
 
@@ -90,22 +90,22 @@ impl Heart {
         &self.member_id
     }
 
-    /// Whether the coordinator has answered.
+    /// Returns whether the coordinator has responded to a heartbeat.
     pub(super) fn has_joined(&self) -> bool {
         self.subscription.is_none()
     }
 
-    /// Has the next heartbeat say what is held, now that something was given up for `revision`.
+    /// Makes the next heartbeat acknowledge that the partitions revoked in `revision` are released.
     pub(super) fn acknowledge(&mut self, revision: u64) {
         self.acknowledge = self.acknowledge.max(Some(revision));
     }
 
-    /// Whether the present heartbeat may be dropped for another.
+    /// Returns whether the in-flight heartbeat can safely be replaced by a new one.
     pub(super) fn may_interrupt(&self) -> bool {
         self.acknowledging.is_none()
     }
 
-    /// The next heartbeat.
+    /// Returns a future that sends the next heartbeat.
     pub(super) fn beat(
         &mut self,
         core: &Arc<Core>,
@@ -120,7 +120,8 @@ impl Heart {
             member_id: self.member_id.clone(),
             subscription: self.subscription.clone(),
             revision: self.acknowledging.unwrap_or(self.revision),
-            // Always: an acknowledgement that was too late for its revision is repeated so.
+            // Always list the owned partitions. This repeats any acknowledgement that arrived too
+            // late for its revision.
             holdings: self.has_joined().then(|| holdings(core, target)),
             max_wait_ms: millis(max_wait),
         };
@@ -138,7 +139,7 @@ impl Heart {
         .boxed()
     }
 
-    /// Takes in that the present heartbeat was answered.
+    /// Records the response to the in-flight heartbeat.
     pub(super) fn hear(&mut self, target: &Target) {
         self.subscription = None;
         self.acknowledging = None;
@@ -147,7 +148,8 @@ impl Heart {
         (self.revision, self.session_timeout) = (target.revision, target.session_timeout);
     }
 
-    /// Takes in that it was not, or not by who knows: nobody knows whether it was heard.
+    /// Records a failed or stale heartbeat. The coordinator may not have seen it, so its
+    /// acknowledgement is sent again.
     pub(super) fn fail(&mut self) {
         self.acknowledge = self.acknowledge.max(self.acknowledging.take());
         self.early = true;
@@ -172,7 +174,7 @@ impl Target {
             revoking.insert(partition(&held.topic, held.partition)?, held.granted_epoch);
         }
         if answer.session_timeout_ms == 0 {
-            return Err(Error::protocol(ANY, "a session timeout of zero"));
+            return Err(Error::protocol(ANY, "the session timeout is zero"));
         }
         Ok(Self {
             revision: answer.revision,
@@ -184,7 +186,8 @@ impl Target {
     }
 }
 
-/// What is held, and what is to be held: it is about to be taken, and must not pass for given up.
+/// Lists the owned partitions, plus those about to be taken over. The coordinator would treat an
+/// unlisted partition as released.
 fn holdings(core: &Core, target: Option<&Target>) -> v1::Holdings {
     let mut names = core.held().iter().map(|r| r.partition.clone()).collect::<BTreeSet<_>>();
     if let Some(target) = target {

@@ -1,14 +1,15 @@
-//! Who is told when partitions come and go.
+//! Callbacks for changes to a consumer's assignment.
 
 use std::future::{Future, ready};
 use std::pin::Pin;
 
 use tidelog_types::TopicPartition;
 
-/// What a [`RebalanceListener`] does, in progress.
+/// The future returned by a [`RebalanceListener`] callback.
 pub type Listening<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// Is told when partitions come and go. Calls come one after the other; heartbeats go on meanwhile.
+/// Receives callbacks when partitions are assigned, revoked or lost. The callbacks run one at a
+/// time, and heartbeats continue while they run.
 ///
 /// ```
 /// use tidelog_client::{Listening, RebalanceListener, TopicPartition};
@@ -17,26 +18,27 @@ pub type Listening<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 ///
 /// impl RebalanceListener for Print {
 ///     fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
-///         Box::pin(async move { println!("gave up {partitions:?}") })
+///         Box::pin(async move { println!("revoked {partitions:?}") })
 ///     }
 /// }
 /// ```
 pub trait RebalanceListener: Send + Sync + 'static {
-    /// The consumer got partitions; their first records are handed out after this.
+    /// Called when partitions are assigned, before any of their records is delivered.
     fn assigned<'a>(&'a self, _partitions: &'a [TopicPartition]) -> Listening<'a> {
         Box::pin(ready(()))
     }
 
-    /// The consumer is to give partitions up. None of their records is handed out any more. What was
-    /// handed out can still be marked: after this the marks are committed, and then somebody else gets
-    /// the partitions. Must end within the rebalance timeout, or the membership does.
+    /// Called when partitions are revoked, after their delivery has stopped. You can still mark
+    /// records that were already delivered. When the callback returns, the consumer commits the
+    /// marked records and releases the partitions. If it exceeds the rebalance timeout, the
+    /// coordinator removes the member.
     fn revoked<'a>(&'a self, _partitions: &'a [TopicPartition]) -> Listening<'a> {
         Box::pin(ready(()))
     }
 
-    /// The partitions are somebody else's already, or were moved by a seek of the group: nothing more
-    /// can be committed for what was handed out of them. When a call of [`RebalanceListener::revoked`]
-    /// was in progress it is dropped.
+    /// Called when partitions were already reassigned, or their offsets were reset. Records
+    /// delivered from them can no longer be committed. If the membership has ended, a running
+    /// [`RebalanceListener::revoked`] callback is dropped.
     fn lost<'a>(&'a self, _partitions: &'a [TopicPartition]) -> Listening<'a> {
         Box::pin(ready(()))
     }

@@ -1,52 +1,53 @@
-//! Which records were handed out and are not marked yet. No I/O.
+//! Tracks the records that were delivered but are not yet marked as processed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use tidelog_types::Offset;
 
-/// The offsets that were handed out and are not marked, as ranges: a record costs memory only where its
-/// mark came out of turn.
+/// The delivered but unmarked offsets, stored as ranges. Memory grows only when records are marked
+/// out of order.
 ///
 /// Invariants:
-/// - `front` and then the ranges of `behind` stand in order, apart from each other, and before `next`.
-/// - `front` is empty only when `behind` is too.
-/// - Offsets are handed out in order.
+/// - `front` and then the ranges in `behind` are sorted, disjoint and below `next`.
+/// - `front` is empty only if `behind` is empty.
+/// - Offsets are delivered in increasing order.
 #[derive(Debug)]
 pub(super) struct Marks {
-    /// The first range, kept apart: marks in order touch nothing else.
+    /// The first range. It is kept outside the map so that marking in order is cheap.
     front: Range<u64>,
-    /// The others, start to end.
+    /// The remaining ranges, as a map from start to exclusive end.
     behind: BTreeMap<u64, u64>,
-    /// Behind the last record that was handed out, and what is missing behind it.
+    /// The offset after the last delivered record, and after any compacted offsets that follow it.
     next: u64,
 }
 
 impl Marks {
-    /// Nothing was handed out; `next` comes first.
+    /// Starts tracking at offset `next`.
     pub(super) fn new(next: Offset) -> Self {
         Self { front: next.0..next.0, behind: BTreeMap::new(), next: next.0 }
     }
 
-    /// The offset to hand out next, or one before it where offsets are not dense.
+    /// Returns the next offset to deliver. In a compacted log, the next record may be at a higher
+    /// one.
     pub(super) fn next(&self) -> Offset {
         Offset(self.next)
     }
 
-    /// Up to here everything that was handed out is marked.
+    /// Returns the offset to commit: every delivered record below it is marked.
     pub(super) fn done(&self) -> Offset {
         Offset(if self.front.is_empty() { self.next } else { self.front.start })
     }
 
-    /// Whether everything that was handed out is marked.
+    /// Returns whether every delivered record is marked.
     pub(super) fn is_done(&self) -> bool {
         self.front.is_empty()
     }
 
-    /// Notes that `offset` was handed out.
+    /// Records that `offset` was delivered.
     pub(super) fn hand_out(&mut self, offset: Offset) {
         let Offset(offset) = offset;
-        assert!(offset >= self.next, "offset {offset} was handed out after {}", self.next);
+        assert!(offset >= self.next, "delivered offset {offset} is below position {}", self.next);
         let dense = offset == self.next;
         self.next = offset + 1;
         if self.front.is_empty() {
@@ -62,12 +63,13 @@ impl Marks {
         }
     }
 
-    /// Notes that nothing is left to hand out before `next`: compaction may have taken out what was there.
+    /// Advances to `next`, past offsets that have no record to deliver, for example after
+    /// compaction.
     pub(super) fn skip(&mut self, next: Offset) {
         self.next = self.next.max(next.0);
     }
 
-    /// Marks `offset`; what was not handed out, or is marked already, stays as it is.
+    /// Marks `offset`. Does nothing if it was never delivered or is already marked.
     pub(super) fn mark(&mut self, offset: Offset) {
         let Offset(offset) = offset;
         if self.front.contains(&offset) {
@@ -145,7 +147,7 @@ mod tests {
         assert_eq!(marks.done(), Offset(10));
     }
 
-    /// Against a set of offsets, which is slow and plain.
+    /// Compares `Marks` with a simple model: a set of offsets.
     #[test]
     fn ranges_do_as_a_set_does() {
         let mut seed = 7_u64;

@@ -1,10 +1,8 @@
-//! The membership in the group: one task, which alone changes what the consumer holds.
+//! The membership task, which keeps the consumer in its group and applies assignment changes.
 //!
-//! ```text
-//! coordinator <══ heartbeat (long poll) ══ membership ── reconcile: stop, tell, commit, give up, take
-//!                 always one in flight         │
-//!                                              └ auto commit, deadline, close
-//! ```
+//! One heartbeat is always in flight, as a long poll. When a response has a new target assignment,
+//! the task reconciles the owned partitions with it while heartbeats continue. The task also runs
+//! auto commits, enforces the processing deadline, and closes the consumer.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -27,35 +25,35 @@ use crate::group::ANY;
 
 pub(super) use super::heartbeat::Target;
 
-/// How long leaving may take, once nothing else is to be done.
+/// The timeout for leaving the group, and for the final commit after a missed processing deadline.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The same, where nobody knows whether there is something to leave.
+/// The shorter timeout for leaving when the join got no response, so the member may not exist.
 const UNANSWERED_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Tells how closing ended.
+/// Returns the result of closing to the caller of `Consumer::close`.
 pub(super) type Closed = oneshot::Sender<Result<(), CommitError>>;
 
 /// Why a membership ended.
 enum End {
-    /// The consumer was closed, or dropped; all is given up.
+    /// The consumer was closed or dropped, and has released all partitions.
     Closed(Result<(), CommitError>),
-    /// The coordinator has ended it.
+    /// The coordinator removed the member.
     Expired,
-    /// The application has marked nothing for too long.
+    /// The application missed the processing deadline.
     Overdue(Duration),
-    /// The group cannot be joined, or somebody took this member's place.
+    /// The coordinator rejected the member, for example because another one took its instance id.
     Refused(Error),
 }
 
-/// Runs memberships until the consumer is closed or refused, and knows all the while where brokers are: one that reads
-/// nothing would else learn of none that came later.
+/// Runs the membership until the consumer is closed or rejected. Also refreshes the broker list
+/// periodically, because an idle consumer would otherwise never discover new brokers.
 pub(super) async fn run(core: Arc<Core>, closing: oneshot::Receiver<Closed>) {
     let keep_up = async {
         loop {
             sleep(core.cluster.metadata_age()).await;
             if let Err(error) = core.cluster.describe(core.cluster.request_timeout()).await {
-                debug!(group = %core.calls.group(), err = %error, "no news of the brokers");
+                debug!(group = %core.calls.group(), err = %error, "cannot refresh the broker list");
             }
         }
     };
@@ -65,7 +63,7 @@ pub(super) async fn run(core: Arc<Core>, closing: oneshot::Receiver<Closed>) {
     }
 }
 
-/// Runs memberships, one after the other.
+/// Joins the group, and rejoins whenever the membership ends for a recoverable reason.
 async fn belong(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>) {
     let mut backoff = Backoff::long();
     let (reply, outcome) = loop {
@@ -79,7 +77,7 @@ async fn belong(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>) {
         let (member, due) = (core.member(), core.first_due());
         let lost = core.lose_all();
         if !lost.is_empty() {
-            warn!(group = %core.calls.group(), partitions = lost.len(), "lost partitions");
+            warn!(group = %core.calls.group(), partitions = lost.len(), "partitions lost");
             core.listener.lost(&lost).await;
         }
         if heart.has_joined() {
@@ -107,9 +105,9 @@ async fn belong(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>) {
             End::Expired => sleep(backoff.next()).await,
             End::Overdue(after) => {
                 if let Err(error) = leave(&core, member).await {
-                    debug!(group = %core.calls.group(), err = %error, "could not leave");
+                    debug!(group = %core.calls.group(), err = %error, "cannot leave the group");
                 }
-                // What was asked for before the news does not count.
+                // Discard earlier polls. Rejoin only if the application polls again from now on.
                 let _ = core.wanted.notified().now_or_never();
                 core.tell(ConsumeError::ProcessingDeadline { after });
                 tokio::select! {
@@ -122,23 +120,24 @@ async fn belong(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>) {
     };
     core.finish();
     if let Some(reply) = reply {
-        // Whoever closed the consumer may have gone.
+        // The caller of `close` may have stopped waiting.
         let _ = reply.send(outcome);
     }
 }
 
-/// Commits what is marked, before the partitions go.
+/// Stops all partitions and commits their marked records before the consumer leaves the group.
 async fn commit_last(core: &Core) -> Result<(), CommitError> {
     let held = core.held();
     held.iter().for_each(|reading| reading.stop());
     let outcome = core.commit_marked(&held, LEAVE_TIMEOUT).await;
     if let Err(error) = &outcome {
-        warn!(group = %core.calls.group(), err = %error, "last commit failed");
+        warn!(group = %core.calls.group(), err = %error, "final commit failed");
     }
     outcome
 }
 
-/// How closing ends without a last commit: it fails if there was something `due`.
+/// Returns the result of closing without a final commit: an error if a partition had uncommitted
+/// marks.
 fn not_committed(
     due: Option<TopicPartition>,
     error: impl FnOnce(TopicPartition) -> CommitError,
@@ -146,34 +145,35 @@ fn not_committed(
     due.map_or(Ok(()), |partition| Err(error(partition)))
 }
 
-/// A static member stays: whoever comes under the same instance id takes its partitions over.
+/// Leaves the group. A static member stays, so that its replacement can take over its partitions.
 async fn leave(core: &Core, member: Option<Member>) -> Result<(), CommitError> {
     let Some(member) = member.filter(|_| core.config.instance_id.is_none()) else { return Ok(()) };
     let left = core.calls.leave(member.id, LEAVE_TIMEOUT).await;
     left.map_err(|error| CommitError::Leave(Box::new(error)))
 }
 
-/// Leaves as who has asked to join and was not answered: it may be a member all the same.
+/// Leaves after a join that got no response, because the coordinator may still have added the
+/// member.
 async fn leave_unanswered(core: &Core, id: &str) {
     let member = Member { id: id.to_owned(), epoch: 0 };
     let left = timeout(UNANSWERED_TIMEOUT, leave(core, Some(member))).await;
-    debug!(group = %core.calls.group(), ?left, "closed before the group answered");
+    debug!(group = %core.calls.group(), ?left, "consumer closed before the coordinator responded");
 }
 
-/// One membership, from joining to its end.
+/// One membership, which lasts from joining the group until the member leaves or is removed.
 struct Membership<'a> {
     core: Arc<Core>,
     closing: &'a mut oneshot::Receiver<Closed>,
     heart: Heart,
-    /// What is to be held, as last heard.
+    /// The latest target assignment.
     target: Option<Arc<Target>>,
-    /// The revision of the target that is settled.
+    /// The last assignment revision that was fully reconciled.
     settled: u64,
     /// Set while the consumer closes.
     is_closing: bool,
-    /// Who waits for that.
+    /// The caller that is waiting in `Consumer::close`.
     reply: Option<Closed>,
-    /// When the coordinator answered last, or the application was told that it does not.
+    /// When the coordinator last responded, or when its unavailability was last reported.
     heard: Instant,
 }
 
@@ -240,7 +240,7 @@ impl<'a> Membership<'a> {
         }
     }
 
-    /// What is to be done about what is held.
+    /// Returns the next job to run: closing, or reconciling a new target assignment.
     fn next_work(&self) -> Option<BoxFuture<'static, Step>> {
         let core = Arc::clone(&self.core);
         if self.is_closing {
@@ -250,7 +250,7 @@ impl<'a> Membership<'a> {
         (target.revision != self.settled).then(|| reconcile(core).boxed())
     }
 
-    /// Takes an answer in; tells whether the membership is over.
+    /// Handles a heartbeat's result. Returns `Some` if the membership has ended.
     fn hear(&mut self, answer: Result<Target, Error>) -> Option<End> {
         let core = &self.core;
         let answer = match answer {
@@ -275,10 +275,10 @@ impl<'a> Membership<'a> {
         let (group, member) = (core.calls.group(), self.heart.member_id());
         match error.code() {
             Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => {
-                info!(%group, member, err = %error, "membership ended");
+                info!(%group, member, err = %error, "member was removed from the group");
                 return Some(End::Expired);
             }
-            _ if error.is_retriable() => debug!(%group, member, err = %error, "no heartbeat"),
+            _ if error.is_retriable() => debug!(%group, member, err = %error, "heartbeat failed"),
             _ => return Some(End::Refused(error)),
         }
         if self.heard.elapsed() >= core.config.fetch.unavailable_timeout {
@@ -288,19 +288,23 @@ impl<'a> Membership<'a> {
         None
     }
 
-    /// Revisions begin anew only with the membership: it was expired, and a late copy of the first
-    /// heartbeat has made a member of this id again. Epochs never begin anew, and grow with a revision only.
+    /// Detects that the member expired, and a delayed copy of its first heartbeat then re-created
+    /// it under the same id. Revisions restart for a new member but epochs don't, so the epoch has
+    /// grown while the revision has not.
     fn is_of_another_life(&self, new: &Target) -> bool {
         let old = self.target.as_ref();
         old.is_some_and(|old| new.revision <= old.revision && new.member_epoch > old.member_epoch)
     }
 
-    /// Passes over what a leader says that does not know yet that it is none: it is older than what was
-    /// acted on already.
+    /// Rejects an assignment that is older than the current one. A deposed coordinator can send one
+    /// before it learns of its successor.
     fn not_outdated(&self, new: Target) -> Result<Target, Error> {
         match &self.target {
             Some(old) if new.revision < old.revision => {
-                let reason = format!("revision {} came after {}", new.revision, old.revision);
+                let reason = format!(
+                    "stale assignment revision {} (current: {})",
+                    new.revision, old.revision
+                );
                 Err(Error::Unavailable { address: ANY.to_owned(), reason })
             }
             _ => Ok(new),
@@ -308,7 +312,7 @@ impl<'a> Membership<'a> {
     }
 }
 
-/// Commits what is marked. What fails is tried again with the next tick.
+/// Commits the marked records. Failures are retried at the next interval.
 async fn auto_commit(core: Arc<Core>) {
     let within = core.cluster.request_timeout();
     if let Err(error) = core.commit_marked(&core.held(), within).await {
@@ -316,7 +320,7 @@ async fn auto_commit(core: Arc<Core>) {
     }
 }
 
-/// The deadline, when no record was marked for so long though some wait for it.
+/// Returns the processing deadline if records are outstanding and none was marked for that long.
 fn overdue(core: &Core) -> Option<Duration> {
     let deadline = core.config.processing_deadline?;
     let held = core.held();

@@ -1,7 +1,11 @@
-//! The consumer: a member of a group, which shares the partitions of topics with the other members.
+//! The consumer, a group member that shares the partitions of its topics with the other members.
+//!
+//! The membership task sends heartbeats and applies assignment changes. Each owned partition has a
+//! fetcher task and a cursor. The cursor buffers the fetched records, and tracks which of them the
+//! application has marked as processed.
 //!
 //! ```text
-//! broker ══> fetcher ─> reading ─> recv           reading: one per held partition
+//! leader ══> fetcher ─> cursor ─> recv
 //!                         ^  │
 //!                         │  └─ marks ─> commit ═══╗
 //!                  membership ═══ heartbeat ═══════╬═> coordinator
@@ -49,25 +53,25 @@ use event::{Event, Taken};
 use membership::Closed;
 use reading::Reading;
 
-/// How many records are still to be handed out of a partition.
+/// A consumer's lag in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionLag {
     /// The partition.
     pub partition: TopicPartition,
-    /// How many; `None` until its leader was heard of.
+    /// The number of records not yet delivered, or `None` until the leader has responded.
     pub records: Option<u64>,
 }
 
-/// A member of a group: gets its share of the partitions, and hands out their records, each partition
-/// in the order of its offsets.
+/// A member of a consumer group. It delivers the records of its assigned partitions, each partition
+/// in offset order.
 ///
-/// At least once: [`Consumer::mark`] a record when it is processed. Only what is marked is committed,
-/// and of a partition only up to the first record that is not: after a crash, or when a partition moves
-/// to another member, records that were handed out and not marked come again, and none is skipped.
+/// Delivery is at least once. Call [`Consumer::mark`] after you have processed a record. The
+/// consumer commits each partition only up to its first unmarked record. After a crash or a
+/// rebalance, records from that point on are delivered again, and none is skipped.
 ///
-/// Membership goes on in the background, however long the application takes with a record, unless it
-/// sets a [`ConsumerBuilder::processing_deadline`]. Also a [`Stream`].
+/// Heartbeats run in the background, so slow processing does not end the membership unless you set
+/// a [`ConsumerBuilder::processing_deadline`]. The consumer also implements [`Stream`].
 ///
 /// ```no_run
 /// # async fn example(client: tidelog_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -85,11 +89,12 @@ pub struct PartitionLag {
 /// # }
 /// ```
 ///
-/// Dropped without [`Consumer::close`] it commits and leaves in the background, as far as that goes.
+/// If it is dropped without [`Consumer::close`], it commits and leaves the group in the background,
+/// on a best-effort basis.
 pub struct Consumer {
     core: Arc<Core>,
     events: mpsc::UnboundedReceiver<Event>,
-    /// Whose turn it is.
+    /// The partition that is currently being delivered.
     current: Option<Arc<Reading>>,
     close: oneshot::Sender<Closed>,
     ended: bool,
@@ -104,23 +109,23 @@ impl Consumer {
         Self { core, events, current: None, close, ended: false }
     }
 
-    /// The next record; `None` after an error that is fatal.
+    /// Returns the next record, or `None` after a fatal error.
     ///
-    /// Cancel safe: no record is lost.
+    /// This method is cancel safe: no record is lost.
     ///
     /// # Errors
-    /// See [`ConsumeError`] for when to go on. Other partitions are read on in any case.
+    /// See [`ConsumeError`] for how to react. An error in one partition does not stop the others.
     pub async fn recv(&mut self) -> Result<Option<ConsumerRecord>, ConsumeError> {
         std::future::poll_fn(|cx| self.poll_recv(cx)).await
     }
 
-    /// At most `max` records of one partition: those that are there, or else the first that come within
-    /// `wait`. Empty when time is up, `None` after an error that is fatal.
+    /// Returns up to `max` records from one partition, waiting up to `wait` if none is buffered.
+    /// Returns an empty list on timeout, and `None` after a fatal error.
     ///
-    /// Cancel safe: no record is lost.
+    /// This method is cancel safe: no record is lost.
     ///
     /// # Errors
-    /// As [`Consumer::recv`]; records before the error are handed out first.
+    /// The same as [`Consumer::recv`]. Records that precede an error are returned first.
     pub async fn recv_batch(
         &mut self,
         max: usize,
@@ -129,14 +134,14 @@ impl Consumer {
         if max == 0 {
             return Ok(Some(Vec::new()));
         }
-        // Nothing is taken out before it is handed out: the wait can be dropped.
+        // The timeout cannot lose records, because `poll_batch` removes them only when it is ready.
         let batch = std::future::poll_fn(|cx| self.poll_batch(cx, max));
         timeout(wait, batch).await.unwrap_or_else(|_| Ok(Some(Vec::new())))
     }
 
-    /// A stream for each partition that this consumer holds or gets. From then on records come by
-    /// these and no longer by [`Consumer::recv`], which gives `None`; everything else stays as it is.
-    /// A second call takes the partitions away from the first.
+    /// Splits the consumer into one stream per assigned partition, including partitions assigned
+    /// later. [`Consumer::recv`] then returns `None`, and the other methods work as before. A
+    /// second call moves the partitions to the new streams.
     ///
     /// ```no_run
     /// # async fn example(mut consumer: tidelog_client::Consumer)
@@ -160,31 +165,32 @@ impl Consumer {
         PartitionStreams::new(Arc::clone(&self.core), self.core.split())
     }
 
-    /// Marks a record as processed. What is marked is committed by itself, or by [`Consumer::commit`].
-    /// Records may be marked in any order. Of a partition that was lost meanwhile it counts for nothing.
+    /// Marks a record as processed, so that the next auto commit or [`Consumer::commit`] includes
+    /// it. Records can be marked in any order. This has no effect if the consumer has since lost
+    /// the partition.
     pub fn mark(&self, record: &ConsumerRecord) {
         record.mark();
     }
 
-    /// Commits what is marked, of all partitions.
+    /// Commits the marked records of all partitions.
     ///
-    /// Not cancel safe in that a commit may be under way; it does no harm.
+    /// Dropping the future is harmless, but the commit may still take effect.
     ///
     /// # Errors
-    /// The first error; see [`CommitError`].
+    /// Returns the first error, see [`CommitError`].
     pub async fn commit(&self) -> Result<(), CommitError> {
         let within = self.core.cluster.request_timeout();
         self.core.commit_marked(&self.core.held(), within).await
     }
 
-    /// Commits offsets, whatever is marked. An offset below what is committed changes nothing: only
-    /// [`Admin::seek_group`] takes a group back.
+    /// Commits the given offsets, regardless of which records are marked. An offset below the
+    /// committed one has no effect: only [`Admin::seek_group`] moves a group backwards.
     ///
-    /// Not cancel safe in that a commit may be under way; it does no harm.
+    /// Dropping the future is harmless, but the commit may still take effect.
     ///
     /// # Errors
-    /// [`CommitError::NotHeld`] for a partition that this consumer does not hold; otherwise the first
-    /// error. The other offsets are committed all the same.
+    /// [`CommitError::NotHeld`] if the consumer does not own a partition, or else the first error.
+    /// The other offsets are still committed.
     pub async fn commit_offsets<O: Into<OffsetCommit>>(
         &self,
         offsets: impl IntoIterator<Item = (TopicPartition, O)>,
@@ -208,13 +214,13 @@ impl Consumer {
         }
     }
 
-    /// What the group has committed, for partitions that need not be this consumer's. All commits that
-    /// were answered before are seen.
+    /// Returns the group's committed offsets, also for partitions that other members own. The
+    /// result includes every commit that was acknowledged before this call.
     ///
-    /// Cancel safe.
+    /// This method is cancel safe.
     ///
     /// # Errors
-    /// When the group cannot be reached in time.
+    /// If the group's coordinator does not respond in time.
     pub async fn committed(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -227,15 +233,15 @@ impl Consumer {
         Ok(self.core.calls.fetch(&partitions, within).await?.into_iter().collect())
     }
 
-    /// Goes on with a partition at another place. What was handed out of it before can no longer be
-    /// marked, what was marked is committed. The group stays where it is until records are marked
-    /// beyond that.
+    /// Moves this consumer's position in a partition. Records that are already marked are still
+    /// committed, but records delivered before the seek can no longer be marked. The seek itself
+    /// does not change the committed offset, which advances only when you mark records beyond it.
     ///
-    /// Cancel safe: the place changes when this is done, or not at all.
+    /// This method is cancel safe: the position changes only if it completes.
     ///
     /// # Errors
-    /// [`Error::NotAssigned`] for a partition that this consumer does not hold; otherwise when the place
-    /// cannot be found. An offset out of range is told by [`Consumer::recv`].
+    /// [`Error::NotAssigned`] if the consumer does not own the partition, or another error if the
+    /// position cannot be looked up. [`Consumer::recv`] reports an offset that is out of range.
     pub async fn seek(&self, partition: &TopicPartition, to: Position) -> Result<(), Error> {
         let not_assigned = || Error::NotAssigned { partition: partition.clone() };
         let reading = self.core.reading(partition).ok_or_else(not_assigned)?;
@@ -259,14 +265,14 @@ impl Consumer {
         Ok(())
     }
 
-    /// Hands out no more records of `partitions` until they are resumed. What has been fetched waits.
-    /// Partitions that this consumer does not hold are passed over; one that is lost and comes again is
-    /// not paused.
+    /// Pauses delivery from `partitions`. Fetched records stay buffered. Partitions that the
+    /// consumer does not own are ignored, and a partition that is lost and assigned again is no
+    /// longer paused.
     pub fn pause(&self, partitions: impl IntoIterator<Item = TopicPartition>) {
         self.set_paused(partitions, true);
     }
 
-    /// Hands out records of `partitions` again.
+    /// Resumes delivery from `partitions`.
     pub fn resume(&self, partitions: impl IntoIterator<Item = TopicPartition>) {
         self.set_paused(partitions, false);
     }
@@ -279,20 +285,20 @@ impl Consumer {
         }
     }
 
-    /// The partitions that are paused.
+    /// Returns the paused partitions.
     #[must_use]
     pub fn paused(&self) -> Vec<TopicPartition> {
         let held = self.core.held().into_iter().filter(|reading| reading.is_paused());
         held.map(|reading| reading.partition.clone()).collect()
     }
 
-    /// The partitions that this consumer holds.
+    /// Returns the partitions that this consumer owns.
     #[must_use]
     pub fn assignment(&self) -> Vec<TopicPartition> {
         self.core.held().iter().map(|reading| reading.partition.clone()).collect()
     }
 
-    /// How many records are still to be handed out, of each partition that this consumer holds.
+    /// Returns the number of undelivered records in each owned partition.
     #[must_use]
     pub fn lag(&self) -> Vec<PartitionLag> {
         let lag = |reading: &Arc<Reading>| PartitionLag {
@@ -302,23 +308,24 @@ impl Consumer {
         self.core.held().iter().map(lag).collect()
     }
 
-    /// How far the consumer is in each partition that it holds.
+    /// Returns the position in each owned partition.
     #[must_use]
     pub fn positions(&self) -> Vec<ReadPosition> {
         self.core.held().iter().map(|reading| reading.position()).collect()
     }
 
-    /// Hands out no more, tells the listener, commits what is marked, and leaves the group. A static
-    /// member commits and stays, see [`ConsumerBuilder::instance_id`].
+    /// Stops delivery, calls the rebalance listener, commits the marked records and leaves the
+    /// group. A static member commits but stays in the group, see [`ConsumerBuilder::instance_id`].
     ///
-    /// Cancel safe: all of that is done in the background anyway.
+    /// This method is cancel safe: closing continues in the background.
     ///
     /// # Errors
-    /// When what is marked could not be committed, or the group not be left.
+    /// If the final commit fails, or the consumer cannot leave the group.
     pub async fn close(self) -> Result<(), CommitError> {
         let (reply, closed) = oneshot::channel();
         if self.close.send(reply).is_err() {
-            // The group has refused the consumer: nothing is held.
+            // The membership task has already ended after a fatal error, so there is nothing to
+            // release.
             return Ok(());
         }
         closed.await.unwrap_or(Ok(()))
@@ -364,7 +371,7 @@ impl Consumer {
         Poll::Ready(Ok(None))
     }
 
-    /// Whose turn it is; `None` when there will be nothing more.
+    /// Polls for the next partition to deliver from. Returns `None` once the consumer has ended.
     fn poll_ready(
         &mut self,
         cx: &mut Context<'_>,

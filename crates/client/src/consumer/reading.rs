@@ -1,4 +1,4 @@
-//! A partition being read: under one grant, from one seek to the next.
+//! The cursor of an owned partition: its buffered records, position and marks.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -20,60 +20,64 @@ use crate::cluster::locked;
 use crate::fetch::{Chunk, Outlet, Place, ReadBytes};
 use crate::{ReadPosition, ReadRecord};
 
-/// How far a reading is in its life. It only ever goes on.
+/// The lifecycle of a cursor. It only moves forwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
-    /// It is not known yet where to begin.
+    /// The start offset is not known yet.
     Starting,
-    /// Records are handed out.
+    /// Records are being delivered.
     Reading,
-    /// No more records are handed out; marks count.
+    /// Delivery has stopped, but records can still be marked and committed.
     Stopped,
-    /// Marks count no more.
+    /// Marks are ignored, and nothing more is committed.
     Ended,
 }
 
-/// A partition being read under one grant, from one seek to the next.
+/// The consumer's state for one owned partition. A seek or a new assignment epoch replaces the
+/// cursor.
 ///
-/// Records and marks meet under one lock: what was stopped hands nothing out any more, and a record of
-/// an earlier reading of the same partition marks nothing in this one.
+/// One lock guards both delivery and marks, so a stopped cursor never delivers another record. Each
+/// record refers to its own cursor, so a record from before a seek cannot be marked in the new one.
 pub(super) struct Reading {
     pub(super) partition: TopicPartition,
     pub(super) topic_id: String,
     pub(super) granted_epoch: u32,
     state: Mutex<State>,
-    /// Of the partition's stream, when it has one.
+    /// Wakes the partition's stream, if it has one.
     waker: AtomicWaker,
-    /// Whether the application was given a stream of it.
+    /// Whether a stream for this cursor was emitted to the application.
     pub(super) has_stream: AtomicBool,
 }
 
 struct State {
     phase: Phase,
     paused: bool,
-    /// Announced, and not yet found without records.
+    /// Whether the cursor is already in the consumer's ready queue.
     listed: bool,
     announce: Announce,
     pieces: VecDeque<Piece>,
     marks: Marks,
-    /// Where the reading began: there is nothing of its own to commit up to here.
+    /// The offset at which the cursor started. There is nothing to commit until it advances past
+    /// this.
     start: Offset,
-    /// Whether a seek led here and nothing was marked since: the group stays where it is.
+    /// Set after a seek until the first mark, so that a seek alone does not move the committed
+    /// offset.
     sought: bool,
-    /// Marks of an earlier reading under the same grant that were not committed.
+    /// The position that was marked before a seek, and still has to be committed.
     owed: Option<Place>,
     committed: Option<Place>,
     high_watermark: Option<Offset>,
-    /// Up to here everything was fetched.
+    /// The position after the last fetched record.
     fetched: Place,
-    /// Whether reading goes on after the last error.
+    /// Whether the fetcher's last error was retriable.
     retry: bool,
     fetcher: Option<AbortHandle>,
-    /// When a record was marked last, or handed out while none waited for its mark.
+    /// The start of the processing deadline: the last mark, or the last delivery with no other
+    /// record outstanding.
     progress: Instant,
 }
 
-/// Records that wait to be handed out, or an error between them.
+/// An entry in the delivery queue.
 enum Piece {
     Records { records: vec::IntoIter<ReadRecord>, _read: ReadBytes },
     Failure(ConsumeError),
@@ -108,7 +112,7 @@ impl Reading {
         Self { partition, topic_id, granted_epoch, state, waker, has_stream }
     }
 
-    /// Another reading under the same grant, for after a seek.
+    /// Ends this cursor for a seek, and returns its replacement under the same assignment epoch.
     pub(super) fn again(&self) -> Self {
         let (partition, topic_id) = (self.partition.clone(), self.topic_id.clone());
         let mut old = locked(&self.state);
@@ -125,7 +129,7 @@ impl Reading {
         new
     }
 
-    /// Begins to hand out, from `start` on; `read` starts the task that fetches.
+    /// Starts delivery at `start`. `read` spawns the fetcher task.
     pub(super) fn begin(&self, start: Place, read: impl FnOnce() -> AbortHandle) {
         let mut state = locked(&self.state);
         if state.phase == Phase::Starting {
@@ -136,20 +140,20 @@ impl Reading {
         }
     }
 
-    /// Where to fetch from, when it is to go on after an error.
+    /// Returns the position to restart the fetcher at, if its last error was retriable.
     pub(super) fn retry(&self) -> Option<Place> {
         let mut state = locked(&self.state);
         let retry = std::mem::take(&mut state.retry) && state.phase == Phase::Reading;
         retry.then_some(state.fetched)
     }
 
-    /// Hands out no more; marks count still.
+    /// Stops delivery. Records can still be marked and committed.
     pub(super) fn stop(&self) {
         locked(&self.state).end(Phase::Stopped);
         self.waker.wake();
     }
 
-    /// Marks count no more.
+    /// Stops delivery, and ignores marks from now on.
     pub(super) fn end(&self) {
         locked(&self.state).end(Phase::Ended);
         self.waker.wake();
@@ -159,7 +163,7 @@ impl Reading {
         locked(&self.state).phase == Phase::Starting
     }
 
-    /// Whether a seek led here, and nothing was marked since.
+    /// Returns whether a seek created this cursor and no record has been marked since.
     pub(super) fn is_sought(&self) -> bool {
         locked(&self.state).sought
     }
@@ -182,7 +186,7 @@ impl Reading {
         self.announce(&mut state);
     }
 
-    /// Has errors and records come by `announce` from now on.
+    /// Changes how the cursor signals that it has records.
     pub(super) fn announce_by(self: &Arc<Self>, announce: Announce) {
         let mut state = locked(&self.state);
         (state.announce, state.listed) = (announce, false);
@@ -198,12 +202,13 @@ impl Reading {
         }
     }
 
-    /// What is to be committed: up to there all records are marked, and it is news.
+    /// Returns the position to commit, if the marks have advanced past the committed offset.
     pub(super) fn due(&self) -> Option<Place> {
         locked(&self.state).due()
     }
 
-    /// The leader epoch of the record before `offset`, or a later one of the same history, if that was fetched.
+    /// Returns a leader epoch to commit with `offset`, or `None` if the cursor has not fetched that
+    /// far. It is the epoch of the preceding record, or a later epoch of the same log.
     pub(super) fn epoch_before(&self, offset: Offset) -> Option<i32> {
         let fetched = locked(&self.state).fetched;
         fetched.epoch.filter(|_| offset <= fetched.offset)
@@ -213,19 +218,19 @@ impl Reading {
         locked(&self.state).committed
     }
 
-    /// Notes what is committed.
+    /// Records a successful commit.
     pub(super) fn set_committed(&self, place: Place) {
         let mut state = locked(&self.state);
         state.committed = state.committed.max(Some(place));
     }
 
-    /// Whether records wait for their mark.
+    /// Returns whether any delivered record is still unmarked.
     pub(super) fn is_waiting(&self) -> bool {
         let state = locked(&self.state);
         state.phase == Phase::Reading && !state.marks.is_done()
     }
 
-    /// When a record was marked last, or handed out while none waited for its mark.
+    /// Returns the time from which the processing deadline is measured.
     pub(super) fn progress(&self) -> Instant {
         locked(&self.state).progress
     }
@@ -239,14 +244,14 @@ impl Reading {
         }
     }
 
-    /// How many records are still to be handed out.
+    /// Returns the number of records that are not yet delivered.
     pub(super) fn lag(&self) -> Option<u64> {
         let state = locked(&self.state);
         let next = (state.phase > Phase::Starting).then(|| state.marks.next())?;
         Some(state.high_watermark?.0.saturating_sub(next.0))
     }
 
-    /// Puts an error behind what waits to be handed out.
+    /// Queues an error behind the buffered records.
     pub(super) fn fail(self: &Arc<Self>, error: ConsumeError) {
         let mut state = locked(&self.state);
         if state.phase < Phase::Stopped {
@@ -255,7 +260,7 @@ impl Reading {
         }
     }
 
-    /// Takes the next record; tells whether it is another partition's turn.
+    /// Takes the next record. The flag is true if the consumer should move on to another partition.
     pub(super) fn take(self: &Arc<Self>) -> (Taken, bool) {
         let mut state = locked(&self.state);
         match state.pop() {
@@ -275,7 +280,8 @@ impl Reading {
         }
     }
 
-    /// Takes as many records as are there, at most `max`; tells whether it is another's turn.
+    /// Takes up to `max` buffered records. The flag is true if the consumer should move on to
+    /// another partition.
     pub(super) fn take_many(
         self: &Arc<Self>,
         max: usize,
@@ -304,14 +310,14 @@ impl Reading {
         }
     }
 
-    /// As [`Reading::take`], for the partition's stream, which is woken when there is more.
+    /// Like [`Reading::take`], but also registers the partition stream's waker.
     pub(super) fn poll_take(self: &Arc<Self>, cx: &Context<'_>) -> Taken {
-        // Before the look: what comes after it wakes.
+        // Register first, so that a record that arrives after the check still wakes the stream.
         self.waker.register(cx.waker());
         self.take().0
     }
 
-    /// Goes behind the others, so that each partition gets its turn.
+    /// Moves the cursor to the back of the ready queue, so that partitions are served round-robin.
     fn requeue(self: &Arc<Self>, state: &mut State) -> bool {
         state.listed = false;
         self.announce(state);
@@ -323,7 +329,7 @@ impl Reading {
         match &state.announce {
             Announce::Stream => self.waker.wake(),
             Announce::Consumer(events) if !quiet && !state.listed => {
-                // It fails when the consumer is gone, and then nobody wants records.
+                // The send fails only if the consumer was dropped.
                 state.listed = events.send(Event::Ready(Arc::clone(self))).is_ok();
             }
             Announce::Consumer(_) => {}
@@ -332,14 +338,15 @@ impl Reading {
 }
 
 impl State {
-    /// The next record or error, and whether it is the last of its piece.
+    /// Removes the next record or error. The flag is true if it was the last one in its queue
+    /// entry.
     fn pop(&mut self) -> Option<(Result<ReadRecord, ConsumeError>, bool)> {
         if self.paused || self.phase > Phase::Reading {
             return None;
         }
         match self.pieces.front_mut()? {
             Piece::Records { records, .. } => {
-                let record = records.next().expect("pieces are dropped when they are empty");
+                let record = records.next().expect("empty entries are removed from the queue");
                 let last = records.as_slice().is_empty();
                 if last {
                     self.pieces.pop_front();
@@ -361,7 +368,7 @@ impl State {
         }
     }
 
-    /// Passes over what is missing behind the last record, once that was handed out.
+    /// Once the queue is empty, advances past any compacted offsets after the last record.
     fn skip(&mut self) {
         if self.pieces.is_empty() {
             self.marks.skip(self.fetched.offset);
@@ -371,8 +378,8 @@ impl State {
     fn due(&self) -> Option<Place> {
         let done = self.marks.done();
         let own = done > self.start && self.phase > Phase::Starting && !self.sought;
-        // The record before it may be of an earlier epoch than the last one that was fetched. That says as well which
-        // history it is of.
+        // The record before `done` may have an older epoch than the last fetched one. The newer
+        // epoch also works for truncation detection, because it belongs to the same log.
         let own = own.then_some(Place { offset: done, epoch: self.fetched.epoch });
         let due = own.max(self.owed);
         let committed = self.committed.map(|committed| committed.offset);
@@ -381,7 +388,7 @@ impl State {
 
     fn end(&mut self, phase: Phase) {
         self.phase = self.phase.max(phase);
-        // Dropped, the pieces count as read; nobody is left to grant that.
+        // Discard the buffered records. No new credit is granted, because the fetcher is aborted.
         self.pieces.clear();
         if let Some(fetcher) = self.fetcher.take() {
             fetcher.abort();
@@ -442,7 +449,7 @@ mod tests {
         TopicPartition { topic: TopicName::new("orders").unwrap(), partition: PartitionId(0) }
     }
 
-    /// Nothing up to `next`, as where compaction has taken everything out.
+    /// Returns an empty chunk that ends at `next`, as if compaction had removed all its records.
     fn hole(next: u64) -> Chunk {
         let (high_watermark, next) = (Offset(next), Offset(next).into());
         Chunk { high_watermark, next, records: Ok(Vec::new()), read: ReadBytes::none(partition()) }

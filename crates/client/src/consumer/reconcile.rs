@@ -1,4 +1,4 @@
-//! From what is held to what is to be held: give up first, take then.
+//! Reconciles the owned partitions with the target assignment, as in KIP-848.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,26 +10,26 @@ use super::CommitError;
 use super::core::Core;
 use super::reading::Reading;
 
-/// What was done.
+/// The outcome of a reconciliation step.
 pub(super) enum Step {
-    /// Everything is as it should be, by the target of this revision or a later one.
+    /// The owned partitions match the target assignment of this revision or a later one.
     Settled(u64),
-    /// Something was given up, for the target of this revision: the coordinator has to hear of it.
+    /// Partitions were released for this revision. The next heartbeat must acknowledge that.
     GaveUp(u64),
-    /// Everything was given up.
+    /// All partitions were released because the consumer is closing.
     Closed(Result<(), CommitError>),
 }
 
-/// Does what the target asks for: what is to be given up first, and only when that is done, what is to
-/// be taken.
+/// Takes one step towards the target assignment. New partitions are taken over only once there is
+/// nothing left to release.
 pub(super) async fn reconcile(core: Arc<Core>) -> Step {
     let group = core.calls.group();
     let changes = core.part_with();
     lose(&core, &changes.moved).await;
     if !changes.gone.is_empty() {
-        info!(%group, partitions = changes.gone.len(), "giving partitions up");
+        info!(%group, partitions = changes.gone.len(), "partitions revoked");
         if let Err(error) = give_up(&core, &changes.gone).await {
-            warn!(%group, err = %error, "last commit failed: records will come again");
+            warn!(%group, err = %error, "final commit failed, records will be redelivered");
         }
     }
     if changes.freed || !changes.gone.is_empty() {
@@ -37,7 +37,7 @@ pub(super) async fn reconcile(core: Arc<Core>) -> Step {
     }
     let new = core.take();
     if !new.is_empty() {
-        info!(%group, partitions = new.len(), "took partitions");
+        info!(%group, partitions = new.len(), "partitions assigned");
         core.listener.assigned(&names(&new)).await;
         core.present(&new);
         core.start(new);
@@ -45,7 +45,7 @@ pub(super) async fn reconcile(core: Arc<Core>) -> Step {
     Step::Settled(changes.revision)
 }
 
-/// Gives everything up, at the end.
+/// Releases all partitions when the consumer closes.
 pub(super) async fn give_up_all(core: Arc<Core>) -> Step {
     lose(&core, &core.part_with().moved).await;
     let held = core.held();
@@ -55,15 +55,15 @@ pub(super) async fn give_up_all(core: Arc<Core>) -> Step {
     Step::Closed(outcome.and(started))
 }
 
-/// Tells of what was granted anew.
+/// Reports the partitions whose assignment epoch changed to the listener as lost.
 async fn lose(core: &Core, moved: &[TopicPartition]) {
     if !moved.is_empty() {
-        info!(group = %core.calls.group(), partitions = moved.len(), "partitions were moved");
+        info!(group = %core.calls.group(), partitions = moved.len(), "partitions were reset or reassigned");
         core.listener.lost(moved).await;
     }
 }
 
-/// Gives up what has been stopped: tells, commits what is marked, lets go.
+/// Releases stopped partitions, after calling the listener and committing their marked records.
 async fn give_up(core: &Core, gone: &[Arc<Reading>]) -> Result<(), CommitError> {
     core.listener.revoked(&names(gone)).await;
     let outcome = core.commit_marked(gone, commit_timeout(core)).await;
@@ -71,7 +71,7 @@ async fn give_up(core: &Core, gone: &[Arc<Reading>]) -> Result<(), CommitError> 
     outcome
 }
 
-/// Half of the time that giving up may take: the other half is the listener's.
+/// Limits the final commit to half of the rebalance timeout. The listener gets the other half.
 fn commit_timeout(core: &Core) -> Duration {
     core.cluster.request_timeout().min(core.config.rebalance_timeout / 2)
 }

@@ -1,4 +1,4 @@
-//! Records that a consumer hands out.
+//! The record type that a consumer delivers.
 
 use std::fmt;
 use std::ops::Deref;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::reading::Reading;
 use crate::ReadRecord;
 
-/// A record that a consumer handed out: a [`ReadRecord`] that can be marked.
+/// A [`ReadRecord`] that a consumer delivered, and that can be marked as processed.
 #[derive(Clone)]
 pub struct ConsumerRecord {
     record: ReadRecord,
@@ -24,14 +24,14 @@ impl ConsumerRecord {
         self.reading.mark(self.record.offset);
     }
 
-    /// Whether the consumer still holds the record's partition as it did when it handed the record out.
-    /// Otherwise a mark counts for nothing: the record comes again, to this consumer or to another.
+    /// Returns whether the consumer still owns the record's partition, with no seek or reassignment
+    /// since the delivery. If not, marking the record has no effect.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.reading.is_held()
     }
 
-    /// The record alone.
+    /// Returns the underlying record.
     #[must_use]
     pub fn into_record(self) -> ReadRecord {
         self.record

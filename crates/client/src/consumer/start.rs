@@ -1,4 +1,4 @@
-//! Where partitions begin that the group has committed nothing for.
+//! Finds and commits the initial position in partitions that have no committed offset.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,25 +15,28 @@ use crate::admin::OffsetAt;
 use crate::cluster::Backoff;
 use crate::{Admin, Error, OffsetCommit};
 
-/// How long one look-up may take, so that partitions without a leader hold up no others.
+/// The timeout of one offset lookup. It is short so that a leaderless partition does not delay the
+/// others.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Where a group begins with a partition that it has committed nothing for.
+/// Where a group starts in a partition that has no committed offset, like Kafka's
+/// `auto.offset.reset`.
 ///
-/// There is no default: *latest* silently skips what is there, *earliest* may bring years of records.
+/// There is no default, because `Latest` silently skips existing records and `Earliest` may replay
+/// years of them.
 ///
 /// The policy applies to partitions that exist when the group subscribes. A newer partition, whether it
 /// was added to a topic or belongs to a topic created later, always starts at its beginning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StartPolicy {
-    /// With the first record that is still there.
+    /// Start at the oldest retained record.
     Earliest,
-    /// With the next record that is written.
+    /// Start at the next record that is written.
     Latest,
-    /// With the first record of this time or later.
+    /// Start at the first record with this timestamp or a later one.
     Timestamp(Timestamp),
-    /// Nowhere: it is an error, [`ConsumeError::NoOffset`].
+    /// Report [`ConsumeError::NoOffset`] instead of starting.
     Error,
 }
 
@@ -48,7 +51,8 @@ impl StartPolicy {
     }
 }
 
-/// A partition that the group has committed nothing for: where the group begins, and where the reading does.
+/// The initial position in a partition: `group` is the offset to commit, and `begin` the offset to
+/// read from. They differ only after a seek.
 struct First {
     reading: Arc<Reading>,
     group: Offset,
@@ -56,7 +60,7 @@ struct First {
 }
 
 impl Core {
-    /// Begins with partitions: where the group is, or else by the start policy.
+    /// Starts each partition at its committed offset, or else according to the start policy.
     pub(super) fn start(self: &Arc<Self>, readings: Vec<Arc<Reading>>) {
         let mut without = Vec::new();
         for reading in readings {
@@ -75,9 +79,10 @@ impl Core {
         }
     }
 
-    /// Begins at `offset`, where the application says. When nothing is committed, that is done first: otherwise the next
-    /// owner would begin elsewhere. The group begins by its policy where that is earlier: whoever has looked at the end
-    /// first has not done what lies before it.
+    /// Starts a partition at `offset` after a seek. If it has no committed offset, commits an
+    /// initial one first, so that the next owner starts at the same place. That is the start
+    /// policy's offset if it is lower, because seeking ahead does not process the records in
+    /// between.
     pub(super) fn start_at(self: &Arc<Self>, reading: Arc<Reading>, offset: Offset) {
         if reading.committed().is_some() {
             self.begin(&reading, offset.into());
@@ -123,7 +128,8 @@ impl Core {
         self.commit(commits, within).await
     }
 
-    /// Looks for the starts of `readings` until each is found or gone; some of them begin where the application has said.
+    /// Looks up the start policy's offset for each partition, and retries until it succeeds or the
+    /// partition is revoked. The optional offset is the target of a seek.
     async fn find_starts(
         self: Arc<Self>,
         mut readings: Vec<(Arc<Reading>, Option<Offset>)>,
@@ -165,12 +171,12 @@ impl Core {
         }
     }
 
-    /// Commits where partitions begin, and begins there. When somebody else has committed meanwhile,
-    /// that is where.
+    /// Commits the initial positions, and then starts delivery. If another commit got there first,
+    /// starts at that offset instead.
     async fn settle(self: Arc<Self>, mut found: Vec<First>) {
         let mut trouble = Trouble::new();
         loop {
-            // The application may have committed something while it was looked for.
+            // The application may have committed an offset during the lookup.
             self.begin_committed(&mut found);
             let commits = found.iter().map(|first| {
                 Commit::new(Arc::clone(&first.reading), OffsetCommit::new(first.group))
@@ -184,19 +190,20 @@ impl Core {
             let readings: Vec<_> = found.iter().map(|first| Arc::clone(&first.reading)).collect();
             let error = Error::Unavailable {
                 address: "any".to_owned(),
-                reason: format!("the first position is not committed: {error}"),
+                reason: format!("cannot commit the initial position: {error}"),
             };
             trouble.pause(&self, &readings, error).await;
         }
     }
 
-    /// Begins with those for which something is committed by now, and leaves the others.
+    /// Starts the partitions that now have a committed offset, and leaves the others in `found`.
     fn begin_committed(self: &Arc<Self>, found: &mut Vec<First>) {
         found.retain(|First { reading, begin, .. }| {
             match reading.committed() {
-                // The application has said where.
+                // The application's seek takes precedence over the committed offset.
                 Some(_) if reading.is_sought() => self.begin(reading, (*begin).into()),
-                // Nothing of it was handed out yet, so the first record that is there may be a later one by now.
+                // Nothing was delivered yet, so it is safe to skip ahead if the log start has just
+                // moved.
                 Some(committed)
                     if committed.offset == *begin && self.config.start == StartPolicy::Earliest =>
                 {
@@ -210,8 +217,9 @@ impl Core {
     }
 }
 
-/// Whether another try may find where a partition begins. One that nobody has heard of was granted all
-/// the same: the brokers that were asked lag, or it is being deleted and will be revoked.
+/// Returns whether to retry a start offset lookup. An unknown partition is retried because the
+/// coordinator assigned it: either the brokers are lagging, or it is being deleted and will be
+/// revoked.
 fn may_pass(error: &Error) -> bool {
     error.is_retriable() || error.code() == Some(ErrorCode::UnknownTopicOrPartition)
 }
@@ -220,7 +228,7 @@ fn start_error(reading: &Reading, error: Error) -> ConsumeError {
     ConsumeError::Start { partition: reading.partition.clone(), source: Box::new(error) }
 }
 
-/// Pauses between tries, and tells the application when it takes long.
+/// Backs off between retries, and reports an error each time the unavailable timeout expires.
 struct Trouble {
     since: Instant,
     backoff: Backoff,

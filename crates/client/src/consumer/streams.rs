@@ -1,4 +1,4 @@
-//! A stream per partition.
+//! Delivers a consumer's records as one stream per partition.
 
 use std::fmt;
 use std::pin::Pin;
@@ -14,10 +14,10 @@ use super::event::{Event, Taken};
 use super::reading::Reading;
 use super::{ConsumeError, ConsumerRecord};
 
-/// Yields a [`PartitionStream`] for each partition that the consumer gets, and what goes wrong with
-/// the group. Ends when the consumer is closed or of no more use.
+/// Yields a [`PartitionStream`] for each assigned partition, and errors that affect the whole
+/// consumer. Ends when the consumer closes or fails fatally.
 ///
-/// Cancel safe, as streams are: nothing is taken out before it is yielded.
+/// Polling is cancel safe.
 pub struct PartitionStreams {
     core: Arc<Core>,
     events: mpsc::UnboundedReceiver<Event>,
@@ -49,17 +49,17 @@ impl fmt::Debug for PartitionStreams {
     }
 }
 
-/// The records of one partition, in the order of their offsets. Ends when the partition is revoked,
-/// lost or sought to another place; in the last case another stream begins for it.
+/// Yields the records of one partition in offset order. Ends when the partition is revoked or lost.
+/// A seek also ends it, and [`PartitionStreams`] then yields a new stream for the partition.
 ///
-/// Cancel safe, as streams are: no record is lost.
+/// Polling is cancel safe: no record is lost.
 #[derive(Debug)]
 pub struct PartitionStream {
     reading: Arc<Reading>,
 }
 
 impl PartitionStream {
-    /// The partition.
+    /// Returns the stream's partition.
     #[must_use]
     pub fn partition(&self) -> &TopicPartition {
         &self.reading.partition

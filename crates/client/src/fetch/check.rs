@@ -1,4 +1,4 @@
-//! Checks what a broker sends, and takes the records out of it. No I/O.
+//! Validates fetched batches and decodes their records. This module does no I/O.
 
 use bytes::Bytes;
 use tidelog_types::batch::{self, Batch};
@@ -6,22 +6,23 @@ use tidelog_types::{Offset, TopicPartition};
 
 use crate::{ReadError, ReadRecord};
 
-/// What batches of one partition are checked against.
+/// Validates the batches of one partition.
 #[derive(Debug)]
 pub(super) struct Checker<'a> {
     pub(super) partition: &'a TopicPartition,
     pub(super) address: &'a str,
     pub(super) inflate_bytes_max: usize,
-    /// Records from here on are not wanted.
+    /// Records at or after this offset are dropped.
     pub(super) until: Option<Offset>,
 }
 
 impl Checker<'_> {
-    /// Takes the records out of `batch` that stand at `next` or behind it; gives where to go on.
+    /// Appends the records of `batch` from offset `next` onwards to `records`, and returns the
+    /// offset after the batch.
     ///
-    /// The batch must hold the offset `next`: not one is missing, and none comes again. Only the records
-    /// before `next` in the same batch are passed over, since batches come whole. One that was compacted
-    /// says so by holding fewer records than it has offsets, even none.
+    /// The batch must span `next`, or else records are missing or duplicated. Brokers send whole
+    /// batches, so records before `next` are skipped. Gaps are allowed only within a compacted
+    /// batch, which has fewer records than offsets and may be empty.
     pub(super) fn take(
         &self,
         batch: Bytes,
@@ -40,7 +41,7 @@ impl Checker<'_> {
         if info.base_offset > next || info.next_offset() <= next {
             return Err(self.gap(next, info.base_offset));
         }
-        // Markers are not for users, but they take an offset.
+        // Control records use up offsets, but are not delivered to the application.
         if batch.view().is_control() {
             return Ok(info.next_offset());
         }
@@ -129,7 +130,7 @@ mod tests {
     #[test]
     fn a_missing_batch_is_a_gap() {
         let error = take(batch(10, 4), 9, None).unwrap_err();
-        assert_eq!(error.to_string(), "t/0 goes on at offset 10, expected 9");
+        assert_eq!(error.to_string(), "offset gap in t/0: expected offset 9, got 10");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Reads one partition: a stream from its leader, and a new one whenever that fails.
+//! The task that streams one partition from its leader, and reconnects after failures.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,22 +23,24 @@ use super::{Chunk, Credit, Outlet, Place, ReadBytes, Source, Tally};
 use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Backoff, Leader};
 use crate::{Error, Position, ReadError, ReadRecord, Until};
 
-/// A stream that is not open after so long has failed.
+/// The timeout for opening a fetch stream.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How much later than promised a response may come.
+/// How long to wait for a response beyond the request's `max_wait_ms`.
 const LATE: Duration = Duration::from_secs(1);
-/// How often the patience with a leader is doubled whose responses do not come in time: up to 48 s.
+/// How many times the response timeout can double for a slow leader, which caps it at 48 s.
 const SLOW_MAX: u32 = 5;
-/// How often brokers may say that a topic does not exist, or is another one, before that is believed.
+/// How many consecutive refreshes may report the topic as deleted or re-created before the fetcher
+/// fails. The first reports may come from lagging brokers.
 const UNKNOWN_TOPIC_MAX: u32 = 10;
 
-/// Why a stream ended before it should.
+/// Why a fetch stream ended early.
 enum Failure {
-    /// Go on elsewhere, or here again.
+    /// A retriable failure. The fetcher reconnects to the current leader.
     Interrupted(Error),
-    /// Retention was faster than the first read: the leader is there, and its records begin elsewhere now.
+    /// Retention deleted the start offset before the first fetch. The fetcher restarts at the new
+    /// log start.
     Moved,
-    /// There is nothing to go on with.
+    /// A permanent failure.
     Final(ReadError),
 }
 
@@ -48,7 +50,7 @@ impl From<ReadError> for Failure {
     }
 }
 
-/// Reads one partition, and puts what it reads into `outlet`.
+/// Fetches one partition and passes its records to `outlet`.
 pub(crate) struct Fetcher<O> {
     source: Arc<Source>,
     name: TopicPartition,
@@ -56,25 +58,28 @@ pub(crate) struct Fetcher<O> {
     start: Position,
     /// The next offset to read, once it is known.
     next: Option<Offset>,
-    /// Leader epoch of the record before it, or a later one of the same history, if known.
+    /// The leader epoch of the record before `next`, or a later epoch of the same log, if known.
     epoch: Option<i32>,
-    /// Where to stop, once it is known.
+    /// The offset to stop at, once it is known.
     until: Option<Offset>,
     window: Window,
     tally: Arc<Tally>,
     outlet: O,
-    /// When the leader was last heard of, or reading began.
+    /// When the leader last responded, or else when the fetcher started.
     heard: Instant,
-    /// How often the patience is doubled now: over a slow link a large response takes long.
+    /// How many times the response timeout is currently doubled. Large responses need it on slow
+    /// links.
     slow: u32,
-    /// Whether it begins with the first record that is there, which may become another until it has begun.
+    /// Whether the fetcher may skip ahead if the log start moves before the first record arrives.
     may_move: bool,
-    /// Whether records have come, or all that come later are owed.
+    /// Set once the fetcher has received records or reached the high watermark. From then on, it
+    /// must not skip any record.
     has_begun: bool,
 }
 
 impl<O: Outlet> Fetcher<O> {
-    /// `epoch` is the leader epoch of the record before `start`, or a later one of the same history, if known.
+    /// `epoch` is the leader epoch of the record before `start`, or a later epoch of the same log,
+    /// if known.
     pub(crate) fn new(
         source: Arc<Source>,
         name: TopicPartition,
@@ -111,15 +116,14 @@ impl<O: Outlet> Fetcher<O> {
         }
     }
 
-    /// Says that the offset to begin at is where records began a moment ago: when they begin behind it by now, that is
-    /// where.
+    /// Lets the fetcher skip ahead to the log start if retention has just deleted the start offset.
     pub(crate) fn or_later(mut self) -> Self {
         self.may_move = true;
         self
     }
 
-    /// Reads until the stop, an error, or the end of the reader. Tells whether it had begun: from then on records that are
-    /// gone are missing.
+    /// Fetches until it reaches the stop offset or fails. Returns whether it had started reading,
+    /// after which a restarted fetcher must not skip deleted records.
     pub(crate) async fn run(mut self) -> bool {
         if let Err(error) = self.read_all().await {
             self.hand_out(0, Offset::ZERO, Err(error));
@@ -158,7 +162,8 @@ impl<O: Outlet> Fetcher<O> {
             }
             let address = leader.as_ref().map(|leader| leader.address.to_string());
             match self.source.cluster.refresh(&self.name.topic, address.as_deref()).await {
-                // The broker asked last may not know the topic that there is now, but the one before.
+                // A lagging broker may still report an earlier topic with this name, so retry a
+                // mismatch.
                 Ok(()) => match self.check_topic() {
                     Ok(()) => unknown = 0,
                     Err(error) => {
@@ -181,7 +186,7 @@ impl<O: Outlet> Fetcher<O> {
                 let partition = self.name.clone();
                 let reason = || Error::Unavailable {
                     address: address.unwrap_or_default(),
-                    reason: "no leader".to_owned(),
+                    reason: "the partition has no leader".to_owned(),
                 };
                 let source = Box::new(problem.unwrap_or_else(reason));
                 return Err(ReadError::Unavailable { partition, after, source });
@@ -196,14 +201,14 @@ impl<O: Outlet> Fetcher<O> {
         self.source.cluster.metadata().leader(&self.name.topic, self.name.partition)
     }
 
-    /// Whether the error names a leader that is news.
+    /// Caches the leader hint in `error`, and returns whether the cached leader changed.
     fn follow_hint(&self, error: &Error) -> bool {
         let Error::Refused(refusal) = error else { return false };
         let metadata = self.source.cluster.metadata();
         refusal.leader.clone().is_some_and(|hint| metadata.learn_leader(&self.name, hint))
     }
 
-    /// A topic that was created anew has other records at the same offsets.
+    /// Fails if the topic was re-created, because the same offsets now refer to different records.
     fn check_topic(&self) -> Result<(), ReadError> {
         let facts = self.source.cluster.metadata().topic(&self.name.topic);
         if facts.is_none_or(|facts| facts.id == self.topic_id) {
@@ -216,7 +221,7 @@ impl<O: Outlet> Fetcher<O> {
         ReadError::Client { partition: self.name.clone(), source: Box::new(error) }
     }
 
-    /// Reads from one leader; done when the stop is reached.
+    /// Fetches from one leader. Returns `Ok` on reaching the stop offset.
     async fn read_from(&mut self, leader: &Leader) -> Result<(), Failure> {
         let address = &*leader.address;
         let outcome = self.converse(leader).await;
@@ -235,7 +240,7 @@ impl<O: Outlet> Fetcher<O> {
         self.window.read(self.tally.take());
         let credit_bytes = self.window.open();
         let open = self.open(leader, credit_bytes);
-        // The receiver is here still.
+        // This cannot fail, because `outgoing` is still in scope.
         let _ = requests.send(FetchRequest { request: Some(Request::Open(open)) });
         let mut client =
             LogServiceClient::new(channel).max_decoding_message_size(BATCH_MESSAGE_BYTES_MAX);
@@ -245,7 +250,8 @@ impl<O: Outlet> Fetcher<O> {
         let mut opening = true;
         loop {
             let response = self.next_response(address, &requests, &mut responses).await?;
-            // That a stream opens does not show that anything can be read.
+            // An empty first response only confirms that the stream opened, so it does not count as
+            // progress.
             if !std::mem::take(&mut opening) || !response.batches.is_empty() {
                 self.heard = Instant::now();
             }
@@ -255,7 +261,7 @@ impl<O: Outlet> Fetcher<O> {
         }
     }
 
-    /// Waits for a response, and grants credit meanwhile.
+    /// Waits for the next response, and grants credit whenever the application consumes records.
     async fn next_response(
         &mut self,
         address: &str,
@@ -278,7 +284,7 @@ impl<O: Outlet> Fetcher<O> {
                     }
                     return response.ok_or_else(|| Failure::Interrupted(Error::Unavailable {
                         address: address.to_owned(),
-                        reason: "ended the stream".to_owned(),
+                        reason: "it closed the fetch stream".to_owned(),
                     }));
                 }
                 () = tally.changed() => self.grant(requests),
@@ -290,12 +296,12 @@ impl<O: Outlet> Fetcher<O> {
         }
     }
 
-    /// Lets the broker send what there is room for.
+    /// Grants the broker more credit if the window has enough free space.
     fn grant(&mut self, requests: &mpsc::UnboundedSender<FetchRequest>) {
         self.window.read(self.tally.take());
         let Some(bytes) = self.window.grant() else { return };
         let credit = FetchCredit { bytes };
-        // When it fails the responses end too, and tell why.
+        // If the send fails, the response stream ends too and reports the error.
         let _ = requests.send(FetchRequest { request: Some(Request::Credit(credit)) });
     }
 
@@ -303,7 +309,8 @@ impl<O: Outlet> Fetcher<O> {
         let start = match (self.next, self.start) {
             (Some(next), _) => OffsetSpec::from(next),
             (None, Position::Timestamp(time)) => OffsetSpec::from(time),
-            // An offset is known unless records had gone on from there.
+            // With `Position::Offset`, `next` is unknown only after the log start has moved past
+            // it.
             (None, Position::Earliest | Position::Offset(_)) => {
                 OffsetSpec::from(OffsetBound::Earliest)
             }
@@ -323,7 +330,8 @@ impl<O: Outlet> Fetcher<O> {
             until: until.map(|until| FetchUntil { until: Some(until) }),
             max_wait_ms: u32::try_from(config.max_wait.as_millis()).unwrap_or(u32::MAX),
             min_bytes: config.min_bytes,
-            // A response may overdraw the credit; by no more than the partition's share of the buffer.
+            // A response can exceed the remaining credit, so cap it at the partition's buffer
+            // share.
             max_bytes: self.window.bytes_max().min(config.max_bytes.into()) as u32,
             leader_epoch: Some(leader.epoch),
             credit_bytes,
@@ -331,10 +339,10 @@ impl<O: Outlet> Fetcher<O> {
         }
     }
 
-    /// Takes a response; tells whether the stop is reached.
+    /// Processes a response, and returns whether the stop offset was reached.
     fn take(&mut self, address: &str, response: FetchResponse) -> Result<bool, Failure> {
         let offset = |wire: i64, what: &str| {
-            let reason = format!("{what} {wire}");
+            let reason = format!("invalid {what} {wire}");
             Offset::from_wire(wire)
                 .ok_or_else(|| Failure::Interrupted(Error::protocol(address, reason)))
         };
@@ -346,7 +354,7 @@ impl<O: Outlet> Fetcher<O> {
         let mut next = match (self.next, response.batches.first()) {
             (Some(next), _) => next,
             (None, None) => behind,
-            // The start was not told by itself: it is where the first batch begins.
+            // The broker has not reported the start offset, so use the first batch's base offset.
             (None, Some(batch)) => tidelog_types::batch::Info::read(batch)
                 .map(|info| info.base_offset)
                 .map_err(|error| Error::protocol(address, error.to_string()))
@@ -355,7 +363,7 @@ impl<O: Outlet> Fetcher<O> {
         if let Position::Offset(start) = self.start
             && next < start
         {
-            let message = format!("the log has lost records: it is at {next}");
+            let message = format!("the log has lost records and now ends at offset {next}");
             let (partition, offset) = (self.name.clone(), Some(start));
             return Err(ReadError::OffsetOutOfRange { partition, offset, message }.into());
         }
@@ -374,7 +382,7 @@ impl<O: Outlet> Fetcher<O> {
             match checker.take(batch, next, &mut records) {
                 Ok(behind) => (next, self.epoch) = (behind, epoch),
                 Err(error) => {
-                    // What came before the damage is sound.
+                    // Deliver the valid records that came before the bad batch.
                     self.next = Some(next);
                     self.hand_out(bytes, high_watermark, Ok(records));
                     return Err(error.into());
@@ -389,7 +397,8 @@ impl<O: Outlet> Fetcher<O> {
         if bytes > 0 {
             self.hand_out(bytes, high_watermark, Ok(records));
         } else {
-            // The offset is of this leader's history: who finds another one later must not go on there.
+            // Tie the position to this leader's epoch, so that a later leader can detect
+            // truncation.
             self.epoch = self.epoch.or(Some(response.leader_epoch).filter(|epoch| *epoch >= 0));
             self.outlet.heard(high_watermark, Place { offset: next, epoch: self.epoch });
         }
@@ -409,7 +418,7 @@ impl<O: Outlet> Fetcher<O> {
         self.outlet.put(Chunk { high_watermark, next, records, read });
     }
 
-    /// What the end of a stream means.
+    /// Classifies the status that ended a fetch stream.
     fn ended(&self, address: &str, status: &tonic::Status) -> Failure {
         let error = Error::from_status(address, status);
         match (&error, error.code()) {
@@ -423,9 +432,9 @@ impl<O: Outlet> Fetcher<O> {
                     message: refusal.message.clone(),
                 })
             }
-            // Damaged there, and mended with what other replicas have.
+            // The leader's copy is corrupt. Retry while it is repaired from another replica.
             (_, Some(ErrorCode::CorruptMessage)) => Failure::Interrupted(error),
-            // The other brokers say whether it is gone.
+            // This broker may be lagging. The next refresh shows whether the topic was deleted.
             (_, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)) => {
                 self.source.cluster.metadata().doubt_topic(&self.name.topic, &self.topic_id);
                 Failure::Interrupted(error)

@@ -1,9 +1,13 @@
-//! Fetching: partitions from their leaders, wherever those are.
+//! Fetches partitions from their leaders, for both the consumer and the reader.
+//!
+//! Each partition has one fetcher task with one stream. The leader pushes batches while it has
+//! credit, and the fetcher grants more credit as the application consumes records. This bounds the
+//! memory that a slow application uses.
 //!
 //! ```text
-//! broker ══> fetcher ─> outlet        one fetcher (task, stream) per partition
-//!   ^           │          │
-//!   └── credit ─┴── read ──┘          what is sent and not yet read is bounded by a window
+//! leader ═══> fetcher ───> sink (consumer or reader)
+//!   ^          │   ^        │
+//!   └─ credit ─┘   └────────┘ bytes consumed
 //! ```
 
 mod check;
@@ -24,12 +28,12 @@ pub(crate) use fetcher::Fetcher;
 use crate::cluster::{Cluster, locked};
 use crate::{Error, ReadError, ReadRecord, Until};
 
-/// Bounds of the credit of one partition.
+/// The bounds of one partition's credit limit.
 const CREDIT_BYTES_MIN: usize = 64 << 10;
 const CREDIT_BYTES_MAX: usize = 8 << 20;
 
-/// A place in a partition, with the leader epoch of the record before it, if that is known. By it a broker tells whether
-/// its log is still the one that was read.
+/// An offset with the leader epoch of the preceding record, if known. The leader uses the epoch to
+/// detect that the log was truncated since the client read it (KIP-320).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     pub(crate) offset: Offset,
@@ -42,7 +46,7 @@ impl From<Offset> for Place {
     }
 }
 
-/// How partitions are read.
+/// The fetch settings of a consumer or reader.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchConfig {
     pub(crate) until: Until,
@@ -66,7 +70,7 @@ impl Default for FetchConfig {
     }
 }
 
-/// What fetchers share: where to read, how, and connections for records, one per broker.
+/// The state shared by the fetchers of one consumer or reader, including one connection per broker.
 #[derive(Debug)]
 pub(crate) struct Source {
     cluster: Arc<Cluster>,
@@ -94,26 +98,27 @@ impl Source {
     }
 }
 
-/// Takes what a fetcher reads.
+/// Receives the output of a fetcher.
 pub(crate) trait Outlet: Send {
-    /// Records, or why there are no more.
+    /// Receives records, or the error that stopped the fetcher.
     fn put(&self, chunk: Chunk);
 
-    /// The end of what is committed, when there were no records beside it.
+    /// Receives the high watermark and the fetch position from a response without records.
     fn heard(&self, _high_watermark: Offset, _next: Place) {}
 }
 
-/// Records of one partition, or why there are no more.
+/// The records of one fetch response, or the error that stopped the fetcher.
 #[derive(Debug)]
 pub(crate) struct Chunk {
     pub(crate) high_watermark: Offset,
-    /// Behind the records, and behind what compaction has taken out after them.
+    /// The position after these records, and after any compacted offsets that follow them.
     pub(crate) next: Place,
     pub(crate) records: Result<Vec<ReadRecord>, ReadError>,
     pub(crate) read: ReadBytes,
 }
 
-/// The bytes of a chunk. Dropped they count as read, and the broker may send as many.
+/// A chunk's share of the fetch buffer. Dropping it lets the fetcher grant those bytes as credit
+/// again.
 #[derive(Debug)]
 pub(crate) struct ReadBytes {
     bytes: u64,
@@ -122,7 +127,7 @@ pub(crate) struct ReadBytes {
 }
 
 impl ReadBytes {
-    /// None of `partition`.
+    /// Returns an empty reservation.
     #[cfg(test)]
     pub(crate) fn none(partition: TopicPartition) -> Self {
         Self { bytes: 0, partition, tally: Arc::default() }
@@ -140,7 +145,7 @@ impl Drop for ReadBytes {
     }
 }
 
-/// Bytes that were read, and that the fetcher has not taken note of.
+/// Counts the bytes that the application has consumed since the fetcher last checked.
 #[derive(Debug, Default)]
 struct Tally {
     bytes: AtomicU64,
@@ -157,20 +162,20 @@ impl Tally {
     }
 }
 
-/// How many bytes of one partition may be on their way or unread. Cheap to clone; all clones share it,
-/// so that the share of each partition follows their number.
+/// The limit on the bytes of one partition that are in flight or buffered. Clones share the value,
+/// so all fetchers adapt when the number of partitions changes.
 #[derive(Clone, Debug)]
 pub(crate) struct Credit(Arc<AtomicU64>);
 
 impl Credit {
-    /// The share of one of `partitions` in `buffer_bytes`.
+    /// Divides `buffer_bytes` evenly among `partitions`.
     pub(crate) fn share(buffer_bytes: usize, partitions: usize) -> Self {
         let credit = Self(Arc::default());
         credit.divide(buffer_bytes, partitions);
         credit
     }
 
-    /// Sets the share anew. Fetchers take note with what is read or sent next.
+    /// Recomputes the limit. Fetchers apply it the next time they grant credit.
     pub(crate) fn divide(&self, buffer_bytes: usize, partitions: usize) {
         let share = buffer_bytes / partitions.max(1);
         self.0.store(share.clamp(CREDIT_BYTES_MIN, CREDIT_BYTES_MAX) as u64, Ordering::Relaxed);

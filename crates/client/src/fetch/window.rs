@@ -1,19 +1,20 @@
-//! How far a broker may be ahead of who reads a partition (decision record 0033).
+//! Flow control for a fetch stream: limits how far the leader can run ahead of the application.
 
 use super::{CREDIT_BYTES_MIN, Credit};
 
-/// The bytes of one partition that are granted, on their way or unread.
+/// Tracks the bytes of one partition that are granted, in flight or buffered.
 ///
-/// It begins small and grows by what was read whenever nothing is left to read, up to the partition's credit. So it doubles
-/// with each round trip for a reader that waits, and a slow one has little fetched that it does not need yet.
+/// The window starts small, like TCP slow start. Whenever the application empties the buffer, the
+/// window grows by the bytes just consumed, up to the partition's credit limit. It thus doubles
+/// every round trip for a fast application, and stays small for a slow one.
 #[derive(Debug)]
 pub(super) struct Window {
     credit: Credit,
-    /// What it has grown to; the credit may be less.
+    /// The window size, before the credit limit is applied.
     grown: u64,
-    /// Bytes sent and not yet read.
+    /// The bytes that were received but not yet consumed.
     unread: u64,
-    /// Bytes that the broker may still send; below zero when a response overdrew it.
+    /// The bytes that the broker may still send. Negative if a response exceeded the credit.
     granted: i64,
 }
 
@@ -22,7 +23,7 @@ impl Window {
         Self { credit, grown: CREDIT_BYTES_MIN as u64, unread: 0, granted: 0 }
     }
 
-    /// The most that it may grow to.
+    /// Returns the largest size that the window can grow to.
     pub(super) fn bytes_max(&self) -> u64 {
         self.credit.bytes()
     }
@@ -39,7 +40,8 @@ impl Window {
         }
     }
 
-    /// What is granted with a new stream: what was on the one before is void. While nothing more fits it is 0.
+    /// Discards the previous stream's credit and returns a new stream's, which is 0 if the window
+    /// is full.
     pub(super) fn open(&mut self) -> u64 {
         self.granted = 0;
         let bytes = self.room();
@@ -47,7 +49,8 @@ impl Window {
         bytes
     }
 
-    /// What is granted now, if anything: in portions, so that there are not more grants than responses.
+    /// Returns the credit to grant now. It waits until a quarter of the window is free, so that
+    /// grants don't outnumber responses.
     pub(super) fn grant(&mut self) -> Option<u64> {
         let bytes = Some(self.room()).filter(|room| *room >= self.bytes() / 4)?;
         self.granted += bytes as i64;
@@ -58,7 +61,7 @@ impl Window {
         self.grown.min(self.bytes_max())
     }
 
-    /// How many bytes more may be granted.
+    /// Returns the free space in the window, in bytes.
     fn room(&self) -> u64 {
         let taken = self.granted.saturating_add_unsigned(self.unread);
         u64::try_from((self.bytes() as i64).saturating_sub(taken)).unwrap_or_default()
@@ -94,7 +97,7 @@ mod tests {
         let mut window = window();
         let mut granted = window.open() as i64;
         for _ in 0..100 {
-            // Each response is one large batch, and the last one overdraws.
+            // Each response is one large batch, and the last one exceeds the credit.
             while granted > 0 {
                 window.received(MIB);
                 granted -= MIB as i64;

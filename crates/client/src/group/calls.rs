@@ -1,4 +1,4 @@
-//! Calls to the group service. Any broker takes them and passes them on to the coordinator.
+//! Requests to the group service. Any broker accepts them and forwards them to the coordinator.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -17,15 +17,14 @@ use crate::Error;
 use crate::cluster::{Cluster, Patience, Preferred, RESPONSE_BYTES_MAX};
 use crate::error::BrokerError;
 
-/// How long one broker may take before the next is asked: a coordinator may be electing its leader,
-/// and the call waits for that.
+/// The timeout per broker. It is long enough for the broker to wait out a coordinator election.
 const TRY_TIMEOUT: Duration = Duration::from_secs(3);
-/// What a broker gets on top: it is the client that gives up first.
+/// Added to the deadline sent to the broker, so that the client times out first.
 const LATE: Duration = Duration::from_millis(200);
-/// The most items of one call.
+/// The most partitions in one request.
 const ITEMS_MAX: usize = 10_000;
 
-/// Calls about one group.
+/// Sends requests to the coordinator of one group.
 #[derive(Debug)]
 pub(crate) struct Calls {
     cluster: Arc<Cluster>,
@@ -42,7 +41,7 @@ impl Calls {
         &self.group
     }
 
-    /// A heartbeat, which waits at a broker for as long as it says.
+    /// Sends a heartbeat. The broker may hold it for up to its `max_wait_ms`.
     pub(crate) async fn heartbeat(
         &self,
         request: v1::HeartbeatRequest,
@@ -66,7 +65,7 @@ impl Calls {
         self.ask(within, call).await.map(drop)
     }
 
-    /// Commits; one result per offset.
+    /// Commits offsets, and returns one result per offset.
     pub(crate) async fn commit(
         &self,
         member: Option<(String, u32)>,
@@ -92,7 +91,7 @@ impl Calls {
             };
             let answer = self.ask(until(deadline), call).await?;
             check_count(offsets.len(), answer.results.len())?;
-            // A try before this one may have taken effect, with its answer lost.
+            // An earlier attempt may have committed the offsets even though its response was lost.
             let doubtful = tries.into_inner() > 1;
             results.extend(answer.results.into_iter().map(|result| match result.result {
                 Some(Outcome::Committed(committed)) => CommittedOffset::read(committed),
@@ -106,7 +105,8 @@ impl Calls {
         Ok(results)
     }
 
-    /// Committed offsets, of the partitions in their order; of all that have one when there are none.
+    /// Fetches the committed offsets of `partitions` in order, or all of the group's if it is
+    /// empty.
     pub(crate) async fn fetch(
         &self,
         partitions: &[TopicPartition],
@@ -114,7 +114,7 @@ impl Calls {
     ) -> Result<Vec<(TopicPartition, Option<CommittedOffset>)>, Error> {
         let mut offsets = Vec::with_capacity(partitions.len());
         let deadline = Instant::now() + within;
-        // The call without partitions is one too.
+        // The loop runs at least once, because an empty list requests all offsets.
         let mut rest = partitions;
         loop {
             let (asked, behind) = rest.split_at(rest.len().min(ITEMS_MAX));
@@ -141,7 +141,7 @@ impl Calls {
         }
     }
 
-    /// Any other call, which may be carried out more than once.
+    /// Sends a request with failover between brokers. It may be executed more than once.
     pub(crate) async fn ask<T, F>(
         &self,
         within: Duration,
@@ -159,7 +159,8 @@ fn until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
-/// A request that must take no effect long after it was given up: brokers go on trying for as long as it says.
+/// Attaches a gRPC deadline, so that the broker does not apply the request long after the client
+/// has given up.
 pub(crate) fn timely<T>(request: T) -> Request<T> {
     let mut request = Request::new(request);
     request.set_timeout(TRY_TIMEOUT + LATE);
@@ -174,5 +175,5 @@ pub(crate) fn check_count(asked: usize, answered: usize) -> Result<(), Error> {
     if asked == answered {
         return Ok(());
     }
-    Err(Error::protocol(ANY, format!("{answered} results for {asked} items")))
+    Err(Error::protocol(ANY, format!("expected {asked} results, got {answered}")))
 }

@@ -1,4 +1,4 @@
-//! What consumer and admin share about groups: calls to the group service, and committed offsets.
+//! Coordinator requests and committed offsets, shared by the consumer and the admin client.
 
 mod calls;
 mod offset;
@@ -12,21 +12,21 @@ use tidelog_types::{GroupName, TopicPartition};
 use crate::settings::refuse;
 use crate::{Entropy, Environment, Error};
 
-/// Where answers come from, when any broker may have given them.
+/// The address shown in errors when any broker may have sent the response.
 pub(crate) const ANY: &str = "any";
 
-/// Checks the id of a group.
+/// Validates a group id.
 pub(crate) fn group_name(group: &str) -> Result<GroupName, Error> {
     GroupName::new(group).map_err(|error| refuse("group.id", group, error.to_string()))
 }
 
-/// A partition that an answer names.
+/// Validates a topic and partition from a response.
 pub(crate) fn partition(topic: &str, partition: u32) -> Result<TopicPartition, Error> {
     let wire = v1::TopicPartition { topic: topic.to_owned(), partition };
     TopicPartition::try_from(&wire).map_err(|error| Error::protocol(ANY, error.to_string()))
 }
 
-/// A UUID of version 4.
+/// Generates a version 4 UUID from the environment's entropy, so that simulations are reproducible.
 pub(crate) fn uuid(environment: &Environment) -> String {
     let random = |entropy: &dyn Entropy| u128::from(entropy.next());
     let high = random(&*environment.entropy);

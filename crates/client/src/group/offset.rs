@@ -1,4 +1,4 @@
-//! How far partitions are done: as it is committed, and as it is read back.
+//! Offsets to commit, and offsets that a group has committed.
 
 use tidelog_proto::v1;
 use tidelog_types::{Offset, Timestamp, TopicPartition};
@@ -7,7 +7,7 @@ use super::ANY;
 use crate::Error;
 use crate::fetch::Place;
 
-/// How far a partition is done, to be committed.
+/// An offset to commit, like Kafka's `OffsetAndMetadata`.
 ///
 /// ```
 /// use tidelog_client::{Offset, OffsetCommit};
@@ -18,29 +18,30 @@ use crate::fetch::Place;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OffsetCommit {
-    /// The first offset that is not done.
+    /// The offset of the next record to process.
     pub offset: Offset,
-    /// Leader epoch of the record before it, if known.
+    /// The leader epoch of the preceding record, if known.
     pub leader_epoch: Option<i32>,
-    /// Whatever is to be kept beside it; at most 4,096 bytes.
+    /// Application data to store with the offset, up to 4,096 bytes.
     pub metadata: String,
 }
 
 impl OffsetCommit {
-    /// Everything before `offset` is done.
+    /// Creates a commit that declares all records before `offset` processed.
     #[must_use]
     pub fn new(offset: Offset) -> Self {
         Self { offset, leader_epoch: None, metadata: String::new() }
     }
 
-    /// Keeps `metadata` beside the offset.
+    /// Sets the application data to store with the offset.
     #[must_use]
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
         self.metadata = metadata.into();
         self
     }
 
-    /// Says of which leader epoch the record before the offset is.
+    /// Sets the leader epoch of the record before the offset, which lets brokers detect log
+    /// truncation.
     #[must_use]
     pub fn leader_epoch(mut self, epoch: i32) -> Self {
         self.leader_epoch = Some(epoch);
@@ -71,17 +72,17 @@ impl From<Offset> for OffsetCommit {
     }
 }
 
-/// How far a partition is done, as it was committed.
+/// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CommittedOffset {
-    /// The first offset that is not done.
+    /// The offset of the next record to process.
     pub offset: Offset,
-    /// Leader epoch of the record before it, if the committer knew it.
+    /// The leader epoch of the preceding record, if the commit included it.
     pub leader_epoch: Option<i32>,
-    /// What the committer kept beside it.
+    /// The application data stored with the offset.
     pub metadata: String,
-    /// When it was committed, by the coordinator's clock.
+    /// When the offset was committed, by the coordinator's clock.
     pub committed: Timestamp,
 }
 
@@ -92,7 +93,7 @@ impl CommittedOffset {
 
     pub(crate) fn read(committed: v1::CommittedOffset) -> Result<Self, Error> {
         let v1::CommittedOffset { offset, leader_epoch, metadata, commit_time_ms } = committed;
-        let reason = || Error::protocol(ANY, format!("committed offset {offset}"));
+        let reason = || Error::protocol(ANY, format!("invalid committed offset {offset}"));
         Ok(Self {
             offset: Offset::from_wire(offset).ok_or_else(reason)?,
             leader_epoch: (leader_epoch >= 0).then_some(leader_epoch),

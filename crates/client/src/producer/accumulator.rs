@@ -12,21 +12,20 @@ use tokio::time::Instant;
 use super::completion::{Completion, Delivery, Written};
 use super::{ProduceError, ProduceFailure, Record};
 
-/// Records that will be one batch. Dropped without an outcome it tells its deliveries that the
-/// producer is gone.
+/// A batch that is not encoded yet. If it is dropped, its deliveries fail with `Closed`.
 pub(super) struct Collected {
     pub(super) builder: batch::Builder,
     pub(super) opened: Instant,
     pub(super) promise: Promise,
 }
 
-/// What is owed for a batch: an outcome to its deliveries and its bytes to the buffer.
+/// The obligation to complete a batch's deliveries. It also holds the batch's share of the buffer.
 pub(super) struct Promise {
     completion: Arc<Completion>,
-    /// Where the batch begins among the records that were collected together.
+    /// The index of this batch's first record in the original batch. It is 0 unless that was split.
     first: u32,
     is_kept: bool,
-    /// Whether the batch may be in the log, should the producer die now.
+    /// Whether the batch may be in the log. This is reported if the promise is dropped.
     pub(super) maybe_written: bool,
     permit: OwnedSemaphorePermit,
 }
@@ -37,7 +36,7 @@ impl Promise {
         self.completion.complete(self.first, outcome);
     }
 
-    /// What is owed for the records from `at` on, which become a batch of their own.
+    /// Splits off a promise for the records from index `at` onwards.
     pub(super) fn cut(&mut self, at: u32) -> Self {
         self.completion.cut();
         let half = self.permit.num_permits() / 2;
@@ -46,7 +45,7 @@ impl Promise {
             first: self.first + at,
             is_kept: false,
             maybe_written: self.maybe_written,
-            permit: self.permit.split(half).expect("half of it is there"),
+            permit: self.permit.split(half).expect("half of the permits are available"),
         }
     }
 }
@@ -60,29 +59,34 @@ impl Drop for Promise {
     }
 }
 
-/// What appending did, for whoever sends the batches.
+/// How an append changed the batches, which decides whether to wake the sender task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// Nothing to see to.
+    /// The record joined the open batch.
     None,
-    /// A batch was opened: its linger time runs.
+    /// A new batch was opened, and its linger time has started.
     Opened,
-    /// A batch was closed, since it was full: it can go.
+    /// A full batch was closed, and is ready to send.
     Closed,
 }
 
-/// Invariants: `closed` is in the order of the records; `pending` holds the completions of all
-/// batches without an outcome, in that order, and maybe some with one.
+/// The unsent batches of one partition.
+///
+/// Invariants:
+/// - `closed` is in record order.
+/// - `pending` has the completion of every unfinished batch in that order, and possibly some
+///   finished ones.
 pub(super) struct Accumulator {
     topic: TopicName,
     partition: PartitionId,
     batch_bytes_max: usize,
-    /// The last batch's size: room for the next without wasting it on partitions of few records.
+    /// The initial capacity of the next batch. It is the previous batch's size, so that quiet
+    /// partitions use little memory.
     room: usize,
     open: Option<Collected>,
     closed: VecDeque<Collected>,
     pending: VecDeque<Arc<Completion>>,
-    /// Why no more records are taken.
+    /// Set once the accumulator rejects new records.
     ended: Option<ProduceError>,
 }
 
@@ -100,12 +104,12 @@ impl Accumulator {
         }
     }
 
-    /// Takes another limit for batches; those that are closed keep their size.
+    /// Changes the batch size limit. Batches that are already closed keep their size.
     pub(super) fn limit(&mut self, batch_bytes_max: usize) {
         self.batch_bytes_max = batch_bytes_max;
     }
 
-    /// Appends a record for which `permit` holds the room.
+    /// Appends a record. `permit` is its reservation in the producer's buffer.
     pub(super) fn append(
         &mut self,
         record: &Record,
@@ -167,7 +171,8 @@ impl Accumulator {
         }
     }
 
-    /// The next batch to send: a closed one, or the open one once it has lingered.
+    /// Removes the next batch to send: a closed one, or the open one if its linger time has
+    /// expired.
     pub(super) fn take(&mut self, linger: Duration, now: Instant) -> Option<Collected> {
         if self.closed.is_empty()
             && self.open.as_ref().is_some_and(|open| open.opened + linger <= now)
@@ -177,7 +182,7 @@ impl Accumulator {
         self.closed.pop_front()
     }
 
-    /// When the next batch can be taken, or when the open one will have lingered.
+    /// Returns when the next batch is ready to send, which may be in the past.
     pub(super) fn ready_at(&self, linger: Duration) -> Option<Instant> {
         match self.closed.front() {
             Some(closed) => Some(closed.opened),
@@ -185,12 +190,12 @@ impl Accumulator {
         }
     }
 
-    /// When the oldest batch was opened.
+    /// Returns when the oldest batch was opened.
     pub(super) fn oldest(&self) -> Option<Instant> {
         self.closed.front().or(self.open.as_ref()).map(|batch| batch.opened)
     }
 
-    /// Takes out the batches that were opened at `limit` or before.
+    /// Removes the batches that were opened at or before `limit`.
     pub(super) fn take_older(&mut self, limit: Instant) -> Vec<Collected> {
         if self.open.as_ref().is_some_and(|open| open.opened <= limit) {
             self.close();
@@ -199,30 +204,30 @@ impl Accumulator {
         self.closed.drain(..old).collect()
     }
 
-    /// Takes no more records, and gives back all batches.
+    /// Rejects further records with `error`, and returns all unsent batches.
     pub(super) fn end(&mut self, error: ProduceError) -> Vec<Collected> {
         self.ended.get_or_insert(error);
         self.close();
         self.closed.drain(..).collect()
     }
 
-    /// Why it takes no more records, if so.
+    /// Returns the error that new records are rejected with, if any.
     pub(super) fn ended(&self) -> Option<&ProduceError> {
         self.ended.as_ref()
     }
 
-    /// The outcomes that are still to come, in the order of the records.
+    /// Returns the completions of the unfinished batches, in record order.
     pub(super) fn pending(&mut self) -> Vec<Arc<Completion>> {
         self.pending.retain(|completion| !completion.is_done());
         self.pending.iter().cloned().collect()
     }
 
-    /// Whether a batch takes records.
+    /// Returns whether there is an open batch.
     pub(super) fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
-    /// Closed batches that wait: how far the partition is behind.
+    /// Returns the number of closed batches that are waiting to be sent.
     pub(super) fn backlog(&self) -> usize {
         self.closed.len()
     }

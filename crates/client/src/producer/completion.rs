@@ -11,22 +11,22 @@ use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 use super::{ProduceError, RecordMetadata};
 use crate::cluster::locked;
 
-/// Where the first record of a batch lies, and when it got there.
+/// The base offset and append time of an acknowledged batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Written {
     pub(super) base_offset: Offset,
     pub(super) append_time: Timestamp,
 }
 
-/// The outcome of the records from `first` on.
+/// The outcome of one part of a batch, which starts at record index `first`.
 struct Part {
     first: u32,
     outcome: Result<Written, ProduceError>,
 }
 
-/// The outcome of one batch: set once, and then whoever waits is woken once.
+/// The outcome of one batch. It is set once, and then wakes all waiting deliveries.
 ///
-/// A batch that has to be cut has one for each part, and is done when all have theirs.
+/// A batch that was split has one outcome per part, and is done when every part has one.
 pub(super) struct Completion {
     topic: TopicName,
     partition: PartitionId,
@@ -36,7 +36,7 @@ pub(super) struct Completion {
 }
 
 struct Unfinished {
-    /// Parts without an outcome.
+    /// The number of parts that have no outcome yet.
     left: u32,
     done: Vec<Part>,
 }
@@ -52,12 +52,12 @@ impl Completion {
         self.outcome.get().is_some()
     }
 
-    /// One more part gets an outcome of its own.
+    /// Records that the batch was split, so that it waits for one more outcome.
     pub(super) fn cut(&self) {
         locked(&self.unfinished).left += 1;
     }
 
-    /// Sets the outcome of the part that begins with the record `first`; once for each.
+    /// Sets the outcome of the part that starts at record index `first`. Call this once per part.
     pub(super) fn complete(&self, first: u32, outcome: Result<Written, ProduceError>) {
         let parts = {
             let mut unfinished = locked(&self.unfinished);
@@ -74,18 +74,20 @@ impl Completion {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// The first of the errors, once it is done.
+    /// Returns the batch's first error, if it is done and any part failed.
     pub(super) fn error(&self) -> Option<ProduceError> {
         self.outcome.get()?.iter().find_map(|part| part.outcome.as_ref().err().cloned())
     }
 
-    /// The outcome, or `None` after `slot` is where the waker waits.
+    /// Returns the outcome. If there is none yet, registers the waker and stores its index in
+    /// `slot`.
     fn poll(&self, slot: &mut Option<usize>, cx: &Context<'_>) -> Option<&[Part]> {
         if let Some(outcome) = self.outcome.get() {
             return Some(outcome);
         }
         let mut waiting = locked(&self.waiting);
-        // Set before the wakers are taken: whoever finds nothing here is woken later.
+        // Check again under the lock. `complete` sets the outcome before it takes the wakers, so no
+        // wakeup is lost.
         if let Some(outcome) = self.outcome.get() {
             return Some(outcome);
         }
@@ -100,14 +102,14 @@ impl Completion {
     }
 }
 
-/// A record on its way: a future of where it lies once it is durable.
+/// A future that resolves when an enqueued record is acknowledged or has failed.
 ///
-/// Dropping it does not take the record back. Polling it again after it has resolved gives the same
+/// Dropping it does not cancel the write. Polling it after it has resolved returns the same result
 /// again.
-#[must_use = "the record is sent anyway, but whether it was written is told here"]
+#[must_use = "the record is sent regardless, but only the delivery reports whether it was written"]
 pub struct Delivery {
     completion: Arc<Completion>,
-    /// The place of the record in its batch.
+    /// The record's index in its batch.
     index: u32,
     slot: Option<usize>,
 }
@@ -117,19 +119,19 @@ impl Delivery {
         Self { completion, index, slot: None }
     }
 
-    /// The topic of the record.
+    /// Returns the record's topic.
     #[must_use]
     pub fn topic(&self) -> &TopicName {
         &self.completion.topic
     }
 
-    /// The partition that the record goes to.
+    /// Returns the partition that was chosen for the record.
     #[must_use]
     pub fn partition(&self) -> PartitionId {
         self.completion.partition
     }
 
-    /// The outcome, if it is known already.
+    /// Returns the outcome without waiting, or `None` if it is not known yet.
     #[must_use]
     pub fn outcome(&self) -> Option<Result<RecordMetadata, ProduceError>> {
         self.completion.outcome.get().map(|outcome| self.of_record(outcome))
@@ -137,7 +139,7 @@ impl Delivery {
 
     fn of_record(&self, parts: &[Part]) -> Result<RecordMetadata, ProduceError> {
         let parts = parts.iter().filter(|part| part.first <= self.index);
-        let part = parts.max_by_key(|part| part.first).expect("one begins with the first record");
+        let part = parts.max_by_key(|part| part.first).expect("the first part starts at index 0");
         let written = part.outcome.as_ref().map_err(Clone::clone)?;
         Ok(RecordMetadata {
             topic: self.completion.topic.clone(),

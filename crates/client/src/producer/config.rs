@@ -1,4 +1,4 @@
-//! What a producer can be told, and what holds when it is not.
+//! The producer's settings, their defaults, and the builder.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,21 +10,22 @@ use crate::Error;
 use crate::cluster::Cluster;
 use crate::settings::{FOR_EVER, millis, refuse, size};
 
-/// The most batches of a partition in flight: brokers remember so many per producer.
+/// The most batches in flight per partition. Brokers remember this many per producer for
+/// deduplication.
 const IN_FLIGHT_MAX: usize = 5;
-/// The largest batch that a producer collects.
+/// The upper bound of `batch.size`.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// How batches are compressed.
+/// The compression codec for batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
-    /// LZ4: fast, and good enough for most.
+    /// LZ4: fast, and a good choice for most workloads.
     Lz4,
-    /// Zstandard: smaller, and slower.
+    /// Zstandard: compresses better than LZ4, but is slower.
     Zstd,
     /// Gzip: slow. The cluster must be at feature level 6.
     Gzip,
@@ -76,22 +77,22 @@ impl Config {
 
     fn check(&self) -> Result<(), Error> {
         let out_of = |key: &str, value: usize, bounds: String| {
-            Err(refuse(key, &value.to_string(), format!("must be {bounds}")))
+            Err(refuse(key, &value.to_string(), format!("must be between {bounds}")))
         };
         if !(1..=BATCH_BYTES_MAX).contains(&self.batch_bytes) {
-            return out_of("batch.size", self.batch_bytes, format!("1 to {BATCH_BYTES_MAX}"));
+            return out_of("batch.size", self.batch_bytes, format!("1 and {BATCH_BYTES_MAX}"));
         }
         if !(1..=IN_FLIGHT_MAX).contains(&self.in_flight_max) {
             let key = "max.in.flight.requests.per.connection";
-            return out_of(key, self.in_flight_max, format!("1 to {IN_FLIGHT_MAX}"));
+            return out_of(key, self.in_flight_max, format!("1 and {IN_FLIGHT_MAX}"));
         }
         if self.buffer_bytes < self.record_bytes_max || self.buffer_bytes > (1 << 30) {
-            let bounds = format!("max.request.size, {}, to {}", self.record_bytes_max, 1 << 30);
+            let bounds = format!("max.request.size ({}) and {}", self.record_bytes_max, 1 << 30);
             return out_of("buffer.memory", self.buffer_bytes, bounds);
         }
         if self.delivery_timeout <= self.linger {
             let value = self.delivery_timeout.as_millis().to_string();
-            return Err(refuse("delivery.timeout.ms", &value, "must be above linger.ms"));
+            return Err(refuse("delivery.timeout.ms", &value, "must be greater than linger.ms"));
         }
         let compiled = match self.compression {
             Compression::None => true,
@@ -102,13 +103,13 @@ impl Config {
         };
         if !compiled {
             let value = format!("{:?}", self.compression).to_lowercase();
-            return Err(refuse("compression.type", &value, "is not in this build"));
+            return Err(refuse("compression.type", &value, "needs the Cargo feature of that name"));
         }
         Ok(())
     }
 }
 
-/// Sets a [`Producer`] up.
+/// Configures and starts a [`Producer`].
 #[derive(Debug)]
 #[must_use]
 pub struct ProducerBuilder {
@@ -122,79 +123,83 @@ impl ProducerBuilder {
         Self { cluster, config: Config::default(), refused: None }
     }
 
-    /// How long a batch waits for more records before it is sent. Default 5 ms. Smaller: lower
-    /// latency, smaller batches, less throughput. Larger: the reverse.
+    /// Sets how long a batch waits for more records before it is sent. The default is 5 ms. A
+    /// longer time trades latency for larger batches and higher throughput.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.config.linger = linger.min(FOR_EVER);
         self
     }
 
-    /// The size at which a batch is closed, in bytes before compression. Default 256 KiB, at most
-    /// 1 MiB. Too small costs throughput, too large latency. A topic with a smaller
-    /// `max.message.bytes` gets smaller batches.
+    /// Sets the size at which a batch is full, in bytes before compression. The default is 256 KiB
+    /// and the maximum is 1 MiB. Larger batches trade latency for throughput. A topic's
+    /// `max.message.bytes` applies if it is smaller.
     pub fn batch_bytes(mut self, bytes: usize) -> Self {
         self.config.batch_bytes = bytes;
         self
     }
 
-    /// The largest record, in bytes. Default 1 MiB. Larger than the topic allows, and the broker
-    /// refuses what this let pass.
+    /// Sets the size limit of a record. The default is 1 MiB. The broker still rejects records that
+    /// exceed the topic's `max.message.bytes`.
     pub fn record_bytes_max(mut self, bytes: usize) -> Self {
         self.config.record_bytes_max = bytes;
         self
     }
 
-    /// How many bytes of records may wait for their acknowledgement. Default 32 MiB. Too small stalls
-    /// [`Producer::enqueue`], too large wastes memory while brokers are slow.
+    /// Sets how many bytes of unacknowledged records the producer buffers. The default is 32 MiB.
+    /// When the buffer is full, [`Producer::enqueue`] waits. A larger buffer uses more memory while
+    /// brokers are slow.
     pub fn buffer_bytes(mut self, bytes: usize) -> Self {
         self.config.buffer_bytes = bytes;
         self
     }
 
-    /// How long [`Producer::enqueue`] waits for room in the buffer. Default 60 s.
+    /// Sets how long [`Producer::enqueue`] waits for free space in the buffer. The default is 60 s.
     pub fn buffer_timeout(mut self, within: Duration) -> Self {
         self.config.buffer_timeout = within.min(FOR_EVER);
         self
     }
 
-    /// How long a record may take from being enqueued to being acknowledged, with all retries. Default
-    /// 120 s. Smaller than an election, and records fail that need not. The first batch to a partition is given up
-    /// after 9 min if it may be written: partitions forget who wrote to them.
+    /// Sets the time limit from enqueueing a record to its acknowledgement, including retries. The
+    /// default is 120 s. Keep it long enough to cover a leader election.
+    ///
+    /// The first batch to a partition fails after 9 min if its outcome is unknown, because the
+    /// partition may then have forgotten the producer and could not detect a duplicate.
     pub fn delivery_timeout(mut self, within: Duration) -> Self {
         self.config.delivery_timeout = within.min(FOR_EVER);
         self
     }
 
-    /// How long a broker may try to write a batch before it answers that it could not tell. Default
-    /// 30 s.
+    /// Sets how long a broker tries to replicate a batch before it reports a timeout. The default
+    /// is 30 s.
     pub fn request_timeout(mut self, within: Duration) -> Self {
         self.config.request_timeout = within.min(FOR_EVER);
         self
     }
 
-    /// How many batches of a partition are on their way at once, 1 to 5. Default 5. Order holds anyway.
+    /// Sets the number of batches in flight per partition, from 1 to 5. The default is 5. Ordering
+    /// is guaranteed with any value.
     pub fn in_flight_max(mut self, batches: usize) -> Self {
         self.config.in_flight_max = batches;
         self
     }
 
-    /// How batches are compressed. Default: not.
+    /// Sets the compression codec. By default, batches are not compressed.
     pub fn compression(mut self, compression: Compression) -> Self {
         self.config.compression = compression;
         self
     }
 
-    /// What chooses the partition of a record with a key. Default [`Murmur2`].
+    /// Sets the partitioner for records that have a key. The default is [`Murmur2`].
     pub fn partitioner(mut self, partitioner: impl Partitioner) -> Self {
         self.config.partitioner = Arc::new(partitioner);
         self
     }
 
-    /// Sets by Kafka's name: `linger.ms`, `batch.size`, `max.request.size`, `buffer.memory`,
-    /// `max.block.ms`, `delivery.timeout.ms`, `request.timeout.ms`,
-    /// `max.in.flight.requests.per.connection`, `compression.type`, and, with the only value that there
-    /// is, `acks=all` and `enable.idempotence=true`. What is wrong with it is told by
-    /// [`ProducerBuilder::build`].
+    /// Sets an option by its Kafka name: `linger.ms`, `batch.size`, `max.request.size`,
+    /// `buffer.memory`, `max.block.ms`, `delivery.timeout.ms`, `request.timeout.ms`,
+    /// `max.in.flight.requests.per.connection` or `compression.type`. It also accepts `acks=all`
+    /// and `enable.idempotence=true`, which are always in effect. [`ProducerBuilder::build`]
+    /// reports an unknown key or an invalid value.
     pub fn set(mut self, key: &str, value: &str) -> Self {
         if let Err(error) = self.try_set(key, value) {
             self.refused.get_or_insert(error);
@@ -224,19 +229,21 @@ impl ProducerBuilder {
                 return Err(refuse(key, value, "must be none, gzip, snappy, lz4 or zstd"));
             }
             ("acks", "all" | "-1") | ("enable.idempotence", "true") => {}
-            ("acks", _) => return Err(refuse(key, value, "must be all: an ack means a quorum")),
+            ("acks", _) => {
+                return Err(refuse(key, value, "must be all: writes always wait for a quorum"));
+            }
             ("enable.idempotence", _) => return Err(refuse(key, value, "must be true")),
-            _ => return Err(refuse(key, value, "is not a setting of a producer")),
+            _ => return Err(refuse(key, value, "is not a producer setting")),
         }
         Ok(())
     }
 
-    /// Gets an identity from the cluster, under which nothing is written twice.
+    /// Validates the settings, and obtains a producer id from the cluster for idempotent writes.
     ///
-    /// Cancel safe: at most an unused producer id is left behind.
+    /// This method is cancel safe: at worst, a producer id goes unused.
     ///
     /// # Errors
-    /// When a setting is refused, or no broker hands out an identity within the client's request
+    /// If a setting is invalid, or no broker returns a producer id within the client's request
     /// timeout.
     pub async fn build(self) -> Result<Producer, Error> {
         if let Some(error) = self.refused {

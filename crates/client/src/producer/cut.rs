@@ -1,14 +1,15 @@
-//! A batch that is larger than its topic takes, cut in two.
+//! Splits a batch that exceeds its topic's `max.message.bytes` in two.
 
 use bytes::Bytes;
 use tidelog_types::batch::{self, BatchError, Builder, Codec, Info, NewRecord, Record};
 
 use super::window::sequence_after;
 
-/// A batch of this producer inflates to what it was built from, which fitted into its buffer.
+/// The decompression limit. Our own batches cannot exceed the largest allowed producer buffer.
 const INFLATE_BYTES_MAX: usize = 1 << 30;
 
-/// Both halves of a batch of two records or more, under the same sequence numbers; and how many records the first has.
+/// Splits a batch of two or more records in half, keeping their sequence numbers. Also returns the
+/// first half's record count.
 pub(super) fn cut(batch: &Bytes, codec: Codec) -> Result<([Bytes; 2], u32), BatchError> {
     let info = Info::read(batch)?;
     let middle = info.count / 2;

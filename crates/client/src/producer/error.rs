@@ -1,4 +1,4 @@
-//! Why a record was not written, or is not known to be.
+//! The errors of producing a record.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use tidelog_types::{ErrorCode, Kind};
 use super::Record;
 use crate::Error;
 
-/// Why a record was not written, or is not known to be. Cheap to clone: all records of a batch share
-/// one.
+/// A write that failed, or whose outcome is unknown. Clones are cheap, and all records of a batch
+/// share one error.
 #[derive(Clone, Debug)]
 pub struct ProduceError {
     facts: Arc<Facts>,
@@ -24,43 +24,45 @@ struct Facts {
     maybe_written: bool,
 }
 
-/// What went wrong.
+/// The cause of a [`ProduceError`].
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ProduceFailure {
-    /// The topic or partition does not exist, the topic was re-created, or the broker refused the batch.
+    /// The topic or partition does not exist, the topic was re-created, or the broker rejected the
+    /// batch.
     #[error(transparent)]
     Client(#[from] Error),
-    /// The delivery timeout passed.
+    /// The delivery timeout expired.
     #[error("not acknowledged within {} ms{}", .after.as_millis(), lately(.last))]
     TimedOut {
         /// The delivery timeout.
         after: Duration,
-        /// The last thing that went wrong.
+        /// The last error before the timeout.
         last: Option<Box<Error>>,
     },
-    /// No room came free in the buffer for so long.
-    #[error("buffer was full for {} ms", .after.as_millis())]
+    /// The buffer stayed full until the buffer timeout expired.
+    #[error("the producer buffer was full for {} ms", .after.as_millis())]
     BufferFull {
         /// How long the record waited.
         after: Duration,
     },
-    /// The record is larger than a record may be.
+    /// The record exceeds the size limit.
     #[error("record has {bytes} bytes, at most {bytes_max} are allowed")]
     TooLarge {
-        /// Its size.
+        /// The record's size.
         bytes: usize,
-        /// The most that is allowed.
+        /// The size limit.
         bytes_max: usize,
     },
-    /// The records could not be made a batch.
+    /// The records could not be encoded as a batch.
     #[error("cannot encode the batch")]
     Encode(#[source] BatchError),
-    /// The partition no longer knows this producer, while the batch was under way.
-    #[error("the partition lost track of the producer's sequence")]
+    /// The partition lost this producer's state while the batch was in flight, so a retry could
+    /// write a duplicate.
+    #[error("the partition no longer has this producer's sequence number, so a retry is not safe")]
     SequenceLost(#[source] Error),
-    /// The batch was written long ago; at which offset is no longer known.
-    #[error("written, but the offset is no longer known")]
+    /// The broker recognized the batch as a duplicate, but no longer remembers its offset.
+    #[error("the record was written, but its offset is no longer known")]
     OffsetUnknown,
     /// The producer was closed or dropped.
     #[error("the producer is closed")]
@@ -72,14 +74,15 @@ impl ProduceError {
         Self { facts: Arc::new(Facts { reason: reason.into(), maybe_written }) }
     }
 
-    /// What went wrong.
+    /// Returns the cause.
     #[must_use]
     pub fn failure(&self) -> &ProduceFailure {
         &self.facts.reason
     }
 
-    /// Whether sending the record again may succeed. The producer has retried by itself: when this is
-    /// so, and [`ProduceError::maybe_written`] is too, a second send may write the record twice.
+    /// Returns whether sending the record again may succeed. The producer has already retried
+    /// internally. If [`ProduceError::maybe_written`] is also true, sending it again may write a
+    /// duplicate.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match &self.facts.reason {
@@ -94,7 +97,7 @@ impl ProduceError {
         }
     }
 
-    /// Whether the producer is of no more use.
+    /// Returns whether the producer is now unusable.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         match &self.facts.reason {
@@ -104,13 +107,13 @@ impl ProduceError {
         }
     }
 
-    /// Whether the record may be in the log, or may yet get there.
+    /// Returns whether the record may have been written despite the error, or may still be written.
     #[must_use]
     pub fn maybe_written(&self) -> bool {
         self.facts.maybe_written
     }
 
-    /// The broker's error code, if a broker's answer was the reason.
+    /// Returns the error code, if one applies.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match &self.facts.reason {
@@ -121,7 +124,7 @@ impl ProduceError {
         }
     }
 
-    /// What a caller can do.
+    /// Returns the error's category, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match (self.is_fatal(), self.is_retriable()) {
@@ -145,16 +148,16 @@ impl std::error::Error for ProduceError {
     }
 }
 
-/// Why a record was not taken at once.
+/// An error from [`super::Producer::try_enqueue`].
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum TryEnqueueError {
-    /// The buffer has no room; the record comes back.
-    #[error("buffer is full")]
+    /// The buffer is full. The record is returned.
+    #[error("the producer buffer is full")]
     Full(Box<Record>),
-    /// Nothing is known yet of the record's topic; the record comes back. [`super::Producer::enqueue`]
-    /// or [`super::Producer::warm_up`] learns of it.
-    #[error("topic has not been looked up yet")]
+    /// The topic's metadata is not loaded yet. The record is returned. Call
+    /// [`super::Producer::enqueue`] or [`super::Producer::warm_up`] to load it.
+    #[error("the topic's metadata is not loaded yet: call warm_up or enqueue first")]
     NotReady(Box<Record>),
     /// The record cannot be written.
     #[error(transparent)]
@@ -162,5 +165,5 @@ pub enum TryEnqueueError {
 }
 
 fn lately(last: &Option<Box<Error>>) -> String {
-    last.as_ref().map_or_else(String::new, |error| format!(", last: {error}"))
+    last.as_ref().map_or_else(String::new, |error| format!(", last error: {error}"))
 }

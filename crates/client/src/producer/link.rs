@@ -1,4 +1,4 @@
-//! One produce stream to one broker, shared by the partitions that it leads.
+//! A produce stream to one broker, shared by all partitions that the broker leads.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -18,17 +18,17 @@ use super::completion::Written;
 use crate::Error;
 use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Cluster, locked};
 
-/// A stream that is not open after so long has failed.
+/// The timeout for opening a produce stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A broker's answer to a request, by its number.
+/// A produce response, with the correlation id of its request.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) request: u64,
     pub(super) outcome: Result<Written, v1::Error>,
 }
 
-/// How a link is. It never comes back from `Failed`.
+/// The state of a link. `Failed` is final.
 #[derive(Clone, Debug)]
 enum State {
     Opening,
@@ -36,18 +36,19 @@ enum State {
     Failed(Error),
 }
 
-/// One produce stream. Dropped it closes the stream.
+/// One produce stream. Dropping the link closes the stream.
 pub(super) struct Link {
     address: String,
     shared: Arc<Shared>,
-    // Not bounded here: what is in it has its place in the producer's buffer, which is.
+    // The channel is unbounded, but every queued batch holds a reservation in the producer's
+    // buffer.
     requests: mpsc::UnboundedSender<ProduceRequest>,
     task: AbortHandle,
 }
 
 struct Shared {
     state: watch::Sender<State>,
-    /// Who waits for the answer to which request.
+    /// The channel for each pending response, by correlation id.
     waiting: Mutex<HashMap<u64, mpsc::UnboundedSender<Answer>>>,
 }
 
@@ -66,7 +67,7 @@ impl Link {
         &self.address
     }
 
-    /// Waits until the broker has taken the stream.
+    /// Waits until the broker has accepted the stream.
     pub(super) async fn opened(&self) -> Result<(), Error> {
         let mut state = self.shared.state.subscribe();
         // The sender lives as long as this link.
@@ -83,7 +84,7 @@ impl Link {
         let state = state.wait_for(|state| matches!(state, State::Failed(_))).await;
         match state.as_deref() {
             Ok(State::Failed(error)) => error.clone(),
-            _ => Error::protocol(&self.address, "stream is gone"),
+            _ => Error::protocol(&self.address, "the produce stream ended unexpectedly"),
         }
     }
 
@@ -91,14 +92,14 @@ impl Link {
         matches!(*self.shared.state.borrow(), State::Failed(_))
     }
 
-    /// Sends a request; its answer goes to `answers`, unless the link fails.
+    /// Sends a request. Its response goes to `answers`, unless the link fails first.
     pub(super) fn send(&self, request: ProduceRequest, answers: &mpsc::UnboundedSender<Answer>) {
         locked(&self.shared.waiting).insert(request.correlation_id, answers.clone());
-        // When it fails the link has failed, and tells so by its state.
+        // If the send fails, the link has failed and `failed` reports the error.
         let _ = self.requests.send(request);
     }
 
-    /// Gives the stream up.
+    /// Closes the stream, and reports `error` to all partitions that use it.
     pub(super) fn fail(&self, error: Error) {
         self.task.abort();
         self.shared.fail(error);
@@ -126,20 +127,22 @@ impl Shared {
     fn answer(&self, address: &str, response: ProduceResponse) -> Result<(), Error> {
         let request = response.correlation_id;
         let waiting = locked(&self.waiting).remove(&request);
-        let waiting = waiting.ok_or_else(|| {
-            Error::protocol(address, format!("an answer to request {request}, which is unknown"))
-        })?;
+        let waiting = waiting
+            .ok_or_else(|| Error::protocol(address, format!("unknown correlation id {request}")))?;
         let outcome = match response.result {
             Some(Outcome::Appended(appended)) => {
                 let base_offset = Offset::from_wire(appended.base_offset).ok_or_else(|| {
-                    Error::protocol(address, format!("base offset {}", appended.base_offset))
+                    Error::protocol(
+                        address,
+                        format!("invalid base offset {}", appended.base_offset),
+                    )
                 })?;
                 Ok(Written { base_offset, append_time: Timestamp(appended.append_time_ms) })
             }
             Some(Outcome::Error(error)) => Err(error),
-            None => return Err(Error::protocol(address, "an answer without a result")),
+            None => return Err(Error::protocol(address, "the produce result is missing")),
         };
-        // Whoever asked may be gone.
+        // The partition's task may have ended.
         let _ = waiting.send(Answer { request, outcome });
         Ok(())
     }
@@ -152,13 +155,13 @@ async fn run(
     outgoing: mpsc::UnboundedReceiver<ProduceRequest>,
 ) {
     let error = match converse(&shared, &address, channel, outgoing).await {
-        Ok(()) => Error::Unavailable { address, reason: "ended the stream".to_owned() },
+        Ok(()) => Error::Unavailable { address, reason: "it closed the produce stream".to_owned() },
         Err(error) => error,
     };
     shared.fail(error);
 }
 
-/// Carries requests and answers until the stream ends.
+/// Sends requests and dispatches responses until the stream ends.
 async fn converse(
     shared: &Shared,
     address: &str,
@@ -191,7 +194,7 @@ impl Links {
         Self { links: Mutex::default() }
     }
 
-    /// The link to `address`; a new one when there is none or it has failed.
+    /// Returns the link to `address`. Opens a new one if there is none or it has failed.
     pub(super) fn to(&self, cluster: &Cluster, address: &str) -> Result<Arc<Link>, Error> {
         let mut links = locked(&self.links);
         if let Some(link) = links.get(address).filter(|link| !link.has_failed()) {

@@ -1,11 +1,15 @@
-//! The producer: collects records into batches and writes each exactly once and in order.
+//! The producer, which batches records and writes them idempotently and in order.
 //!
 //! ```text
-//! enqueue ─> accumulator ─> window ─> link ══> broker        accumulator, window: one per partition
-//!    │ (a lock, no task)   (one task per partition)          link: one per broker
-//!    └ delivery <──────────── completion <──── answer        completion: one per batch
+//! enqueue ─> accumulator ─> window ─> link ══> leader
+//!    │                                           ║
+//!    └─> delivery <──── completion <──── response ╝
 //! ```
-//! A record costs a copy into its batch under a short lock; everything else happens per batch.
+//!
+//! `enqueue` copies a record into the partition's accumulator under a short lock. All other work
+//! happens per batch. Each partition has a sender task, which encodes the batches, keeps them in
+//! its window until they are acknowledged, and retries them. There is one link (a produce stream)
+//! per broker, and one completion per batch, which the deliveries of its records share.
 
 mod accumulator;
 mod completion;
@@ -46,14 +50,14 @@ use link::Links;
 use topic::{Misfit, Topic};
 use window::Identity;
 
-/// Writes records. Cheap to clone; all clones share one buffer and one identity.
+/// Writes records to topics. Clones are cheap, and share one buffer and one producer id.
 ///
-/// Always idempotent: however often a batch has to be sent, across reconnects and changes of leader,
-/// each of its records is written once, and the records of a partition in the order in which they were
-/// enqueued. An acknowledgement means that the record is on disk at a quorum.
+/// The producer is always idempotent. Even across reconnects and leader changes, its retries write
+/// each record only once, and keep each partition's records in the order in which they were
+/// enqueued. By default, an acknowledgement means that a quorum of replicas has the record on disk.
 ///
-/// When the last clone is dropped without [`Producer::close`], what was not acknowledged is abandoned,
-/// and its deliveries resolve with [`ProduceFailure::Closed`].
+/// If the last clone is dropped without [`Producer::close`], unacknowledged records are abandoned
+/// and their deliveries fail with [`ProduceFailure::Closed`].
 #[derive(Clone)]
 pub struct Producer {
     handle: Arc<Handle>,
@@ -64,26 +68,28 @@ impl Producer {
         Self { handle: Arc::new(Handle { core }) }
     }
 
-    /// Writes `record` and waits until it is durable.
+    /// Writes `record` and waits for its acknowledgement.
     ///
-    /// Not cancel safe: dropped after the record was enqueued it leaves the record on its way, and
-    /// nobody learns of its outcome. To bound the wait use [`ProducerBuilder::delivery_timeout`].
+    /// This method is not cancel safe: if the future is dropped after the record was enqueued, the
+    /// record is still sent but its outcome is lost. Use [`ProducerBuilder::delivery_timeout`] to
+    /// limit the wait.
     ///
     /// # Errors
-    /// [`ProduceError`] tells whether the record may have been written all the same.
+    /// If the write fails. [`ProduceError::maybe_written`] says whether the record may still be in
+    /// the log.
     pub async fn send(&self, record: Record) -> Result<RecordMetadata, ProduceError> {
         let span = trace::send(&record);
         async { self.enqueue(record).await?.await }.instrument(span).await
     }
 
-    /// Puts `record` into the buffer and gives the future of its outcome. Waits for room in the buffer
-    /// and, for the first record of a topic, for its metadata.
+    /// Adds `record` to the buffer, and returns a future for its outcome. Waits if the buffer is
+    /// full or the topic's metadata is not loaded yet.
     ///
-    /// Cancel safe: dropped before it resolves, the record is not enqueued.
+    /// This method is cancel safe: if the future is dropped, the record is not enqueued.
     ///
     /// # Errors
-    /// When the record can never be written, when the topic does not exist, or when there was no room
-    /// for too long. Nothing was written then.
+    /// If the record is invalid, the topic does not exist, or the buffer timeout expires. The
+    /// record is not written in these cases.
     pub async fn enqueue(&self, record: Record) -> Result<Delivery, ProduceError> {
         let mut record = record.traced();
         let mut permit = None;
@@ -114,10 +120,11 @@ impl Producer {
         }
     }
 
-    /// As [`Producer::enqueue`], without waiting.
+    /// Like [`Producer::enqueue`], but never waits.
     ///
     /// # Errors
-    /// Gives the record back when the buffer is full, or when nothing is known of the topic yet.
+    /// Returns the record in the error if the buffer is full or the topic's metadata is not loaded
+    /// yet.
     pub fn try_enqueue(&self, record: Record) -> Result<Delivery, TryEnqueueError> {
         let record = record.traced();
         let bytes = self.core().check(&record)?;
@@ -131,9 +138,9 @@ impl Producer {
         })
     }
 
-    /// Writes `records` and waits for all of them; one outcome each, in their order.
+    /// Writes `records`, and returns their outcomes in the same order.
     ///
-    /// Not cancel safe: what was enqueued by then stays on its way.
+    /// This method is not cancel safe: records that were already enqueued are still sent.
     pub async fn send_all(
         &self,
         records: impl IntoIterator<Item = Record>,
@@ -152,40 +159,42 @@ impl Producer {
         outcomes
     }
 
-    /// Learns of `topic` now, so that the first record does not have to wait for it.
+    /// Loads the metadata of `topic` now, so that the first record does not have to wait for it.
     ///
-    /// Cancel safe.
+    /// This method is cancel safe.
     ///
     /// # Errors
-    /// When the topic does not exist, or no broker answers.
+    /// If the topic does not exist, or no broker responds.
     pub async fn warm_up(&self, topic: &TopicName) -> Result<(), ProduceError> {
         self.core().learn(topic).await
     }
 
-    /// Sends what has been enqueued without lingering, and waits for the outcome of all of it.
+    /// Sends all enqueued records without lingering, and waits for their outcomes.
     ///
-    /// Cancel safe: the records are on their way all the same.
+    /// This method is cancel safe: the records are still sent.
     ///
     /// # Errors
-    /// The first of the errors that the deliveries get too.
+    /// Returns the first error of any record. The records' deliveries report their errors too.
     pub async fn flush(&self) -> Result<(), ProduceError> {
         let mut outcome = Ok(());
         for completion in self.core().close_batches() {
-            // The first record's may be fine where the batch had to be cut.
+            // Don't rely on the first record's outcome: another part of a split batch may have
+            // failed.
             let _ = Delivery::new(Arc::clone(&completion), 0).await;
             outcome = outcome.and(completion.error().map_or(Ok(()), Err));
         }
         outcome
     }
 
-    /// Takes no more records, flushes for at most `within`, and gives up what is left then.
+    /// Stops accepting records, flushes for up to `within`, and then abandons any remaining
+    /// records.
     ///
-    /// Not cancel safe: dropped before it resolves, the producer takes no more records, and what was
-    /// enqueued stays on its way as long as a clone of the producer lives.
+    /// This method is not cancel safe: if the future is dropped, the producer still rejects new
+    /// records, and keeps sending enqueued ones while any clone is alive.
     ///
     /// # Errors
-    /// The first error of a record; with [`ProduceFailure::Closed`], time was up. The deliveries tell
-    /// which records were not written, and which may have been.
+    /// Returns the first error of any record, or [`ProduceFailure::Closed`] if the flush timed out.
+    /// Each record's delivery says whether that record may have been written.
     pub async fn close(self, within: Duration) -> Result<(), ProduceError> {
         self.core().closed.store(true, Ordering::Release);
         let flushed = timeout(within, self.flush()).await;
@@ -207,7 +216,8 @@ impl fmt::Debug for Producer {
     }
 }
 
-/// Stops the tasks with the last clone of the producer: they hold the core, so it would live on.
+/// Stops the tasks when the last clone of the producer is dropped. The tasks hold the core, so they
+/// would otherwise run forever.
 struct Handle {
     core: Arc<Core>,
 }
@@ -218,7 +228,7 @@ impl Drop for Handle {
     }
 }
 
-/// What a producer's clones and tasks share.
+/// The state shared by a producer's clones and tasks.
 struct Core {
     cluster: Arc<Cluster>,
     config: Config,
@@ -226,9 +236,9 @@ struct Core {
     identity: Identity,
     buffer: Arc<Semaphore>,
     topics: RwLock<BTreeMap<TopicName, Arc<Topic>>>,
-    /// Topics that are gone, until each of their records has its outcome.
+    /// Deleted topics that still have unfinished batches, which `flush` must wait for.
     gone: Mutex<Vec<Arc<Topic>>>,
-    /// Topics that were written to under `identity`.
+    /// The topics that have already used `identity`.
     known: Mutex<BTreeSet<TopicName>>,
     tasks: Mutex<JoinSet<()>>,
     request_next: AtomicU64,
@@ -254,7 +264,7 @@ impl Core {
         Ok(core)
     }
 
-    /// Looks for new partitions from time to time, until the producer stops.
+    /// Periodically refreshes the metadata of all topics, to discover new partitions.
     async fn keep_up(self: Arc<Self>) {
         loop {
             sleep(self.cluster.metadata_age()).await;
@@ -268,11 +278,11 @@ impl Core {
         self.topics.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
     }
 
-    /// Looks a topic up again; see [`Core::grow`].
+    /// Refreshes a topic's metadata and applies it with [`Core::grow`].
     async fn renew(self: &Arc<Self>, name: &TopicName) {
         if let Err(error) = self.cluster.refresh(name, None).await {
-            // What is known serves on.
-            debug!(topic = %name, err = %error, "topic was not looked up again");
+            // Keep using the cached metadata.
+            debug!(topic = %name, err = %error, "cannot refresh the topic's metadata");
             if matches!(error, Error::UnknownTopic { .. }) {
                 self.forget_idle(name, error);
             }
@@ -280,16 +290,17 @@ impl Core {
         self.grow(name);
     }
 
-    /// As [`Core::renew`], for the sake of a partition that may just have been added.
+    /// Like [`Core::renew`], but retries until it finds a partition that may have just been added.
     async fn look_for(self: &Arc<Self>, partition: &TopicPartition) {
         if let Err(error) = self.cluster.topic_of(partition).await {
-            // The next try to write there tells.
+            // The caller's next append reports the error.
             debug!(%partition, err = %error, "partition was not found");
         }
         self.grow(&partition.topic);
     }
 
-    /// Writes to the partitions that a topic is now known to have, too, and batches that it takes.
+    /// Applies a topic's cached metadata: updates its batch size limit and starts any new
+    /// partitions.
     fn grow(self: &Arc<Self>, name: &TopicName) {
         let Some(facts) = self.cluster.metadata().topic(name) else { return };
         let mut topics = self.topics.write().unwrap_or_else(PoisonError::into_inner);
@@ -299,25 +310,25 @@ impl Core {
         {
             topic.limit(self.batch_bytes(&facts));
             if topic.partitions() < facts.partitions {
-                debug!(topic = %name, partitions = facts.partitions, "topic has more partitions");
+                debug!(topic = %name, partitions = facts.partitions, "discovered new partitions");
                 *topic = Arc::new(topic.grown(self, &facts));
             }
         }
     }
 
-    /// How large batches of a topic become.
+    /// Returns the batch size limit for a topic.
     fn batch_bytes(&self, facts: &TopicFacts) -> usize {
         let configured = self.config.batch_bytes;
         facts.batch_bytes_max.map_or(configured, |max| configured.min(max))
     }
 
-    /// A number that no other request of this producer has, on any link: an answer that comes late, by
-    /// a link long given up, must not be taken for another's.
+    /// Returns a correlation id that is unique across all links, so that a late response on an
+    /// abandoned link cannot be mistaken for another request's.
     fn next_request(&self) -> u64 {
         self.request_next.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// What `record` takes of the buffer, if it can be written at all.
+    /// Checks that `record` can be accepted, and returns the buffer space that it needs.
     fn check(&self, record: &Record) -> Result<usize, ProduceError> {
         if self.closed.load(Ordering::Acquire) {
             return Err(ProduceError::new(ProduceFailure::Closed, false));
@@ -330,7 +341,7 @@ impl Core {
     }
 
     fn try_room(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        // Fits: a record has at most as many bytes as the buffer, and that at most 1 GiB.
+        // The cast is safe: a record is no larger than the buffer, which is at most 1 GiB.
         Arc::clone(&self.buffer).try_acquire_many_owned(bytes as u32).ok()
     }
 
@@ -362,13 +373,13 @@ impl Core {
         }
     }
 
-    /// Learns of a topic and starts the tasks of its partitions.
+    /// Loads a topic's metadata and starts a sender task for each partition.
     async fn learn(self: &Arc<Self>, name: &TopicName) -> Result<(), ProduceError> {
         let facts = self.cluster.topic(name).await;
         let facts = facts.map_err(|error| ProduceError::new(error, false))?;
         let identity = if locked(&self.known).contains(name) {
-            // Tasks that begin again begin at sequence 0. Under the identity of before, what they send
-            // would pass for a duplicate of what had that sequence then.
+            // New sender tasks start at sequence 0, so they need a new producer id. With the old
+            // id, the broker would discard their batches as duplicates.
             let identity = new_identity(&self.cluster).await;
             identity.map_err(|error| ProduceError::new(error, false))?
         } else {
@@ -376,13 +387,14 @@ impl Core {
         };
         let mut topics = self.topics.write().unwrap_or_else(PoisonError::into_inner);
         if self.closed.load(Ordering::Acquire) {
-            // Whoever waits for the topic would look for it for ever.
+            // Fail here, or `enqueue` would retry the lookup forever.
             return Err(ProduceError::new(ProduceFailure::Closed, false));
         }
         if !topics.contains_key(name) {
             let first = locked(&self.known).insert(name.clone());
             if !first && identity == self.identity {
-                // Came and went while it was looked up: look again.
+                // The topic was added and removed during the lookup, so this id is used up. The
+                // caller retries.
                 return Ok(());
             }
             let topic = Topic::start(self, name, &facts, identity);
@@ -391,13 +403,14 @@ impl Core {
         Ok(())
     }
 
-    /// Looks the topic up anew with the next record: it is gone, or another one under its name.
+    /// Drops a topic that was deleted or re-created. The next record looks it up again.
     fn forget_topic(&self, name: &TopicName, id: &str, why: &ProduceError) {
         let mut topics = self.topics.write().unwrap_or_else(PoisonError::into_inner);
         if topics.get(name).is_some_and(|topic| topic.id() == id)
             && let Some(topic) = topics.remove(name)
         {
-            // The tasks of its other partitions may have nothing to write, and would never find out.
+            // End the other partitions too. Their tasks may be idle, and would never notice the
+            // deletion.
             topic.end(why);
             let mut gone = locked(&self.gone);
             gone.retain(|topic| topic.is_pending());
@@ -409,11 +422,11 @@ impl Core {
         }
     }
 
-    /// Lets go of a topic that seems gone and to which nothing is on its way: many come and go. If it is there after all,
-    /// the next record looks it up.
+    /// Drops a topic that appears deleted and has no unfinished batches, so that short-lived topics
+    /// don't leak memory. If it still exists, the next record looks it up again.
     fn forget_idle(&self, name: &TopicName, why: Error) {
         let mut topics = self.topics.write().unwrap_or_else(PoisonError::into_inner);
-        // Whoever is about to write to it holds it, too.
+        // A concurrent append also holds a reference to the topic.
         let is_idle = |topic: &Arc<Topic>| Arc::strong_count(topic) == 1 && !topic.is_pending();
         if topics.get(name).is_some_and(is_idle)
             && let Some(topic) = topics.remove(name)
@@ -423,7 +436,7 @@ impl Core {
         }
     }
 
-    /// Closes all open batches; gives the outcomes that are still to come.
+    /// Closes all open batches, and returns the completions of all unfinished batches.
     fn close_batches(&self) -> Vec<Arc<Completion>> {
         let topics = self.topics.read().unwrap_or_else(PoisonError::into_inner);
         let mut gone = locked(&self.gone);
@@ -431,13 +444,14 @@ impl Core {
         topics.values().chain(&*gone).flat_map(|topic| topic.close_batches()).collect()
     }
 
-    /// Ends all tasks; what has no outcome yet gets one.
+    /// Aborts all tasks, and fails every unfinished batch.
     fn stop(&self) {
         self.closed.store(true, Ordering::Release);
         self.buffer.close();
         let topics =
             std::mem::take(&mut *self.topics.write().unwrap_or_else(PoisonError::into_inner));
-        // Only now: whoever was adding partitions a moment ago has begun their tasks.
+        // Abort only after taking the topics lock, so that tasks spawned by a concurrent refresh
+        // are included.
         locked(&self.tasks).abort_all();
         let closed = ProduceError::new(ProduceFailure::Closed, false);
         topics.values().for_each(|topic| topic.end(&closed));
@@ -445,7 +459,7 @@ impl Core {
     }
 }
 
-/// An identity that nobody else has, within the request timeout.
+/// Obtains a new producer id within the request timeout.
 async fn new_identity(cluster: &Cluster) -> Result<Identity, Error> {
     let last = Mutex::new(None);
     let tell = |error| *locked(&last) = Some(error);

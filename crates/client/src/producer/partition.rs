@@ -1,4 +1,5 @@
-//! The task that writes one partition: encodes, sends, and sends again until each batch has an outcome.
+//! The sender task of one partition, which encodes, sends and retries batches until each has an
+//! outcome.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -22,20 +23,20 @@ use crate::Error;
 use crate::cluster::{Leader, locked};
 use crate::error::BrokerError;
 
-/// A leader that has not answered for so long may have lost its place: the others are asked.
+/// If the leader has not responded for this long, ask the other brokers whether it was replaced.
 const LOOK_AFTER: Duration = Duration::from_millis(400);
-/// And again, until it must show that it lives. Longer: who leads instead is found so much later.
+/// The interval between further checks. A longer interval finds a new leader later.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// A leader that has not answered for so long must show that it lives.
+/// If the leader has not responded for this long, also probe whether its broker is alive.
 const DOUBT_AFTER: Duration = Duration::from_millis(1_500);
-/// How long it has to show it.
+/// The timeout of the liveness probe.
 const SIGN_OF_LIFE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Of so many refusals for now, one makes the task look for another leader.
+/// After this many retriable errors, refresh the metadata in case the leader has changed.
 const LOOK_EVERY: u32 = 4;
-/// A batch that is refused as damaged is sent again so many times: the damage may be the network's.
+/// How often to resend a batch that was rejected as corrupt. The network may have corrupted it.
 const DAMAGED_RETRIES: u32 = 3;
 
-/// A partition as its producers see it: where records are collected, and how to wake the task.
+/// The state shared between `enqueue` and a partition's sender task.
 pub(super) struct Partition {
     pub(super) accumulator: Mutex<Accumulator>,
     pub(super) changed: Notify,
@@ -44,13 +45,13 @@ pub(super) struct Partition {
 type Preparing = Pin<Box<dyn Future<Output = Result<Ready, Error>> + Send>>;
 type Looking = Pin<Box<dyn Future<Output = Sight> + Send>>;
 
-/// What looking after a silent leader showed.
+/// The result of checking an unresponsive leader.
 enum Sight {
-    /// It may just be slow.
+    /// The leader may just be slow.
     Alive,
-    /// Another broker leads.
+    /// Another broker has become the leader.
     Moved,
-    /// It gives no sign of life.
+    /// The leader's broker failed the liveness probe.
     Dead(Error),
 }
 
@@ -65,19 +66,19 @@ pub(super) struct Task {
     looking: Option<Looking>,
     answers: mpsc::UnboundedReceiver<Answer>,
     answer_to: mpsc::UnboundedSender<Answer>,
-    /// When the leader last answered, or was first waited for.
+    /// When the leader last responded, or else when the task started waiting for it.
     heard: Instant,
     look_at: Instant,
-    /// Failures since the last batch was written.
+    /// The number of failures since the last acknowledged batch.
     failures: u32,
-    /// Whether the next batch goes alone, to see whether the leader takes it.
+    /// Set after a failure: only one batch is in flight until the leader acknowledges it.
     feeling: bool,
-    /// The identity that must be replaced before anything is sent.
+    /// The producer id and epoch that must be replaced before the next batch is sent.
     spent: Option<Identity>,
     last_error: Arc<Mutex<Option<Error>>>,
 }
 
-/// Why the task ends: nothing can be written to the partition any more.
+/// The error that ends the task, because the partition can no longer be written.
 struct Ended(Error);
 
 impl Task {
@@ -110,7 +111,7 @@ impl Task {
         }
     }
 
-    /// Writes until the partition is gone, or the task is dropped with its producer.
+    /// Runs until the partition can no longer be written, or the producer aborts the task.
     pub(super) async fn run(mut self) {
         let Ended(error) = loop {
             if let Err(ended) = self.step().await {
@@ -118,10 +119,11 @@ impl Task {
             }
         };
         let ended = ProduceError::new(error.clone(), false);
-        // Else another partition found out first, and there may be a topic under this name again.
+        // If another partition already dropped the topic, don't repeat it: the name may be in use
+        // again.
         if self.ended_by_others().is_none() {
             let (topic, partition) = (&self.name.topic, self.name.partition.0);
-            warn!(%topic, partition, err = %error, "topic cannot be written any more");
+            warn!(%topic, partition, err = %error, "topic can no longer be written to");
             self.core.forget_topic(&self.name.topic, &self.topic_id, &ended);
         }
         for batch in self.window.take_all() {
@@ -132,7 +134,7 @@ impl Task {
         }
     }
 
-    /// Why the whole topic is given up, if it is.
+    /// Returns the error with which the whole topic was dropped, if it was.
     fn ended_by_others(&self) -> Option<Error> {
         match locked(&self.partition.accumulator).ended()?.failure() {
             ProduceFailure::Client(error) => Some(error.clone()),
@@ -149,7 +151,8 @@ impl Task {
             if let Some(error) = self.ended_by_others() {
                 return Err(Ended(error));
             }
-            // A new identity will be needed all the same. Fetched anew for each record, it could make each too late.
+            // Stop connecting while idle, but let an epoch bump finish. If it restarted for each
+            // record, it could make every record time out.
             if self.spent.is_none() || self.session.is_none() {
                 self.preparing = None;
             }
@@ -187,7 +190,7 @@ impl Task {
         Ok(())
     }
 
-    /// Encodes what has been collected, as far as the window has room.
+    /// Encodes ready batches until the window is full.
     fn encode(&mut self) {
         let now = Instant::now();
         while self.has_room() {
@@ -196,7 +199,8 @@ impl Task {
             let Collected { builder, opened, promise } = batch;
             let records = builder.count();
             match builder.finish(self.core.config.codec(), Some(self.window.next_claim())) {
-                // A single record, and no broker takes it: the message would end the stream of all partitions.
+                // This single record exceeds the protocol's limit. Sending it would break the
+                // stream that all partitions share.
                 Ok(bytes) if bytes.len() > BATCH_BYTES_MAX => {
                     let (bytes, bytes_max) = (bytes.len(), BATCH_BYTES_MAX);
                     let failure = ProduceFailure::TooLarge { bytes, bytes_max };
@@ -242,7 +246,7 @@ impl Task {
         }
     }
 
-    /// Fails what has not been written in time.
+    /// Fails the batches whose delivery timeout has expired.
     fn expire(&mut self) {
         let Some(limit) = Instant::now().checked_sub(self.core.config.delivery_timeout) else {
             return;
@@ -257,8 +261,8 @@ impl Task {
         }
     }
 
-    /// Fails what would be written twice if it was written and is sent again: this machine slept, or the delivery
-    /// timeout is long.
+    /// Fails a batch that the partition may no longer be able to deduplicate. This can happen after
+    /// a system suspend, or with a long delivery timeout.
     fn leave_forgotten(&mut self) {
         if self.window.is_beyond_memory(self.core.cluster.environment().clock.now()) {
             let last = locked(&self.last_error).clone();
@@ -267,8 +271,10 @@ impl Task {
         }
     }
 
-    /// After `failed` the sequence has a hole: what may be written fails too, since it cannot be sent
-    /// under another sequence; the rest goes under a new epoch, which fences all of the old one.
+    /// Fails `failed`, which leaves a gap in the sequence, and bumps the producer epoch (KIP-360).
+    /// Batches that may already be written fail too, because resending them with new sequence
+    /// numbers could duplicate them. The rest are sent under the new epoch, which fences the old
+    /// one.
     fn begin_anew(&mut self, failed: impl IntoIterator<Item = Sealed>, reason: &ProduceFailure) {
         for batch in failed {
             fail(batch, reason.clone());
@@ -277,12 +283,13 @@ impl Task {
             fail(batch, reason.clone());
         }
         if self.spent.is_some() && self.preparing.is_some() {
-            // On its way already: whoever began again with each batch that fails would never come to an end.
+            // An epoch bump is already in progress. Restarting it for each failed batch could
+            // starve it.
             return;
         }
         let spent = self.window.identity();
         let (topic, partition) = (&self.name.topic, self.name.partition.0);
-        info!(%topic, partition, epoch = spent.epoch.0, "producer takes a new epoch");
+        info!(%topic, partition, epoch = spent.epoch.0, "bumping the producer epoch");
         self.spent = Some(spent);
         let pause = self.pause();
         self.prepare(pause, None);
@@ -293,7 +300,7 @@ impl Task {
         ProduceFailure::TimedOut { after: self.core.config.delivery_timeout, last }
     }
 
-    /// Sets out to get a session, if there is none, and a new identity, if the old one is spent.
+    /// Starts connecting to the leader and bumping the producer epoch, if either is needed.
     fn prepare(&mut self, pause: Duration, stale: Option<Leader>) {
         let need = Need { pause, stale, session: self.session.clone(), spent: self.spent };
         let (core, name, topic_id) =
@@ -315,7 +322,8 @@ impl Task {
             for batch in self.window.take_all() {
                 fail(batch, ProduceFailure::Encode(error.clone()));
             }
-            // Its numbers count batches that are gone.
+            // The sequence numbers now include the failed batches, so the epoch must be bumped
+            // again.
             self.spent = Some(identity);
         }
     }
@@ -336,20 +344,20 @@ impl Task {
         }
     }
 
-    /// The stream failed: what was not answered may or may not be written.
+    /// Handles a broken stream. The batches in flight may or may not have been written.
     fn lose(&mut self, error: Error) {
         let Some(session) = self.session.take() else { return };
         let (topic, partition) = (&self.name.topic, self.name.partition.0);
         debug!(%topic, partition, err = %error, "produce stream failed");
         *locked(&self.last_error) = Some(error);
         if let Some(failure) = self.window.abandon() {
-            // The stream broke while a failure was being drained, and that one says more.
+            // The broker had already rejected a batch, and that error is more informative.
             return self.recover(failure, Some(session));
         }
         self.retry(Some(session.leader), None);
     }
 
-    /// Nothing is on its way any more, and `error` is why the oldest batch was not written.
+    /// Handles the rejection of the oldest batch, once no request is in flight.
     fn recover(&mut self, error: v1::Error, session: Option<Session>) {
         let address = session.as_ref().map_or("", |session| session.link.address());
         let code = error.error_code().ok();
@@ -371,7 +379,7 @@ impl Task {
                 | ErrorCode::InvalidProducerEpoch,
             ) => self.begin_anew(None, &ProduceFailure::SequenceLost(reason)),
             Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
-                // Brokers that lag may not know it yet; the others say whether it is gone.
+                // This broker may be lagging. The next refresh shows whether the topic was deleted.
                 self.core.cluster.metadata().doubt_topic(&self.name.topic, &self.topic_id);
                 self.session = None;
                 self.retry(session.map(|session| session.leader), refusal.retry_after);
@@ -388,7 +396,7 @@ impl Task {
                 let stale = session.map(|session| session.leader).filter(|_| !news);
                 self.retry(stale, refusal.retry_after);
             }
-            // It goes on for long: maybe somebody else leads by now, and this one does not know.
+            // After repeated failures, refresh the metadata: this broker may be a deposed leader.
             _ if kind == Kind::Retry && self.failures % LOOK_EVERY == LOOK_EVERY - 1 => {
                 self.session = None;
                 self.retry(session.map(|session| session.leader), refusal.retry_after);
@@ -401,7 +409,8 @@ impl Task {
         }
     }
 
-    /// Sends the oldest batch in two parts, if it can be: the topic takes less than it did when that was begun.
+    /// Splits the oldest batch and resends it, if possible. The topic's size limit was lowered
+    /// after the batch was built.
     fn cut(&mut self) -> bool {
         let cut = self.window.cut_oldest(self.core.config.codec());
         if !matches!(cut, Ok(true)) {
@@ -409,7 +418,7 @@ impl Task {
         }
         let (core, topic) = (Arc::clone(&self.core), self.name.topic.clone());
         let mut tasks = locked(&self.core.tasks);
-        // Those of earlier cuts.
+        // Reap the refresh tasks of earlier splits.
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move { core.renew(&topic).await });
         drop(tasks);
@@ -417,16 +426,16 @@ impl Task {
         true
     }
 
-    /// Sends everything again, after a pause that grows with the failures.
+    /// Resends all batches after a backoff.
     fn retry(&mut self, stale: Option<Leader>, retry_after: Option<Duration>) {
         let pause = self.pause();
         self.feeling = true;
         self.prepare(pause.max(retry_after.unwrap_or_default()), stale);
     }
 
-    /// How long to wait before the next try: not at all at first, then longer with every other one. A
-    /// leader that is handed over is there again within some tens of milliseconds, and who doubles each time
-    /// sleeps through as much again.
+    /// Returns the backoff before the next attempt: zero at first, then doubling with every second
+    /// failure. A leadership transfer takes only tens of milliseconds, and doubling every time
+    /// would overshoot it.
     fn pause(&mut self) -> Duration {
         let doublings = (self.failures.saturating_sub(1) / 2).min(4);
         let pause = Duration::from_millis(if self.failures == 0 { 0 } else { 10 << doublings });
@@ -434,7 +443,7 @@ impl Task {
         pause
     }
 
-    /// Looks after a leader that has been silent for a while.
+    /// Starts a leader check if a response is overdue.
     fn look(&mut self) {
         let now = Instant::now();
         if self.looking.is_some() || now < self.look_at || !self.window.awaits_answer() {
@@ -453,17 +462,20 @@ impl Task {
             Sight::Alive => {}
             Sight::Moved => {
                 let address = session.link.address().to_owned();
-                self.lose(Error::Unavailable { address, reason: "leads no more".to_owned() });
+                self.lose(Error::Unavailable {
+                    address,
+                    reason: "it is no longer the leader".to_owned(),
+                });
             }
             Sight::Dead(error) => {
-                // All its partitions hear of it by the link.
+                // Failing the link also notifies the other partitions on this broker.
                 session.link.fail(error.clone());
                 self.lose(error);
             }
         }
     }
 
-    /// When something is due by itself.
+    /// Returns when the next linger time, delivery timeout or leader check is due.
     fn next_timer(&self) -> Option<Instant> {
         let config = &self.core.config;
         let (ready, collected) = {
@@ -495,7 +507,7 @@ async fn failed(session: Option<&Session>) -> Error {
     }
 }
 
-/// The future, if there is one.
+/// Awaits the future, or never resolves if there is none.
 async fn poll<T>(future: &mut Option<Pin<Box<dyn Future<Output = T> + Send>>>) -> T {
     match future {
         Some(future) => future.await,
@@ -503,7 +515,8 @@ async fn poll<T>(future: &mut Option<Pin<Box<dyn Future<Output = T> + Send>>>) -
     }
 }
 
-/// Asks the other brokers whether `session` still leads and, in `doubt`, its broker for a sign of life.
+/// Asks the other brokers whether the leader has changed. With `doubt`, also probes the leader's
+/// broker.
 async fn look(core: Arc<Core>, name: TopicPartition, session: Session, doubt: bool) -> Sight {
     let address = session.link.address();
     let others = core.cluster.refresh(&name.topic, Some(address));
@@ -515,10 +528,10 @@ async fn look(core: Arc<Core>, name: TopicPartition, session: Session, doubt: bo
             MetadataServiceClient::new(channel).describe_cluster(DescribeClusterRequest {}).await
         };
         let asked = core.cluster.ask(address, SIGN_OF_LIFE_TIMEOUT, call).await;
-        // Who refuses lives.
+        // An error response still proves that the broker is alive.
         asked.err().filter(|error| !matches!(error, Error::Refused(_)))
     };
-    // Whether the others could be asked matters less than what is known afterwards.
+    // Ignore a failed refresh, and decide from whatever the cache now has.
     let (_, sign) = tokio::join!(others, sign);
     let leader = core.cluster.metadata().leader(&name.topic, name.partition);
     match (leader, sign) {

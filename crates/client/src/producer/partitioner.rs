@@ -1,15 +1,16 @@
-//! Which partition a record goes to.
+//! Chooses the partition of a record from its key.
 
 use std::fmt;
 
-/// Chooses the partition of a record with a key. Records without a key stick to one partition until
-/// its batch is closed, and then to another.
+/// Chooses the partition of a record that has a key. Records without a key bypass the partitioner:
+/// they stick to one partition until its batch is closed.
 pub trait Partitioner: Send + Sync + fmt::Debug + 'static {
-    /// The partition for `key`, below `partitions`, which is at least 1.
+    /// Returns the partition for `key`. The result must be less than `partitions`, which is at
+    /// least 1.
     fn partition(&self, key: &[u8], partitions: u32) -> u32;
 }
 
-/// Kafka's default: the same key goes to the same partition as with the Java client.
+/// The default partitioner. It maps each key to the same partition as Kafka's Java client.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Murmur2;
 

@@ -1,4 +1,5 @@
-//! What a partition needs before it can send: a stream to its leader, and sometimes a new identity.
+//! Prepares a partition for sending: connects to its leader, and bumps the producer epoch if
+//! needed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,39 +15,39 @@ use super::window::Identity;
 use crate::Error;
 use crate::cluster::{Backoff, Cluster, Leader, RESPONSE_BYTES_MAX};
 
-/// While a stream is being opened, how often to look whether leadership has moved.
+/// How long to wait for a stream to open before checking whether the leader has changed.
 const LOOK_AROUND: Duration = Duration::from_millis(100);
 
-/// How often all brokers may say that a topic does not exist before that is believed.
+/// How many consecutive refreshes may report an unknown topic before it counts as deleted.
 const UNKNOWN_TOPIC_MAX: u32 = 10;
 
-/// A stream to the broker that was said to lead.
+/// An open stream to the last known leader.
 #[derive(Clone)]
 pub(super) struct Session {
     pub(super) link: Arc<Link>,
     pub(super) leader: Leader,
 }
 
-/// What is needed.
+/// The input of [`prepare`].
 pub(super) struct Need {
-    /// Wait first.
+    /// The backoff before starting.
     pub(super) pause: Duration,
-    /// The leadership that failed; nothing newer is known, or else it would not be asked for.
+    /// The leader that just failed. It is not tried again until the metadata is refreshed.
     pub(super) stale: Option<Leader>,
-    /// Go on with this session, if it holds.
+    /// The current session, if it is still usable.
     pub(super) session: Option<Session>,
-    /// A new identity is needed in place of this one.
+    /// The producer id and epoch to replace, if any.
     pub(super) spent: Option<Identity>,
 }
 
-/// What is there.
+/// The result of [`prepare`].
 pub(super) struct Ready {
     pub(super) session: Session,
     pub(super) identity: Option<Identity>,
 }
 
-/// Gets what is needed, for as long as it takes. Fails only when trying is in vain; `tell` gets the
-/// errors on the way.
+/// Obtains a session, and a new producer epoch if needed. Retries indefinitely and passes each
+/// retriable error to `tell`. Fails only on a permanent error.
 pub(super) async fn prepare(
     core: Arc<Core>,
     partition: TopicPartition,
@@ -66,7 +67,7 @@ pub(super) async fn prepare(
     Ok(Ready { session, identity })
 }
 
-/// A new identity, from any broker.
+/// Obtains a producer id from any broker, or a successor to the identity `held`.
 pub(super) async fn init_producer(
     cluster: &Cluster,
     held: Option<Identity>,
@@ -86,10 +87,11 @@ pub(super) async fn init_producer(
             Ok(response) => {
                 let identity = response.identity.and_then(|identity| identity.parts());
                 let identity = identity.map(|(id, epoch)| Identity { id, epoch });
-                // Under the old one again, what is new would pass for a duplicate.
+                // If we reused the old id and epoch, the broker would discard new batches as
+                // duplicates.
                 return identity
                     .filter(|identity| Some(*identity) != spent)
-                    .ok_or_else(|| Error::protocol("any", "no new producer identity"));
+                    .ok_or_else(|| Error::protocol("any", "no new producer id or epoch"));
             }
             Err(error) if error.is_retriable() => tell(error),
             Err(error) => return Err(error),
@@ -98,7 +100,7 @@ pub(super) async fn init_producer(
     }
 }
 
-/// A stream to the leader. Looks for a newer leader whenever the known one does not work out.
+/// Opens a stream to the leader, and refreshes the metadata after each failed attempt.
 async fn find_leader(
     core: &Core,
     partition: &TopicPartition,
@@ -118,7 +120,8 @@ async fn find_leader(
             match timeout(LOOK_AROUND, link.opened()).await {
                 Ok(Ok(())) => return Ok(Session { link, leader: leader.clone() }),
                 Ok(Err(error)) => tell(error),
-                // It goes on opening, and is looked at again.
+                // The link keeps connecting in the background, and the next iteration checks it
+                // again.
                 Err(_) => {}
             }
         }
@@ -130,7 +133,7 @@ async fn find_leader(
                     return Err(Error::TopicRecreated { topic: partition.topic.clone() });
                 }
             }
-            // The topic may be about to be made again.
+            // The topic may be about to be re-created.
             Err(error @ Error::UnknownTopic { .. }) => {
                 unknown_for += 1;
                 if unknown_for > UNKNOWN_TOPIC_MAX {
@@ -145,7 +148,7 @@ async fn find_leader(
         if known() == leader {
             sleep(backoff.next()).await;
         }
-        // The same leader may have been slow to take over, or may be back: it gets another chance.
+        // Try the same leader again: it may have been slow to take over, or may have recovered.
         stale = None;
     }
 }

@@ -1,4 +1,4 @@
-//! Records on their way in, and what is known of them once they are written.
+//! The records that a producer writes, and their metadata once they are acknowledged.
 
 use bytes::Bytes;
 use tidelog_types::batch::{Header, HeaderName};
@@ -6,7 +6,8 @@ use tidelog_types::{InvalidTopicName, Offset, PartitionId, Timestamp, TopicName}
 
 /// A record to write.
 ///
-/// Key and value are bytes that are shared, not copied, until they go into a batch.
+/// The key and value are reference-counted, and are not copied until the record is added to a
+/// batch.
 #[derive(Clone, Debug)]
 pub struct Record {
     pub(super) topic: Result<TopicName, InvalidTopicName>,
@@ -18,8 +19,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// A record for `topic` without key, value and headers. A name that breaks the rule is told when
-    /// the record is sent. A [`TopicName`] that is kept saves a copy and a check per record.
+    /// Creates an empty record for `topic`. An invalid topic name is reported when the record is
+    /// sent. Reuse a [`TopicName`] to avoid copying and validating the name for each record.
     pub fn to(topic: impl IntoTopicName) -> Self {
         Self {
             topic: topic.into_topic_name(),
@@ -31,7 +32,7 @@ impl Record {
         }
     }
 
-    /// Sets the key. Records of one key go to one partition and stay in order.
+    /// Sets the key. Records with the same key go to the same partition and stay in order.
     #[must_use]
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
@@ -45,7 +46,7 @@ impl Record {
         self
     }
 
-    /// Takes the value away.
+    /// Removes the value, which makes the record a tombstone.
     #[must_use]
     pub fn tombstone(mut self) -> Self {
         self.value = None;
@@ -66,39 +67,40 @@ impl Record {
         self
     }
 
-    /// Its topic, if that has a name that can be one.
+    /// Returns the topic, if its name is valid.
     #[cfg(feature = "otel")]
     pub(crate) fn topic(&self) -> Option<&TopicName> {
         self.topic.as_ref().ok()
     }
 
-    /// Whether there is a header of this name.
+    /// Returns whether the record has a header with this name.
     #[cfg(feature = "otel")]
     pub(crate) fn has(&self, header: &str) -> bool {
         self.headers.iter().any(|one| one.name.as_str() == header)
     }
 
-    /// Takes all headers of this name away.
+    /// Removes all headers with this name.
     pub(crate) fn without(mut self, header: &str) -> Self {
         self.headers.retain(|one| one.name.as_str() != header);
         self
     }
 
-    /// Chooses the partition, instead of leaving it to the key.
+    /// Sets the partition explicitly, bypassing the partitioner.
     #[must_use]
     pub fn partition(mut self, partition: PartitionId) -> Self {
         self.partition = Some(partition);
         self
     }
 
-    /// Sets when the record was made. Default: when it is sent.
+    /// Sets the timestamp. The default is the time when the record is enqueued.
     #[must_use]
     pub fn timestamp(mut self, timestamp: Timestamp) -> Self {
         self.timestamp = Some(timestamp);
         self
     }
 
-    /// What the record takes of the buffer: its bytes, and a bound on what the format adds.
+    /// Returns the buffer space that the record needs: its size plus the worst-case encoding
+    /// overhead.
     pub(super) fn buffer_bytes(&self) -> usize {
         const RECORD_OVERHEAD: usize = 32;
         const HEADER_OVERHEAD: usize = 10;
@@ -111,12 +113,12 @@ impl Record {
     }
 }
 
-/// What names a topic.
+/// A value that can be converted to a topic name.
 pub trait IntoTopicName {
-    /// The name, checked.
+    /// Validates and returns the topic name.
     ///
     /// # Errors
-    /// When it breaks the rule.
+    /// If the name is invalid.
     fn into_topic_name(self) -> Result<TopicName, InvalidTopicName>;
 }
 
@@ -150,16 +152,16 @@ impl IntoTopicName for String {
     }
 }
 
-/// Where a written record lies.
+/// The position of an acknowledged record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordMetadata {
-    /// Its topic.
+    /// The topic.
     pub topic: TopicName,
-    /// Its partition.
+    /// The partition number.
     pub partition: PartitionId,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// When the leader appended it.
+    /// When the leader appended the record.
     pub append_time: Timestamp,
 }

@@ -1,4 +1,4 @@
-//! The partitions of a topic, and which of them a record goes to.
+//! Routes a topic's records to the accumulators of its partitions.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,11 +16,11 @@ use crate::cluster::{TopicFacts, locked};
 
 /// Why a record was not appended.
 pub(super) enum Misfit {
-    /// It never will be.
+    /// The record was rejected permanently.
     Refused(ProduceError),
-    /// The topic must be looked up first.
+    /// The topic's metadata must be loaded first.
     UnknownTopic(TopicName, Box<Record>, OwnedSemaphorePermit),
-    /// The record names a partition that the topic may have got by now.
+    /// The partition is unknown, but may have been added since the last refresh.
     UnknownPartition(Error, Box<Record>, OwnedSemaphorePermit),
 }
 
@@ -30,18 +30,18 @@ impl Misfit {
     }
 }
 
-/// A topic that records are written to.
+/// The producer's state for one topic.
 pub(super) struct Topic {
     id: String,
     name: TopicName,
     identity: Identity,
     partitions: Vec<Arc<Partition>>,
-    /// Where records without a key go for now.
+    /// The current partition for records without a key.
     sticky: AtomicU32,
 }
 
 impl Topic {
-    /// Starts a task for each partition.
+    /// Starts a sender task for each partition.
     pub(super) fn start(
         core: &Arc<Core>,
         name: &TopicName,
@@ -58,12 +58,12 @@ impl Topic {
         topic.grown(core, facts)
     }
 
-    /// The same topic with a task for each partition that it has got meanwhile.
+    /// Returns a copy that includes the newly added partitions, and starts their sender tasks.
     pub(super) fn grown(&self, core: &Arc<Core>, facts: &TopicFacts) -> Self {
         let (name, identity) = (&self.name, self.identity);
         let batch_bytes = core.batch_bytes(facts);
         let mut tasks = locked(&core.tasks);
-        // Those of topics that are gone.
+        // Reap the finished tasks of deleted topics.
         while tasks.try_join_next().is_some() {}
         let present = self.partitions.len() as u32;
         let new = (present..facts.partitions).map(|partition| {
@@ -96,7 +96,7 @@ impl Topic {
         self.partitions.len() as u32
     }
 
-    /// Has batches become no larger than this from now on.
+    /// Changes the batch size limit of all partitions.
     pub(super) fn limit(&self, batch_bytes: usize) {
         self.partitions.iter().for_each(|it| locked(&it.accumulator).limit(batch_bytes));
     }
@@ -133,7 +133,8 @@ impl Topic {
         Ok(delivery)
     }
 
-    /// The partition for a record without a key: the same as long as its batch is open.
+    /// Returns the partition for a record without a key. It stays the same while its batch is open
+    /// (KIP-480).
     fn stick(&self, core: &Core) -> u32 {
         let sticky = self.sticky.load(Ordering::Relaxed);
         let open = |partition: &Arc<Partition>| locked(&partition.accumulator).is_open();
@@ -143,8 +144,8 @@ impl Topic {
         self.move_on(core)
     }
 
-    /// Chooses another sticky partition: of two at random the one that is less behind, so that a
-    /// partition without a leader does not get everything.
+    /// Chooses a new sticky partition. It picks the smaller backlog of two random partitions, so
+    /// that records don't pile up on a partition without a leader.
     fn move_on(&self, core: &Core) -> u32 {
         let partitions = self.partitions.len() as u64;
         if partitions == 0 {
@@ -161,7 +162,7 @@ impl Topic {
         chosen
     }
 
-    /// Closes the open batches; gives the outcomes that are still to come.
+    /// Closes the open batches, and returns the completions of all unfinished batches.
     pub(super) fn close_batches(&self) -> Vec<Arc<Completion>> {
         let partitions = self.partitions.iter();
         let pending = partitions.flat_map(|partition| {
@@ -173,7 +174,7 @@ impl Topic {
         pending.collect()
     }
 
-    /// Gives up what has been collected, for `why`, and has the tasks end once all they have sent has its outcome.
+    /// Fails the unsent batches with `why`. Each sender task ends once its window is empty.
     pub(super) fn end(&self, why: &ProduceError) {
         for partition in &self.partitions {
             for batch in locked(&partition.accumulator).end(why.clone()) {
@@ -183,7 +184,7 @@ impl Topic {
         }
     }
 
-    /// Whether a record has no outcome yet.
+    /// Returns whether any batch is unfinished.
     pub(super) fn is_pending(&self) -> bool {
         self.partitions.iter().any(|partition| !locked(&partition.accumulator).pending().is_empty())
     }

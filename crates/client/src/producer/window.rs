@@ -1,11 +1,13 @@
-//! The batches of one partition that are encoded and not yet acknowledged.
+//! The batches of one partition that are encoded but not yet acknowledged.
 //!
-//! No I/O and no clock: what was sent, what was answered, and what is to be sent again.
+//! The window tracks sequence numbers, requests in flight and retries. It does no I/O and reads no
+//! clock.
 //!
-//! A batch that fails drags along the later ones on their way: the broker refuses them as out of
-//! sequence, or never sees them. So after a failure nothing more is sent until every batch on its way
-//! has its answer, or is known to get none; then all go again, in the same order under the same
-//! sequences. Only when it is certain that none of them was written may they get other sequences.
+//! When a batch fails, the later batches in flight fail too: the broker rejects them as out of
+//! sequence, or never receives them. The window therefore drains after a failure. It sends nothing
+//! until every request has a response or the stream has broken. It then resends all batches in the
+//! same order with the same sequence numbers. A batch may get a new sequence number only if it was
+//! certainly not written.
 
 use std::collections::VecDeque;
 
@@ -19,28 +21,28 @@ use super::accumulator::Promise;
 use super::completion::Written;
 use super::cut::cut;
 
-/// For so long a partition knows for sure who has written to it: 10 min, less what a request may take. Longer: the
-/// first batch of an epoch could be written twice.
+/// How long a partition is guaranteed to remember a producer: 10 min, minus a margin for the
+/// request. Retrying later could duplicate the first batch of an epoch.
 const REMEMBERED_MS: i64 = 9 * 60 * 1_000;
 
-/// What marks the batches of a producer in one partition.
+/// The producer id and epoch in a partition's batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) id: ProducerId,
     pub(super) epoch: ProducerEpoch,
 }
 
-/// An encoded batch. `answer_awaited` and `in_doubt` together tell whether it may be in the log.
+/// An encoded batch.
 pub(super) struct Sealed {
     pub(super) bytes: Bytes,
     pub(super) records: u32,
     pub(super) opened: Instant,
     pub(super) promise: Promise,
-    /// Number of the request, while its answer is awaited.
+    /// The correlation id of the request in flight, if any.
     awaited: Option<u64>,
-    /// An earlier request may have been carried out.
+    /// Whether an earlier request may have written the batch.
     in_doubt: bool,
-    /// By the wall clock, when the first request was sent that may have been.
+    /// The wall-clock time of the first request that may have written the batch.
     first_sent: Timestamp,
 }
 
@@ -55,22 +57,24 @@ impl Sealed {
     }
 }
 
-/// What an answer came to.
+/// The effect of a response on the window.
 pub(super) enum Answered {
-    /// It was for a request that nobody waits for any more.
+    /// The response is for an abandoned request.
     Stale,
-    /// The oldest batch is written.
+    /// The oldest batch was acknowledged.
     Written(Sealed, Written),
-    /// A batch failed; the others on their way are waited for.
+    /// A batch has failed, and other requests are still in flight.
     Draining,
-    /// A batch failed and nothing is on its way: this was the first failure.
+    /// A batch has failed, and no request is in flight any more. Contains the first error.
     Drained(v1::Error),
 }
 
+/// The unacknowledged batches of one partition.
+///
 /// Invariants:
-/// - `batches` is in the order of sequences, without a gap from the oldest to `sequence_next`.
-/// - The first `sent` of them were sent in this session, in order; the others were not.
-/// - While there is a `failure`, nothing is sent.
+/// - `batches` has contiguous sequence numbers, ending at `sequence_next`.
+/// - Exactly the first `sent` batches were sent in the current session, in order.
+/// - Nothing is sent while `failure` is set.
 pub(super) struct Window {
     batches: VecDeque<Sealed>,
     sent: usize,
@@ -104,7 +108,7 @@ impl Window {
         self.identity
     }
 
-    /// What the next batch is to be encoded with.
+    /// Returns the producer id, epoch and base sequence for the next batch.
     pub(super) fn next_claim(&self) -> (ProducerId, ProducerEpoch, i32) {
         (self.identity.id, self.identity.epoch, self.sequence_next)
     }
@@ -113,13 +117,14 @@ impl Window {
         self.batches.front().map(|batch| batch.opened)
     }
 
-    /// Takes a batch that was encoded with [`Window::next_claim`].
+    /// Adds a batch that was encoded with [`Window::next_claim`].
     pub(super) fn push(&mut self, batch: Sealed) {
         self.sequence_next = sequence_after(self.sequence_next, batch.records);
         self.batches.push_back(batch);
     }
 
-    /// The next batch to send at `now`, at most `in_flight_max` at once, under request number `request`.
+    /// Marks the next batch as sent with correlation id `request`, and returns it. Returns `None`
+    /// while the window is draining or `in_flight_max` batches are in flight.
     pub(super) fn send_next(
         &mut self,
         in_flight_max: usize,
@@ -139,8 +144,9 @@ impl Window {
         Some(batch)
     }
 
-    /// Whether the oldest batch waits to be sent again so late that a partition may have written it and forgotten
-    /// who did. It would take the first batch of an epoch for new; any other it refuses.
+    /// Returns whether resending the oldest batch could duplicate it, because the partition may
+    /// have written it and since forgotten the producer. This only affects the first batch of an
+    /// epoch: the partition rejects any other sequence number from an unknown producer.
     pub(super) fn is_beyond_memory(&self, now: Timestamp) -> bool {
         let oldest = self.batches.front().filter(|batch| self.sent == 0 && batch.in_doubt);
         oldest.is_some_and(|batch| {
@@ -162,8 +168,8 @@ impl Window {
                 let oldest = self.batches.pop_front().expect("it was found at the front");
                 return Answered::Written(oldest, written);
             }
-            // A later batch is written only behind the earlier ones, so they are written too, and the
-            // broker will know all of them when they come again.
+            // The broker writes batches in order, so the earlier ones are written too. It will
+            // deduplicate all of them when they are resent.
             Ok(_) => {
                 batch.in_doubt = true;
                 None
@@ -177,7 +183,7 @@ impl Window {
         if self.failure.is_none() {
             self.failure = Some(failure.unwrap_or_else(|| v1::Error {
                 name: "OUT_OF_TURN".to_owned(),
-                message: "the broker answered a later batch first".to_owned(),
+                message: "the broker acknowledged batches out of order".to_owned(),
                 retriable: true,
                 ..v1::Error::default()
             }));
@@ -189,7 +195,8 @@ impl Window {
         self.failure.take().map_or(Answered::Draining, Answered::Drained)
     }
 
-    /// No more answers will come in this session. Gives the failure that was being drained.
+    /// Abandons all requests in flight after the stream broke. Returns the error being drained, if
+    /// any.
     pub(super) fn abandon(&mut self) -> Option<v1::Error> {
         for batch in &mut self.batches {
             batch.in_doubt |= batch.awaited.take().is_some();
@@ -198,15 +205,15 @@ impl Window {
         self.failure.take()
     }
 
-    /// Takes out the oldest batch. The later ones then need a new identity, or to fail too, unless it
-    /// was written.
+    /// Removes the oldest batch. Unless it was written, the later batches must be renumbered or
+    /// failed.
     pub(super) fn take_oldest(&mut self) -> Option<Sealed> {
         self.sent = self.sent.saturating_sub(1);
         self.batches.pop_front()
     }
 
-    /// Cuts the oldest batch in two, of which the broker may take each. `false` when it is one record, or may be in the
-    /// log as it is. Nothing is on its way.
+    /// Splits the oldest batch in two. Returns `false` if it has only one record or may already be
+    /// written. No request may be in flight.
     pub(super) fn cut_oldest(&mut self, codec: Codec) -> Result<bool, BatchError> {
         let is_fit = |batch: &&mut Sealed| batch.records > 1 && !batch.maybe_written();
         let Some(oldest) = self.batches.front_mut().filter(is_fit) else { return Ok(false) };
@@ -218,7 +225,7 @@ impl Window {
         Ok(true)
     }
 
-    /// Takes out all batches that may be in the log.
+    /// Removes all batches that may already be written.
     pub(super) fn take_doubtful(&mut self) -> Vec<Sealed> {
         let batches = std::mem::take(&mut self.batches);
         let (doubtful, certain): (Vec<_>, VecDeque<_>) = {
@@ -234,16 +241,16 @@ impl Window {
         doubtful
     }
 
-    /// Takes out everything.
+    /// Removes all batches.
     pub(super) fn take_all(&mut self) -> Vec<Sealed> {
         (self.sent, self.failure) = (0, None);
         self.batches.drain(..).collect()
     }
 
-    /// Begins again at sequence 0 under `identity`, with batches of which none may be in the log.
+    /// Renumbers all batches from sequence 0 under a new producer id or epoch.
     ///
     /// # Panics
-    /// When one may be: it could be written twice.
+    /// If a batch may already be written, because renumbering could duplicate it.
     pub(super) fn renumber(&mut self, identity: Identity) -> Result<(), BatchError> {
         (self.identity, self.sequence_next) = (identity, 0);
         (self.sent, self.failure) = (0, None);
@@ -257,7 +264,7 @@ impl Window {
     }
 }
 
-/// The sequence number behind `records` records from `base`; wraps after `i32::MAX` to 0.
+/// Returns `base + records`, wrapping from `i32::MAX` to 0 as Kafka's sequence numbers do.
 pub(super) fn sequence_after(base: i32, records: u32) -> i32 {
     ((base as u32).wrapping_add(records) & i32::MAX as u32) as i32
 }

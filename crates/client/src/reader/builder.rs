@@ -1,4 +1,4 @@
-//! Sets a reader up.
+//! Configures and starts a [`Reader`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::cluster::Cluster;
 use crate::fetch::{Credit, FetchConfig, Fetcher, Source};
 use crate::{Admin, Error, IntoTopicName};
 
-/// How many bytes may have been sent and not yet read, unless told otherwise.
+/// The default size of the fetch buffer.
 const BUFFER_BYTES: usize = 32 << 20;
 
-/// Sets a [`Reader`] up.
+/// Configures and starts a [`Reader`].
 #[derive(Debug)]
 #[must_use]
 pub struct ReaderBuilder {
@@ -34,7 +34,7 @@ impl ReaderBuilder {
         Self { cluster, config, buffer_bytes: BUFFER_BYTES, topics: Vec::new() }
     }
 
-    /// Reads all partitions of `topic` from `start` on.
+    /// Reads all partitions of `topic`, beginning at `start`.
     ///
     /// A reader without [`ReaderBuilder::until`] also finds partitions that are added later, within a few
     /// seconds, and reads them from their beginning.
@@ -43,8 +43,8 @@ impl ReaderBuilder {
         self
     }
 
-    /// Reads one partition of `topic` from `start` on. Where a partition is named twice, the last
-    /// position holds.
+    /// Reads one partition of `topic`, beginning at `start`. If a partition is added twice, the
+    /// last position applies.
     pub fn partition(
         mut self,
         topic: impl IntoTopicName,
@@ -55,46 +55,47 @@ impl ReaderBuilder {
         self
     }
 
-    /// Where to stop. Default: nowhere.
+    /// Sets where the reader stops. By default, it waits for new records indefinitely.
     pub fn until(mut self, until: Until) -> Self {
         self.config.until = until;
         self
     }
 
-    /// How many bytes may have been sent and not yet read, of all partitions together. Default 32 MiB;
-    /// a partition gets at least 64 KiB of it. Too small costs throughput, too large memory.
+    /// Sets the size of the fetch buffer, which all partitions share. The default is 32 MiB, and
+    /// each partition gets at least 64 KiB. A larger buffer trades memory for throughput.
     pub fn buffer_bytes(mut self, bytes: usize) -> Self {
         self.buffer_bytes = bytes;
         self
     }
 
-    /// How many bytes a broker collects before it sends, unless 500 ms pass. Default 1: at once.
-    /// Larger saves work where latency does not matter. At most 1 MiB.
+    /// Sets how many bytes a broker waits for, up to 500 ms, before it sends a response. The
+    /// default is 1 and the maximum is 1 MiB. A larger value trades latency for efficiency.
     pub fn min_bytes(mut self, bytes: u32) -> Self {
         self.config.min_bytes = bytes.min(1 << 20);
         self
     }
 
-    /// How long a partition may be without a leader before that is an error. Default 60 s.
+    /// Sets how long a partition can be unavailable before the reader reports an error. The default
+    /// is 60 s.
     pub fn unavailable_timeout(mut self, within: Duration) -> Self {
         self.config.unavailable_timeout = within;
         self
     }
 
-    /// The largest size that a compressed batch may inflate to. Default 64 MiB.
+    /// Sets the largest size that a batch may have after decompression. The default is 64 MiB.
     pub fn inflate_bytes_max(mut self, bytes: usize) -> Self {
         self.config.inflate_bytes_max = bytes;
         self
     }
 
-    /// Looks the topics up and begins to read. [`Position::Latest`] is where a partition ends meanwhile: what is
-    /// written once this has returned is read.
+    /// Looks up the topics and starts fetching. [`Position::Latest`] is resolved before this
+    /// returns, so the reader sees every record that is written afterwards.
     ///
-    /// Cancel safe: nothing is left behind.
+    /// This method is cancel safe.
     ///
     /// # Errors
-    /// When a topic or partition does not exist, or no broker answers; for [`Position::Latest`] also when a partition
-    /// has no leader for too long.
+    /// If a topic or partition does not exist, or no broker responds. With [`Position::Latest`],
+    /// also if a partition has no leader within the unavailable timeout.
     pub async fn build(self) -> Result<Reader, Error> {
         let Self { cluster, config, buffer_bytes, topics } = self;
         let (mut starts, mut followed) = (BTreeMap::new(), BTreeMap::new());
@@ -141,8 +142,8 @@ impl ReaderBuilder {
     }
 }
 
-/// Puts the end of each partition, as it is now, in the place of [`Position::Latest`]: when a fetch begins at last, that
-/// may be elsewhere.
+/// Replaces each [`Position::Latest`] with the current high watermark. If the fetcher resolved it
+/// later, it would skip the records written in between.
 async fn fix_latest<'a>(
     cluster: &Arc<Cluster>,
     starts: impl Iterator<Item = (&'a TopicPartition, &'a mut Position)>,

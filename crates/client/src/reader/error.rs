@@ -1,4 +1,4 @@
-//! Why a partition cannot be read on.
+//! The errors of reading a partition.
 
 use thiserror::Error;
 use tidelog_types::batch::BatchError;
@@ -6,67 +6,68 @@ use tidelog_types::{Kind, Offset, TopicPartition};
 
 use crate::Error;
 
-/// Why a partition cannot be read on.
+/// An error that stops the reading of one partition.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// The offset to read next is not there: below the log start, by retention, or above the end.
+    /// The next offset is below the log start, for example because of retention, or past the log
+    /// end.
     #[error("{partition} cannot be read from {}: {message}", at(.offset))]
     OffsetOutOfRange {
         /// The partition.
         partition: TopicPartition,
-        /// The offset, if it is known already.
+        /// The requested offset, if known.
         offset: Option<Offset>,
-        /// What the broker says.
+        /// The broker's error message.
         message: String,
     },
-    /// Records are missing between two that were sent.
-    #[error("{partition} goes on at offset {found}, expected {expected}")]
+    /// The broker sent offsets that are not contiguous.
+    #[error("offset gap in {partition}: expected offset {expected}, got {found}")]
     Gap {
         /// The partition.
         partition: TopicPartition,
-        /// The offset that should have come.
+        /// The expected offset.
         expected: Offset,
-        /// The offset that came.
+        /// The received offset.
         found: Offset,
     },
-    /// A batch fails its checksum or is not laid out as a batch.
-    #[error("{partition} is damaged at offset {offset} (broker {address})")]
+    /// A batch has a wrong checksum or cannot be decoded.
+    #[error("corrupt batch in {partition} at offset {offset} (broker {address})")]
     Corrupt {
         /// The partition.
         partition: TopicPartition,
-        /// Where it should have been read.
+        /// The offset that was being read.
         offset: Offset,
         /// The broker that sent the batch.
         address: String,
-        /// What is wrong with it.
+        /// Why the batch is invalid.
         #[source]
         source: BatchError,
     },
-    /// No leader could be read from for too long.
-    #[error("{partition} could not be read for {} s", .after.as_secs())]
+    /// The partition had no reachable leader within the unavailable timeout.
+    #[error("{partition} has been unavailable for {} s", .after.as_secs())]
     Unavailable {
         /// The partition.
         partition: TopicPartition,
-        /// For how long.
+        /// The unavailable timeout.
         after: std::time::Duration,
-        /// The last thing that went wrong.
+        /// The last error.
         #[source]
         source: Box<Error>,
     },
-    /// The broker refused, or the topic is gone.
+    /// The broker rejected the fetch, or the topic was deleted.
     #[error("{partition} cannot be read")]
     Client {
         /// The partition.
         partition: TopicPartition,
-        /// Why.
+        /// The cause.
         #[source]
         source: Box<Error>,
     },
 }
 
 impl ReadError {
-    /// The partition.
+    /// Returns the partition that failed.
     #[must_use]
     pub fn partition(&self) -> &TopicPartition {
         match self {
@@ -78,7 +79,7 @@ impl ReadError {
         }
     }
 
-    /// What a caller can do.
+    /// Returns the error's category, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self {
@@ -89,13 +90,13 @@ impl ReadError {
         }
     }
 
-    /// Whether a new reader from the same position may succeed later.
+    /// Returns whether a new reader at the same position may succeed later.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         matches!(self.kind(), Kind::Retry | Kind::Redirect)
     }
 
-    /// Whether nothing helps.
+    /// Returns whether the error is permanent, such as corruption.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         matches!(self.kind(), Kind::Fatal | Kind::Corrupt)

@@ -1,4 +1,4 @@
-//! The reader: partitions from a position on, without a group.
+//! The reader, which reads partitions from a given position without a consumer group.
 
 mod builder;
 mod discovery;
@@ -23,102 +23,103 @@ pub use error::ReadError;
 
 use crate::fetch::{Chunk, Outlet, ReadBytes};
 
-/// Where to begin.
+/// A position in a partition to read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Position {
-    /// With the first record that is still there.
+    /// The oldest retained record.
     Earliest,
-    /// With the next record that is written.
+    /// The next record that is written.
     Latest,
-    /// With the record at this offset.
+    /// The record at this offset.
     Offset(Offset),
-    /// With the first record of this time or later.
+    /// The first record with this timestamp or a later one.
     Timestamp(Timestamp),
 }
 
-/// Where to stop.
+/// Where a reader stops.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Until {
-    /// Nowhere: follow each partition.
+    /// Never stop: keep waiting for new records.
     #[default]
     Never,
-    /// At the end of each partition as it is when the reader gets there first.
+    /// Stop at the high watermark that each partition has when it is first fetched.
     End,
-    /// Before this offset, in each partition.
+    /// Stop before this offset in each partition.
     Offset(Offset),
 }
 
-/// A record that was read.
+/// A record read from a partition.
 ///
-/// Key, value and headers share the memory of their batch: keeping one keeps the whole batch.
+/// The key, value and headers point into the batch's buffer, so keeping one of them keeps the whole
+/// batch in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadRecord {
-    /// Its topic.
+    /// The topic.
     pub topic: TopicName,
-    /// Its partition.
+    /// The partition number.
     pub partition: PartitionId,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// When it was made.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// Its key.
+    /// The key, if any.
     pub key: Option<Bytes>,
-    /// Its value; `None` is a tombstone.
+    /// The value, or `None` for a tombstone.
     pub value: Option<Bytes>,
-    /// Its headers, in the producer's order.
+    /// The headers, in the order in which the producer added them.
     pub headers: Vec<Header>,
 }
 
-/// How far a reader is in a partition.
+/// The position of a reader or consumer in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadPosition {
     /// The partition.
     pub partition: TopicPartition,
-    /// The offset behind the last record that was handed out; `None` before the first.
+    /// The offset after the last delivered record, or `None` if reading has not started.
     pub next: Option<Offset>,
-    /// The end of what is committed, as last heard.
+    /// The last known high watermark.
     pub high_watermark: Offset,
 }
 
-/// Reads partitions: each in the order of its offsets, without a gap and without a repeat. Between
-/// partitions there is no order.
+/// Reads partitions without a consumer group. Each partition is delivered in offset order, without
+/// gaps or duplicates. There is no order across partitions.
 ///
-/// Goes on by itself at a new leader. What it hands out has passed its checksum, and has exactly the
-/// offset that follows the one before; anything else is an error, never skipped over.
+/// The reader follows leader changes automatically. It verifies every batch's checksum and offsets,
+/// and reports a violation as an error instead of skipping records.
 ///
-/// Also a [`Stream`], which ends when [`Reader::recv`] would give `None`.
+/// It also implements [`Stream`], which ends when [`Reader::recv`] would return `None`.
 pub struct Reader {
     chunks: mpsc::UnboundedReceiver<Chunk>,
     current: std::vec::IntoIter<ReadRecord>,
-    /// Of the current chunk: tells the fetcher when it has been read.
+    /// The current chunk's share of the fetch buffer. Dropping it returns credit to the fetcher.
     reading: Option<ReadBytes>,
     positions: BTreeMap<TopicPartition, ReadPosition>,
-    /// Dropped with the reader, which ends them.
+    /// Dropping the reader aborts these tasks.
     _fetchers: JoinSet<()>,
 }
 
 impl Reader {
-    /// The next record; `None` when all partitions are read up to where they should.
+    /// Returns the next record, or `None` once every partition has stopped.
     ///
-    /// Cancel safe: no record is lost.
+    /// This method is cancel safe: no record is lost.
     ///
     /// # Errors
-    /// An error ends the partition that it names; the others can be read on.
+    /// An error stops only the partition that it names. You can keep reading the others.
     pub async fn recv(&mut self) -> Result<Option<ReadRecord>, ReadError> {
         std::future::poll_fn(|cx| self.poll_recv(cx)).await
     }
 
-    /// At most `max` records: those that are there, or else the first that come within `wait`. Empty
-    /// when time is up, `None` when all partitions are read up to where they should.
+    /// Returns up to `max` records, waiting up to `wait` if none is buffered. Returns an empty list
+    /// on timeout, and `None` once every partition has stopped.
     ///
-    /// Cancel safe: no record is lost.
+    /// This method is cancel safe: no record is lost.
     ///
     /// # Errors
-    /// As [`Reader::recv`]; records read before the error are handed out first.
+    /// The same as [`Reader::recv`]. Records that precede an error are returned first.
     pub async fn recv_batch(
         &mut self,
         max: usize,
@@ -127,7 +128,7 @@ impl Reader {
         if max == 0 {
             return Ok(Some(Vec::new()));
         }
-        // Nothing is taken out before it is handed out: the wait can be dropped.
+        // The timeout cannot lose records, because `poll_chunk` does not remove any.
         let arrived = match timeout(wait, std::future::poll_fn(|cx| self.poll_chunk(cx))).await {
             Ok(arrived) => arrived?,
             Err(_) => return Ok(Some(Vec::new())),
@@ -142,7 +143,8 @@ impl Reader {
         Ok(Some(records))
     }
 
-    /// How far each partition is. A partition that was added later appears with its first record.
+    /// Returns the position in each partition. A partition that was added later appears with its
+    /// first record.
     #[must_use]
     pub fn positions(&self) -> Vec<ReadPosition> {
         self.positions.values().cloned().collect()
@@ -159,7 +161,7 @@ impl Reader {
         Poll::Ready(Ok(record))
     }
 
-    /// Waits until the current chunk holds a record; `false` when none will come.
+    /// Polls until the current chunk has a record. Returns `false` if all fetchers have finished.
     fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, ReadError>> {
         while self.current.as_slice().is_empty() {
             self.reading = None;
@@ -185,7 +187,7 @@ impl Reader {
         Poll::Ready(Ok(true))
     }
 
-    /// Notes that the record at `offset` of the current chunk was handed out.
+    /// Advances the position past the delivered record at `offset`.
     fn advance(&mut self, offset: Offset) {
         let partition = self.reading.as_ref().map(ReadBytes::partition);
         let position = partition.and_then(|partition| self.positions.get_mut(partition));
@@ -214,7 +216,7 @@ impl fmt::Debug for Reader {
 
 impl Outlet for mpsc::UnboundedSender<Chunk> {
     fn put(&self, chunk: Chunk) {
-        // It fails when the reader is gone, and then the fetcher is about to go too.
+        // The send fails only if the reader was dropped, which also aborts this fetcher.
         let _ = self.send(chunk);
     }
 }

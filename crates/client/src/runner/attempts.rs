@@ -1,4 +1,4 @@
-//! Calls a handler until it is done, in vain, or not to be called any more.
+//! Calls a handler with retries, until it succeeds, fails permanently or is cancelled.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use super::handler::{HandlerError, HandlerErrorKind};
 use super::stats::Tally;
 use crate::Clock;
 
-/// How a failed call is tried again: after pauses that grow by a factor.
+/// A retry policy with exponential backoff.
 ///
 /// ```
 /// use std::time::Duration;
 /// use tidelog_client::Retry;
 ///
-/// // After 1 s, 2 s and 4 s, which is also the default.
+/// // Retries after 1 s, 2 s and 4 s, like the default policy.
 /// let retry = Retry::new(Duration::from_secs(1), 3).factor(2.0);
 /// # let _ = retry;
 /// ```
@@ -30,31 +30,31 @@ pub struct Retry {
     max: Option<Duration>,
 }
 
-/// The longest pause before something is tried again that has to come back some day, unless another is given.
+/// The default cap on the backoff when retries are unlimited.
 const FOR_EVER_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 impl Retry {
-    /// So many more tries, the first of them after this pause, each after twice the pause before.
+    /// Retries up to `times` times. The backoff starts at `first` and doubles each time.
     #[must_use]
     pub fn new(first: Duration, times: usize) -> Self {
         Self { first, factor: 2.0, times: Some(times), max: None }
     }
 
-    /// Pauses grow by this; at least 1.
+    /// Sets the factor by which the backoff grows. The minimum is 1.
     #[must_use]
     pub fn factor(mut self, factor: f32) -> Self {
         self.factor = factor.max(1.0);
         self
     }
 
-    /// No pause is longer than this.
+    /// Sets the maximum backoff.
     #[must_use]
     pub fn max(mut self, pause: Duration) -> Self {
         self.max = Some(pause);
         self
     }
 
-    /// For what has to come back some day.
+    /// Removes the limit on the number of retries.
     pub(super) fn for_ever(self) -> Self {
         Self { times: None, max: self.max.or(Some(FOR_EVER_PAUSE_MAX)), ..self }
     }
@@ -72,30 +72,30 @@ impl Retry {
     }
 }
 
-/// What calls share.
+/// The retry policies, circuit breaker and concurrency limit shared by all handler calls.
 #[derive(Debug)]
 pub(super) struct Rules {
     pub(super) retry: Retry,
-    /// Pauses between the calls while something is down.
+    /// The backoff between probes while a dependency is down.
     pub(super) probe: Retry,
     pub(super) breaker: Breaker,
-    /// As many calls as may run at once.
+    /// Limits the number of concurrent handler calls.
     pub(super) slots: Semaphore,
     pub(super) tally: Tally,
 }
 
-/// What became of it.
+/// The outcome of handling records, after all retries.
 #[derive(Debug)]
 pub(super) enum Verdict {
-    /// It is done.
+    /// The handler succeeded.
     Done,
-    /// It is not going to be.
+    /// The handler failed permanently.
     Dead(Death),
-    /// It is not to be called any more.
+    /// The partition was revoked, or the runner is stopping.
     Dropped,
 }
 
-/// Why records are put aside.
+/// A permanent handler failure, as recorded in the dead letter's headers.
 #[derive(Debug)]
 pub(super) struct Death {
     pub(super) error: HandlerError,
@@ -104,7 +104,7 @@ pub(super) struct Death {
 }
 
 impl Rules {
-    /// Calls by `call` until it is done. `enter` gives leave for each call, or none any more.
+    /// Runs `call` with retries. `enter` returns a guard for each attempt, or `None` to cancel.
     pub(super) async fn attempt<P, F>(
         &self,
         clock: &dyn Clock,
@@ -135,7 +135,8 @@ impl Rules {
             };
             if error.kind() == HandlerErrorKind::Unavailable {
                 if probe.is_none() {
-                    // Whoever is not the first waits with the others.
+                    // The first caller to trip the breaker sends the probes. The others wait for it
+                    // to close.
                     probe = self.breaker.trip();
                     probes = self.probe.for_ever().pauses();
                 }
@@ -144,7 +145,7 @@ impl Rules {
                 }
                 continue;
             }
-            // Whatever it was, what all need is there.
+            // Any other error shows that the dependency is back, so close the breaker.
             probe = None;
             attempts += 1;
             let first_failure = *first_failure.get_or_insert_with(|| clock.now());
@@ -188,13 +189,13 @@ mod tests {
             Err(HandlerError::transient("no"))
         };
         let Verdict::Dead(death) = rules.attempt(&SystemClock, || Some(()), call).await else {
-            panic!("not dead");
+            panic!("expected a permanent failure");
         };
         assert_eq!(death.attempts, 4);
         let times = calls.into_inner().unwrap();
         let gaps = times.windows(2).map(|pair| pair[1] - pair[0]).collect::<Vec<_>>();
         for (gap, expected) in gaps.iter().zip([1.0, 2.0, 4.0]) {
-            // Timers go by milliseconds.
+            // Timers have millisecond resolution.
             assert!((gap - expected).abs() < 0.005, "{gaps:?}");
         }
     }
@@ -220,7 +221,7 @@ mod tests {
         let (rules, began) = (rules(10), Instant::now());
         let (failed, done) = (Mutex::new(0), Mutex::new(0));
         let call = || async {
-            // As a call does that finds out over the network.
+            // Simulate the latency of a network call.
             sleep(Duration::from_millis(20)).await;
             if began.elapsed() < DOWN {
                 *failed.lock().unwrap() += 1;
@@ -235,7 +236,7 @@ mod tests {
         let (failed, done) = (failed.into_inner().unwrap(), done.into_inner().unwrap());
         assert!((10..=20).contains(&failed), "{failed} calls while it was down");
         assert_eq!(done, 1_000);
-        // Back within 8 s, and then 10 at a time.
+        // A probe succeeds within 8 s, and then the calls run 10 at a time.
         assert!(began.elapsed() < DOWN + Duration::from_secs(11), "{:?}", began.elapsed());
     }
 

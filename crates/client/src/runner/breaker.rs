@@ -1,17 +1,17 @@
-//! The circuit breaker: while something that all records need is down, one of them tries, the others
-//! wait.
+//! The circuit breaker. While a dependency is down, one handler call probes it and all others wait.
 
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Open while something is down. Cheap to clone; all clones are one.
+/// A circuit breaker, which is open while a dependency is down. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(super) struct Breaker {
     open: Arc<watch::Sender<bool>>,
 }
 
-/// The duty to try. Dropped it closes the breaker: whoever finds that too early opens it again.
+/// Held by the one caller that probes. Dropping it closes the breaker. If the dependency is still
+/// down, the next failure reopens it.
 #[derive(Debug)]
 pub(super) struct Probe {
     breaker: Breaker,
@@ -22,7 +22,8 @@ impl Breaker {
         Self { open: Arc::new(watch::Sender::new(false)) }
     }
 
-    /// Opens it; whoever does it first has to try from then on.
+    /// Opens the breaker. If it was closed, returns a guard that makes the caller responsible for
+    /// probing.
     pub(super) fn trip(&self) -> Option<Probe> {
         let tripped = self.open.send_if_modified(|open| !std::mem::replace(open, true));
         tripped.then(|| Probe { breaker: self.clone() })
@@ -32,9 +33,9 @@ impl Breaker {
         *self.open.borrow()
     }
 
-    /// Waits until it is closed.
+    /// Waits until the breaker is closed.
     pub(super) async fn closed(&self) {
-        // The sender lives as long as this.
+        // This cannot fail, because `self` holds the sender.
         let _ = self.open.subscribe().wait_for(|open| !open).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Sets a runner up.
+//! Configures and starts a [`Runner`].
 
 use std::fmt;
 use std::pin::Pin;
@@ -20,12 +20,12 @@ use super::work::Shared;
 use crate::settings::refuse;
 use crate::{Client, ConsumerBuilder, Error, IntoTopicName, StartPolicy};
 
-/// The most records of a batch, unless told otherwise.
+/// The default limit on the records in a handler's batch.
 const BATCH_RECORDS: usize = 100;
 
 type Until = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Sets a [`Runner`] up.
+/// Configures and starts a [`Runner`].
 #[must_use]
 pub struct RunnerBuilder {
     client: Client,
@@ -89,27 +89,27 @@ impl RunnerBuilder {
         }
     }
 
-    /// Where the group begins with partitions that it has committed nothing for. Required.
+    /// Sets where to start in partitions that have no committed offset. This setting is required.
     pub fn start(self, start: StartPolicy) -> Self {
         self.consumer(|consumer| consumer.start(start))
     }
 
-    /// Sets the consumer up. A [`crate::RebalanceListener`] does not come through: the runner has its
-    /// own.
+    /// Configures the underlying consumer. A [`crate::RebalanceListener`] is ignored, because the
+    /// runner installs its own.
     pub fn consumer(mut self, set_up: impl FnOnce(ConsumerBuilder) -> ConsumerBuilder) -> Self {
         self.consumer = set_up(self.consumer);
         self
     }
 
-    /// How many calls of the handler run at once. Default 10. Calls for records of one key, or for
-    /// batches of one partition, come one after the other anyway. It is also about how many calls fail
-    /// when a dependency goes down, before the others wait.
+    /// Sets the maximum number of concurrent handler calls. The default is 10. Records with the
+    /// same key, and batches from the same partition, are always handled one at a time. When a
+    /// dependency goes down, about this many calls fail before the runner pauses.
     pub fn concurrency_max(mut self, calls: usize) -> Self {
         self.concurrency_max = calls;
         self
     }
 
-    /// How many records a batch has at most. Default 100. Of no meaning without batches.
+    /// Sets the maximum number of records passed to a [`crate::BatchHandler`]. The default is 100.
     pub fn batch_records_max(mut self, records: usize) -> Self {
         if let Grouping::Batches(max) = &mut self.grouping {
             *max = records;
@@ -117,54 +117,55 @@ impl RunnerBuilder {
         self
     }
 
-    /// How a call that failed for now is tried again, before the record is put aside. Default: after
-    /// 1 s, 2 s and 4 s. Other keys go on meanwhile.
+    /// Sets how transient failures are retried before the record goes to the dead-letter topic. The
+    /// default retries after 1 s, 2 s and 4 s. Other keys are processed meanwhile.
     pub fn retry(mut self, retry: Retry) -> Self {
         self.retry = retry;
         self
     }
 
-    /// The pauses between calls while a dependency is down; its number of tries does not count. Default
-    /// 1 s, doubled up to 8 s; without a longest pause up to a minute. Shorter notices sooner that it is back, and calls more often.
+    /// Sets the backoff between probes while a dependency is down. The default starts at 1 s and
+    /// doubles up to 8 s. The policy's retry count is ignored, and its maximum backoff is 1 min
+    /// unless set. A shorter backoff detects recovery sooner, but makes more calls.
     pub fn probe(mut self, probe: Retry) -> Self {
         self.probe = probe;
         self
     }
 
-    /// Where records go that cannot be handled. Default: to `<topic>.dlq`, created if need be.
+    /// Sets where failed records go. The default is `<topic>.dlq`, which is created if needed.
     pub fn dead_letters(mut self, dead_letters: DeadLetters) -> Self {
         self.dead_letters = dead_letters;
         self
     }
 
-    /// How long calls in progress are waited for when the runner stops. Default 30 s. What takes longer
-    /// is dropped, and comes again.
+    /// Sets how long a stopping runner waits for running handler calls. The default is 30 s. Calls
+    /// that take longer are cancelled, and their records are redelivered.
     pub fn stop_timeout(mut self, within: Duration) -> Self {
         self.stop_timeout = within;
         self
     }
 
-    /// Stops when `until` is done, for example at a signal.
+    /// Stops the runner when `until` resolves, for example on a shutdown signal.
     pub fn until(mut self, until: impl Future<Output = ()> + Send + 'static) -> Self {
         self.until = Box::pin(until);
         self
     }
 
-    /// Checks the settings, makes sure that there is a place for dead letters, and starts.
+    /// Validates the settings, ensures that the dead-letter topics exist, and starts the runner.
     ///
-    /// Cancel safe: at most an empty dead-letter topic is left behind.
+    /// This method is cancel safe: at worst, it leaves an empty dead-letter topic.
     ///
     /// # Errors
-    /// When a setting is missing or refused, a dead-letter topic is missing and is not to be created, or
-    /// no broker answers.
+    /// If a setting is missing or invalid, a dead-letter topic is missing and may not be created,
+    /// or no broker responds.
     pub async fn build(self) -> Result<Runner, Error> {
         let topics = self.topics?;
         if self.concurrency_max == 0 || self.concurrency_max > Semaphore::MAX_PERMITS {
             let value = self.concurrency_max.to_string();
-            return Err(refuse("concurrency_max", &value, "must be above 0"));
+            return Err(refuse("concurrency_max", &value, "must be greater than 0"));
         }
         if let Grouping::Batches(0) = self.grouping {
-            return Err(refuse("batch_records_max", "0", "must be above 0"));
+            return Err(refuse("batch_records_max", "0", "must be greater than 0"));
         }
         let flight = Flight::new(self.consumer.drain_timeout());
         let consumer = self.consumer.listener(flight.clone());
@@ -190,7 +191,7 @@ impl RunnerBuilder {
     }
 }
 
-/// Done when the runner is to stop.
+/// Resolves when the runner must stop.
 async fn stopping(until: Until, mut stopped: watch::Receiver<bool>) {
     tokio::select! {
         biased;

@@ -1,4 +1,4 @@
-//! Records that cannot be handled, put aside.
+//! Writes records that the handler cannot process to a dead-letter topic.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -15,34 +15,34 @@ use crate::admin::{NewTopic, TopicFacts};
 use crate::cluster::locked;
 use crate::{Admin, Client, Error, ProduceError, ProduceFailure, Producer, ReadRecord, Record};
 
-/// Header of a dead letter: the topic that the record comes from.
+/// The dead-letter header with the record's original topic.
 pub const DEAD_LETTER_TOPIC: &str = "dlq.original.topic";
-/// Header of a dead letter: the partition that the record comes from, in digits.
+/// The dead-letter header with the record's original partition, in decimal.
 pub const DEAD_LETTER_PARTITION: &str = "dlq.original.partition";
-/// Header of a dead letter: the record's offset there, in digits.
+/// The dead-letter header with the record's original offset, in decimal.
 pub const DEAD_LETTER_OFFSET: &str = "dlq.original.offset";
-/// Header of a dead letter: what the handler said last; at most 1,000 bytes.
+/// The dead-letter header with the handler's last error, truncated to 1,000 bytes.
 pub const DEAD_LETTER_ERROR: &str = "dlq.error";
-/// Header of a dead letter: how often the handler was called for it, in digits.
+/// The dead-letter header with the number of failed attempts, in decimal.
 pub const DEAD_LETTER_ATTEMPTS: &str = "dlq.attempts";
-/// Header of a dead letter: when the handler failed first, in milliseconds since the Unix epoch.
+/// The dead-letter header with the time of the first failure, in milliseconds since the Unix epoch.
 pub const DEAD_LETTER_FIRST_FAILURE: &str = "dlq.first.failure.ms";
 
-/// How much of an error is kept.
+/// The size limit of the error header.
 const ERROR_BYTES_MAX: usize = 1_000;
-/// What the headers of a dead letter add to the record, at most.
+/// An upper bound on the size of all dead-letter headers.
 const STORY_BYTES_MAX: usize = 4096;
 const MESSAGE_BYTES: &str = "max.message.bytes";
-/// Before a dead letter is sent again that could not be written.
+/// The backoff before retrying a failed write or topic creation.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Where records go that cannot be handled.
+/// Where a runner sends records that its handler cannot process.
 ///
 /// ```
 /// use tidelog_client::{DeadLetters, TopicName};
 ///
-/// let beside = DeadLetters::suffix(".dlq");
-/// let together = DeadLetters::topic(TopicName::new("dead-letters")?).must_exist();
+/// let per_topic = DeadLetters::suffix(".dlq");
+/// let shared = DeadLetters::topic(TopicName::new("dead-letters")?).must_exist();
 /// # Ok::<_, Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug)]
@@ -65,47 +65,50 @@ impl DeadLetters {
         Self { place, create: true, partitions: None, configs: BTreeMap::new() }
     }
 
-    /// To a topic per topic, named after it with a suffix.
+    /// Uses one dead-letter topic per source topic, named `<topic><suffix>`.
     #[must_use]
     pub fn suffix(suffix: impl Into<String>) -> Self {
         Self::new(Place::Suffix(suffix.into()))
     }
 
-    /// To one topic.
+    /// Uses one dead-letter topic for all source topics.
     #[must_use]
     pub fn topic(topic: TopicName) -> Self {
         Self::new(Place::Topic(topic))
     }
 
-    /// Nowhere: the first such record stops the runner, with [`RunError::Dead`].
+    /// Disables dead-lettering. The first record that fails permanently stops the runner with
+    /// [`RunError::Dead`].
     #[must_use]
     pub fn nowhere() -> Self {
         Self::new(Place::Nowhere)
     }
 
-    /// Creates no topics: a runner starts only when they exist, and ends at the first record that needs another one.
-    /// Default: those that do not exist are created.
+    /// Disables the automatic creation of dead-letter topics. If one is missing, the runner fails
+    /// to start. For topics that match a pattern, it fails at the first record that needs the
+    /// missing topic.
     #[must_use]
     pub fn must_exist(mut self) -> Self {
         self.create = false;
         self
     }
 
-    /// With how many partitions topics are created. Default: the cluster's.
+    /// Sets the partition count of created dead-letter topics. By default, the cluster's default
+    /// applies.
     #[must_use]
     pub fn partitions(mut self, partitions: u32) -> Self {
         self.partitions = Some(partitions);
         self
     }
 
-    /// With which configs topics are created.
+    /// Sets a topic config for created dead-letter topics.
     #[must_use]
     pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.configs.insert(name.into(), value.into());
         self
     }
 
-    /// The topic for records of `topic`.
+    /// Returns the dead-letter topic for `topic`.
     fn target(&self, topic: &TopicName) -> Result<Option<TopicName>, Error> {
         match &self.place {
             Place::Suffix(suffix) => Ok(Some(TopicName::new(&format!("{topic}{suffix}"))?)),
@@ -114,7 +117,7 @@ impl DeadLetters {
         }
     }
 
-    /// Whether records of `topic` have been put aside already.
+    /// Returns whether `topic` is itself a dead-letter topic.
     fn holds(&self, topic: &TopicName) -> bool {
         match &self.place {
             Place::Suffix(suffix) => topic.as_str().ends_with(suffix),
@@ -123,7 +126,7 @@ impl DeadLetters {
         }
     }
 
-    /// Makes sure that there is a place for records of `topic`, and gives it.
+    /// Ensures that the dead-letter topic for `topic` exists, and returns its name.
     async fn prepare(&self, admin: &Admin, topic: &TopicName) -> Result<Option<TopicName>, Error> {
         let Some(target) = self.target(topic)? else { return Ok(None) };
         match admin.describe_topic(&target).await {
@@ -131,7 +134,7 @@ impl DeadLetters {
             Err(Error::UnknownTopic { .. }) if self.create => {
                 let of = match admin.describe_topic(topic).await {
                     Ok(facts) => Some(facts),
-                    // It need not exist yet.
+                    // The source topic need not exist yet.
                     Err(Error::UnknownTopic { .. }) => None,
                     Err(error) => return Err(error),
                 };
@@ -142,7 +145,8 @@ impl DeadLetters {
         Ok(Some(target))
     }
 
-    /// Creates the topic for records of another one, and for what is added to them.
+    /// Creates a dead-letter topic whose size limit fits the records of topic `of` plus the added
+    /// headers.
     async fn create(
         &self,
         admin: &Admin,
@@ -158,7 +162,7 @@ impl DeadLetters {
             new.configs.entry(MESSAGE_BYTES.to_owned()).or_insert_with(|| limit.to_string());
         }
         match admin.create_topics([new]).await?.pop() {
-            // Another process of the group was faster.
+            // Another member of the group created it first.
             Some((_, Err(error))) if error.code() == Some(ErrorCode::TopicAlreadyExists) => Ok(()),
             Some((_, created)) => created.map(drop),
             None => Ok(()),
@@ -172,18 +176,19 @@ impl Default for DeadLetters {
     }
 }
 
-/// Writes records to where they are put aside.
+/// Writes records to their dead-letter topics.
 #[derive(Debug)]
 pub(super) struct Morgue {
     dead_letters: DeadLetters,
     admin: Admin,
     producer: Producer,
-    /// The places that are known to exist, by the records' topic.
+    /// The dead-letter topics that are known to exist, by source topic.
     targets: Mutex<BTreeMap<TopicName, TopicName>>,
 }
 
 impl Morgue {
-    /// With a place for records of `topics`; those of others, which a pattern finds, get theirs with the first record.
+    /// Ensures that the dead-letter topics for `topics` exist. A topic that matches a pattern gets
+    /// its own with its first failed record.
     pub(super) async fn open(
         dead_letters: DeadLetters,
         client: &Client,
@@ -199,7 +204,7 @@ impl Morgue {
         Ok(Self { dead_letters, admin, producer, targets: Mutex::new(targets) })
     }
 
-    /// Where records of `topic` go, which exists then.
+    /// Returns the dead-letter topic for `topic`, creating it if needed.
     async fn target(&self, topic: &TopicName) -> Result<Option<TopicName>, RunError> {
         if let Some(target) = locked(&self.targets).get(topic) {
             return Ok(Some(target.clone()));
@@ -207,7 +212,8 @@ impl Morgue {
         self.open_place(topic).await
     }
 
-    /// Makes sure that there is a place for records of `topic`, for as long as that takes, and gives it.
+    /// Ensures that the dead-letter topic for `topic` exists, and retries retriable errors
+    /// indefinitely.
     async fn open_place(&self, topic: &TopicName) -> Result<Option<TopicName>, RunError> {
         loop {
             match self.dead_letters.prepare(&self.admin, topic).await {
@@ -217,7 +223,7 @@ impl Morgue {
                     return Ok(target);
                 }
                 Err(error) if error.is_retriable() => {
-                    warn!(%topic, err = %error, "no place for dead letters yet");
+                    warn!(%topic, err = %error, "cannot find or create the dead-letter topic, retrying");
                     sleep(PAUSE).await;
                 }
                 Err(error) => return Err(error.into()),
@@ -225,14 +231,16 @@ impl Morgue {
         }
     }
 
-    /// Puts a record aside, and tries for as long as that may help: until it is there it is not done.
+    /// Writes a dead letter, and retries retriable errors indefinitely. The record must not be
+    /// committed until this succeeds.
     pub(super) async fn admit(&self, record: &ReadRecord, death: &Death) -> Result<(), RunError> {
         let topic = &record.topic;
-        // A pattern may find the dead letters, too. They would be put aside over and over, each time elsewhere.
+        // A pattern can also match dead-letter topics. Don't forward their records again, which
+        // would create `.dlq.dlq` and so on without end.
         let is_letter = record.headers.iter().any(|it| it.name.as_str() == DEAD_LETTER_TOPIC);
         let is_put_aside = is_letter && self.dead_letters.holds(topic);
         if is_put_aside && !locked(&self.targets).contains_key(topic) {
-            warn!(%topic, offset = record.offset.0, "a dead letter cannot be handled, and stays");
+            warn!(%topic, offset = record.offset.0, "handler failed on a dead letter, skipping it");
             return Ok(());
         }
         let Some(target) = &self.target(topic).await? else {
@@ -251,16 +259,17 @@ impl Morgue {
                     return Ok(());
                 }
                 Err(error) if is_gone(&error) => {
-                    warn!(topic = %target, "the topic of dead letters is gone");
+                    warn!(topic = %target, "dead-letter topic was deleted");
                     self.open_place(topic).await?;
                 }
-                // The next member would fail by it, too. It is still where it was, and the headers say where.
+                // Drop the value instead of failing, because the next owner would fail in the same
+                // way. The headers still locate the original record.
                 Err(error) if is_too_large(&error) && letter.value.is_some() => {
-                    warn!(topic = %target, err = %error, "dead letter is written without its value");
+                    warn!(topic = %target, err = %error, "dead letter is too large, omitting its value");
                     letter.value = None;
                 }
                 Err(error) if error.is_retriable() => {
-                    warn!(topic = %target, err = %error, "dead letter could not be written");
+                    warn!(topic = %target, err = %error, "cannot write the dead letter, retrying");
                     sleep(PAUSE).await;
                 }
                 Err(error) => return Err(failed(target, error)),
@@ -285,7 +294,7 @@ fn failed(topic: &TopicName, source: ProduceError) -> RunError {
     RunError::DeadLetter { topic: topic.clone(), source }
 }
 
-/// The record as it was, with where it comes from and why it is here.
+/// Copies `record`, and adds headers with its origin and the failure.
 fn letter(target: &TopicName, record: &ReadRecord, death: &Death) -> Record {
     let mut letter = Record::to(target).timestamp(record.timestamp);
     if let Some(key) = &record.key {

@@ -1,4 +1,4 @@
-//! Records from the consumer to handlers: in order by key, different keys side by side.
+//! Dispatches records to handler calls: in order within a key, and concurrently across keys.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -13,36 +13,37 @@ use super::RunError;
 use super::work::{Shared, Work};
 use crate::{ConsumeError, Consumer, ConsumerRecord};
 
-/// The most records that are taken from the consumer and not done, and their bytes.
+/// The limits on records, and their bytes, that were received from the consumer and are not yet
+/// handled.
 const PENDING_RECORDS_MAX: usize = 1_024;
 const PENDING_BYTES_MAX: usize = 16 << 20;
-/// The most records that are taken from the consumer at once.
+/// The most records received from the consumer at once.
 const TAKEN_MAX: usize = 100;
-/// The longest wait for records; then the same begins anew.
+/// The timeout of `recv_batch`. When it expires, the dispatcher just calls it again.
 const WAIT: Duration = Duration::from_secs(60);
 
-/// How records are handed to the handler.
+/// How records are passed to the handler.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Grouping {
-    /// One by one; those of one key one after the other.
+    /// One record per call, in order within each key.
     Records,
-    /// So many at a time; those of one partition one after the other.
+    /// Up to this many records per call, in order within each partition.
     Batches(usize),
 }
 
-/// What has to be done one after the other.
+/// The unit of ordering. Work in the same lane runs sequentially.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Lane {
     Key(TopicPartition, Bytes),
     Partition(TopicPartition),
-    /// A record without a key has no order to keep.
+    /// A record without a key needs no ordering, so it gets its own lane.
     Alone(u64),
 }
 
-/// Takes records and has them handled.
+/// Receives records from the consumer, and spawns workers to handle them.
 ///
-/// Invariant: a lane is in `lanes` exactly while a worker works on it; what waits behind that worker
-/// stands in its queue.
+/// Invariant: a lane is in `lanes` exactly while it has a running worker. Its queue holds the work
+/// that waits for that worker.
 pub(super) struct Dispatcher {
     consumer: Consumer,
     shared: Arc<Shared>,
@@ -60,8 +61,8 @@ impl Dispatcher {
         Self { consumer, shared, grouping, lanes, workers, records: 0, bytes: 0, alone: 0 }
     }
 
-    /// Runs until `stop` is done or something fails; then waits for calls in progress, commits and
-    /// leaves.
+    /// Runs until `stop` resolves or an error occurs. Then waits for running calls, commits, and
+    /// leaves the group.
     pub(super) async fn run(
         mut self,
         stop: impl Future<Output = ()>,
@@ -78,8 +79,8 @@ impl Dispatcher {
                 Some(done) = self.workers.join_next(), if !self.workers.is_empty() => {
                     self.finish(done)
                 }
-                // While something is down nothing is taken: the consumer's buffer fills and that is
-                // all.
+                // Receive nothing while the breaker is open. The consumer's full buffer then
+                // applies backpressure.
                 () = breaker.closed(), if open => Ok(()),
                 taken = self.consumer.recv_batch(max, WAIT), if room && !open => {
                     self.take(taken)
@@ -110,17 +111,18 @@ impl Dispatcher {
             Ok(Some(records)) => records,
             Ok(None) => return Err(RunError::Lost),
             Err(error) if error.is_retriable() => {
-                warn!(err = %error, "records do not come");
+                warn!(err = %error, "cannot receive records, retrying");
                 return Ok(());
             }
-            // Where to begin is for people to say.
+            // A missing offset also stops the runner, because an operator must choose where to
+            // start.
             Err(error) if error.is_fatal() || matches!(error, ConsumeError::NoOffset { .. }) => {
                 return Err(error.into());
             }
-            // One partition stands still until its group is sought elsewhere. If this runner ended, the next one would by
-            // the same partition, and in the end nobody would read the others.
+            // The partition is stuck until its offset is reset. Keep running: otherwise it would
+            // move to the next runner and stop that too, until no partition is consumed.
             Err(error) => {
-                error!(err = %error, "a partition cannot be read, the others go on");
+                error!(err = %error, "cannot read a partition, continuing with the others");
                 return Ok(());
             }
         };
@@ -172,11 +174,12 @@ impl Dispatcher {
         &mut self,
         done: Result<(Lane, Work, Result<(), RunError>), JoinError>,
     ) -> Result<(), RunError> {
-        // Handlers that panic are caught: this is a fault of the runner's own.
+        // Handler panics are caught earlier, so a join error is a bug in the runner.
         let (lane, work, outcome) = done.map_err(|_| RunError::Lost)?;
         self.records -= work.len();
         self.bytes -= work.bytes();
-        // What was neither done nor put aside ends the runner: the next of its key must not begin.
+        // If a record was neither handled nor dead-lettered, stop before the next one with its key
+        // starts.
         outcome?;
         match self.lanes.get_mut(&lane).and_then(VecDeque::pop_front) {
             Some(next) => self.start(lane, next),

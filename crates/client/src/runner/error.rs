@@ -1,51 +1,51 @@
-//! Why a runner stopped.
+//! The errors that stop a runner.
 
 use thiserror::Error as ThisError;
 use tidelog_types::{Kind, Offset, PartitionId, TopicName};
 
 use crate::{CommitError, ConsumeError, Error, ProduceError};
 
-/// Why a runner stopped. What was handled by then is committed, as far as that went.
+/// The error that stopped a runner. It tries to commit the handled records before it stops.
 #[derive(Clone, Debug, ThisError)]
 #[non_exhaustive]
 pub enum RunError {
-    /// It could not start, or a topic that it needed on the way could not be made.
+    /// The runner could not start, or could not create a dead-letter topic.
     #[error(transparent)]
     Client(#[from] Error),
-    /// Records cannot be received.
+    /// The consumer failed.
     #[error(transparent)]
     Consume(#[from] ConsumeError),
-    /// The last commit failed: some of what was handled comes again.
+    /// The final commit failed, so some handled records will be redelivered.
     #[error(transparent)]
     Commit(#[from] CommitError),
-    /// A record cannot be handled, and there is no place to put it aside.
+    /// The handler failed permanently on a record, and dead-lettering is disabled.
     #[error("cannot handle {topic}/{partition} at offset {offset}: {reason}")]
     Dead {
-        /// Its topic.
+        /// The record's topic.
         topic: TopicName,
-        /// Its partition.
+        /// The record's partition.
         partition: PartitionId,
-        /// Its offset.
+        /// The record's offset.
         offset: Offset,
-        /// What the handler said.
+        /// The handler's error.
         reason: String,
     },
-    /// A record that cannot be handled could not be put aside.
-    #[error("cannot write to {topic}")]
+    /// A record could not be written to its dead-letter topic.
+    #[error("cannot write to dead-letter topic {topic}")]
     DeadLetter {
         /// The dead-letter topic.
         topic: TopicName,
-        /// Why.
+        /// The cause.
         #[source]
         source: ProduceError,
     },
-    /// The runner itself failed.
-    #[error("the runner ended without a word")]
+    /// The runner's task panicked or was cancelled, or its consumer ended unexpectedly.
+    #[error("the runner stopped unexpectedly")]
     Lost,
 }
 
 impl RunError {
-    /// What a caller can do.
+    /// Returns the error's category, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self {
@@ -58,19 +58,19 @@ impl RunError {
         }
     }
 
-    /// Whether another runner may succeed later.
+    /// Returns whether a new runner may succeed later.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         matches!(self.kind(), Kind::Retry | Kind::Redirect)
     }
 
-    /// Whether the runner is of no more use: it has stopped, so it always is.
+    /// Always returns `true`, because the runner has stopped.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         true
     }
 
-    /// Whether something was written all the same: a dead letter, or an offset.
+    /// Returns whether the dead letter or the offset may have been written despite the error.
     #[must_use]
     pub fn maybe_written(&self) -> bool {
         match self {

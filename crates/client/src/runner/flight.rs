@@ -1,4 +1,5 @@
-//! Which partitions have calls in progress: they are waited for before a partition is given up.
+//! Tracks the running handler calls, so that a revoked partition is released only after they
+//! finish.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -11,12 +12,13 @@ use tokio::time::timeout;
 use crate::cluster::locked;
 use crate::{Listening, RebalanceListener};
 
-/// Counts calls by partition, and keeps them out of partitions that are to go. Cheap to clone.
+/// Counts the running calls per partition, and blocks new calls for revoked partitions. Clones
+/// share the same state.
 #[derive(Clone, Debug)]
 pub(super) struct Flight {
     state: Arc<Mutex<State>>,
     changed: Arc<watch::Sender<()>>,
-    /// How long calls are waited for.
+    /// How long a revocation waits for running calls.
     patience: Duration,
 }
 
@@ -27,7 +29,7 @@ struct State {
     all_going: bool,
 }
 
-/// A call in progress, until it is dropped.
+/// Counts as a running call until it is dropped.
 #[derive(Debug)]
 pub(super) struct Pass {
     flight: Flight,
@@ -39,7 +41,7 @@ impl Flight {
         Self { state: Arc::default(), changed: Arc::new(watch::Sender::new(())), patience }
     }
 
-    /// Lets a call of the partition in, unless that is to go.
+    /// Registers a call. Returns `None` if the partition is revoked or the runner is stopping.
     pub(super) fn enter(&self, partition: &TopicPartition) -> Option<Pass> {
         let mut state = locked(&self.state);
         if state.all_going || state.going.contains(partition) {
@@ -49,7 +51,7 @@ impl Flight {
         Some(Pass { flight: self.clone(), partition: partition.clone() })
     }
 
-    /// Lets no call in any more, and waits for those in progress.
+    /// Blocks all new calls, and waits up to `within` for the running ones.
     pub(super) async fn stop(&self, within: Duration) {
         locked(&self.state).all_going = true;
         self.landed(within, |state| state.running.is_empty()).await;
@@ -59,11 +61,11 @@ impl Flight {
         let mut changed = self.changed.subscribe();
         let wait = async {
             while !landed(&locked(&self.state)) {
-                // The sender lives as long as this.
+                // This cannot fail, because `self` holds the sender.
                 let _ = changed.changed().await;
             }
         };
-        // Those that take longer go on; what they do counts for nothing.
+        // Calls that outlast the timeout keep running, but their records are not committed.
         let _ = timeout(within, wait).await;
     }
 }

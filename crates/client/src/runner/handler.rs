@@ -1,4 +1,4 @@
-//! What handlers are, and what they answer.
+//! The handler traits and their error type.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -11,10 +11,10 @@ use futures_util::future::BoxFuture;
 
 use crate::ReadRecord;
 
-/// What a handler answers when it could not do its work. Any error becomes one by `?`, as
-/// [`HandlerError::transient`].
+/// A handler's failure. The `?` operator converts any error to a [`HandlerError::transient`].
 ///
-/// It is no [`std::error::Error`] itself, since then it could not be made from all of them.
+/// This type does not implement [`std::error::Error`], because that would conflict with the
+/// conversion.
 ///
 /// ```
 /// use tidelog_client::{HandlerError, ReadRecord};
@@ -31,36 +31,37 @@ pub struct HandlerError {
     source: Box<dyn StdError + Send + Sync>,
 }
 
-/// What to do about a [`HandlerError`].
+/// How the runner reacts to a [`HandlerError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HandlerErrorKind {
-    /// It may pass: try again, and after some tries put the record aside.
+    /// A temporary failure. The runner retries, and dead-letters the record when the retries run
+    /// out.
     Transient,
-    /// Something that all records need is down: call no handler until it is back. No record is put
-    /// aside for that, however long it takes.
+    /// A dependency that all records need is down. The runner pauses until it is back, and never
+    /// dead-letters a record for this.
     Unavailable,
-    /// It will not pass: put the record aside at once.
+    /// A permanent failure. The runner dead-letters the record immediately.
     Poison,
 }
 
 impl HandlerError {
-    /// It may pass, see [`HandlerErrorKind::Transient`].
+    /// Creates an error for a temporary failure, see [`HandlerErrorKind::Transient`].
     pub fn transient(source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self { kind: HandlerErrorKind::Transient, source: source.into() }
     }
 
-    /// Something that all records need is down, see [`HandlerErrorKind::Unavailable`].
+    /// Creates an error for a dependency that is down, see [`HandlerErrorKind::Unavailable`].
     pub fn unavailable(source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self { kind: HandlerErrorKind::Unavailable, source: source.into() }
     }
 
-    /// It will not pass, see [`HandlerErrorKind::Poison`].
+    /// Creates an error for a record that can never be processed, see [`HandlerErrorKind::Poison`].
     pub fn poison(source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self { kind: HandlerErrorKind::Poison, source: source.into() }
     }
 
-    /// What to do about it.
+    /// Returns how the runner reacts to this error.
     #[must_use]
     pub fn kind(&self) -> HandlerErrorKind {
         self.kind
@@ -93,8 +94,8 @@ impl fmt::Debug for HandlerError {
 
 /// Handles one record at a time. Implemented by async functions.
 pub trait Handler: Send + Sync + 'static {
-    /// Handles a record; it may come again, after a crash or a rebalance. Dropped, when the runner is
-    /// stopped and it takes too long, it counts as not done.
+    /// Processes a record. The same record may be redelivered after a crash or a rebalance. If the
+    /// call outlasts the runner's stop timeout, it is cancelled and the record is not committed.
     fn handle(&self, record: ReadRecord) -> impl Future<Output = Result<(), HandlerError>> + Send;
 }
 
@@ -108,11 +109,10 @@ where
     }
 }
 
-/// Handles records of one partition, several at a time. Implemented by async functions.
+/// Handles a batch of records from one partition at a time. Implemented by async functions.
 pub trait BatchHandler: Send + Sync + 'static {
-    /// Handles records, in the order of their offsets: all of them or, with an error, none. When that
-    /// is not going to pass, they come again one by one, so that only those are put aside that have to
-    /// be.
+    /// Processes records in offset order. An error fails the whole batch. If the failure is
+    /// permanent, the runner retries the records one by one, and dead-letters only those that fail.
     fn handle(
         &self,
         records: Vec<ReadRecord>,
@@ -132,10 +132,11 @@ where
     }
 }
 
-/// A call in progress.
+/// The future of one handler call.
 pub(super) type Calling = BoxFuture<'static, Result<(), HandlerError>>;
 
-/// Either kind of handler. A panic in it is poison: it is the record's, or comes again with it.
+/// A type-erased handler of either kind. A panic counts as a poison record, because a retry would
+/// probably panic again.
 #[derive(Clone)]
 pub(super) struct Call(Arc<dyn Fn(Vec<ReadRecord>) -> Calling + Send + Sync>);
 
@@ -145,7 +146,7 @@ impl Call {
         Self::new(move |mut records| {
             let handler = Arc::clone(&handler);
             async move {
-                // One record at a time is what was asked for.
+                // The dispatcher passes exactly one record to this kind of handler.
                 match records.pop() {
                     Some(record) => handler.handle(record).await,
                     None => Ok(()),

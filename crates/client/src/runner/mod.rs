@@ -1,9 +1,9 @@
-//! The runner: a consumer that calls a handler, and takes care of what goes wrong.
+//! The runner, which consumes records and calls a handler with retries and dead-lettering.
 //!
 //! ```text
-//! consumer ─> dispatcher ─> lane per key ─> attempts ─> handler
-//!    ^                                         │ └─> breaker: one tries, the others wait
-//!    └──────────────── mark <──────────────────┴───> dead letter
+//! consumer ─> dispatcher ─> lane per key ─> retries ──> handler
+//!    ^                                         │ ├────> circuit breaker
+//!    └──────────────── mark <──────────────────┘ └────> dead-letter topic
 //! ```
 
 mod attempts;
@@ -35,17 +35,19 @@ pub use stats::RunnerStats;
 
 use work::Shared;
 
-/// Calls a handler for each record of topics, as a member of a group.
+/// A consumer group member that calls a handler for each record.
 ///
-/// Records of one key are handled one after the other, in the order of their offsets; different keys
-/// side by side. A record counts as done when its handler is, or when it was put aside; only then is it
-/// committed. It may come again, after a crash or when its partition moves.
+/// Records with the same key are handled one at a time in offset order, and different keys are
+/// handled concurrently. A record is committed only after the handler has succeeded or the record
+/// was dead-lettered. It may be redelivered after a crash or a rebalance.
 ///
-/// - A call that fails with [`HandlerErrorKind::Transient`] is made again after growing pauses; in the
-///   end the record goes to a dead-letter topic, with headers that say where it comes from and why.
-/// - With [`HandlerErrorKind::Poison`] it goes there at once, and so it does when the handler panics.
-/// - With [`HandlerErrorKind::Unavailable`] the whole runner pauses: one record tries again, with
-///   growing pauses, until what was down is back.
+/// - After a [`HandlerErrorKind::Transient`] error, the runner retries with exponential backoff.
+///   When the retries run out, the record goes to a dead-letter topic, with headers that give its
+///   origin and the error.
+/// - After a [`HandlerErrorKind::Poison`] error or a panic, the record is dead-lettered
+///   immediately.
+/// - After a [`HandlerErrorKind::Unavailable`] error, the whole runner pauses. It retries one
+///   record with exponential backoff until the dependency is back.
 ///
 /// ```no_run
 /// # async fn example(client: tidelog_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -58,14 +60,14 @@ use work::Shared;
 ///
 /// let runner = client.run("billing", ["orders"], handle).start(StartPolicy::Earliest);
 /// let runner = runner.build().await?;
-/// // Until it is time to go.
+/// // Later, at shutdown:
 /// let stats = runner.stop().await?;
 /// println!("{} records handled", stats.handled);
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// Dropped it stops in the background, as [`Runner::stop`] does.
+/// Dropping the runner stops it in the background, like [`Runner::stop`].
 pub struct Runner {
     stop: watch::Sender<bool>,
     task: JoinHandle<Result<(), RunError>>,
@@ -73,35 +75,36 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Takes no more records, waits for calls in progress, commits what is done and leaves the group.
+    /// Stops receiving records, waits for running handler calls, commits, and leaves the group.
     ///
-    /// Cancel safe: all of that is done in the background anyway.
+    /// This method is cancel safe: stopping continues in the background.
     ///
     /// # Errors
-    /// Why the runner had stopped already, or what went wrong now.
+    /// If the runner had already failed, or the final commit fails.
     pub async fn stop(self) -> Result<RunnerStats, RunError> {
         self.stop.send_replace(true);
         self.wait().await
     }
 
-    /// Waits until the runner stops by itself: by [`RunnerBuilder::until`], or since it cannot go on.
+    /// Waits until the runner stops, because [`RunnerBuilder::until`] resolved or an error
+    /// occurred.
     ///
-    /// Dropped before it is done it stops the runner, in the background.
+    /// Dropping the future stops the runner in the background.
     ///
     /// # Errors
-    /// Why the runner cannot go on.
+    /// Returns the error that stopped the runner.
     pub async fn wait(self) -> Result<RunnerStats, RunError> {
         self.task.await.unwrap_or(Err(RunError::Lost))?;
         Ok(self.shared.rules.tally.stats())
     }
 
-    /// What it has done so far.
+    /// Returns the runner's current counters.
     #[must_use]
     pub fn stats(&self) -> RunnerStats {
         self.shared.rules.tally.stats()
     }
 
-    /// Whether a dependency is down, so that no records are handled.
+    /// Returns whether the runner is paused because a dependency is down.
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.shared.rules.breaker.is_open()

@@ -1,22 +1,22 @@
-//! What a runner has done so far.
+//! A runner's counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a runner has done so far.
+/// A snapshot of a runner's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RunnerStats {
-    /// Records that were handled.
+    /// The number of records that the handler processed successfully.
     pub handled: u64,
-    /// Records that were put aside.
+    /// The number of records that were dead-lettered.
     pub dead_lettered: u64,
-    /// Calls of the handler, probes included.
+    /// The number of handler calls, including probes.
     pub calls: u64,
-    /// Calls to find out whether what was down is back.
+    /// The number of handler calls that probed whether a dependency was back.
     pub probes: u64,
 }
 
-/// Counts it.
+/// The live counters behind [`RunnerStats`].
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     handled: AtomicU64,

@@ -1,4 +1,4 @@
-//! One piece of work: records that go to the handler together.
+//! Processes one unit of work: calls the handler, then marks or dead-letters the records.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::handler::Call;
 use crate::trace::process;
 use crate::{Clock, ConsumerRecord};
 
-/// Records of one partition that go to the handler together; at least one.
+/// One or more records from one partition that are passed to the handler together.
 #[derive(Debug)]
 pub(super) struct Work {
     records: Vec<ConsumerRecord>,
@@ -44,7 +44,7 @@ impl Work {
     }
 }
 
-/// What all workers of a runner share.
+/// The state shared by all workers of a runner.
 pub(super) struct Shared {
     pub(super) rules: Rules,
     pub(super) flight: Flight,
@@ -55,7 +55,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Has records handled, or puts aside those that cannot be.
+    /// Passes the records to the handler, and dead-letters those that fail permanently.
     pub(super) async fn work(&self, work: &Work) -> Result<(), RunError> {
         let death = match self.attempt(&work.records).await {
             Verdict::Dead(death) => death,
@@ -64,7 +64,7 @@ impl Shared {
         if let [record] = &work.records[..] {
             return self.bury(record, &death).await;
         }
-        // One of them is to blame: find out which.
+        // The batch failed. Retry its records one by one to find the bad ones.
         for record in &work.records {
             match self.attempt(std::slice::from_ref(record)).await {
                 Verdict::Done => {}
@@ -81,7 +81,8 @@ impl Shared {
             let copies = copies.collect::<Vec<_>>();
             let span = process(&self.group, &copies);
             self.call.call(copies).instrument(span).await?;
-            // Before the leave ends: when that is waited for, the marks are there.
+            // Mark before the call's guard is dropped, so that a waiting revocation commits these
+            // records.
             records.iter().for_each(ConsumerRecord::mark);
             self.rules.tally.handled(records.len());
             Ok(())
@@ -97,7 +98,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Leave to go on with a record, unless it is somebody else's.
+    /// Registers a call for the record. Returns `None` if its partition is revoked or lost.
     fn enter(&self, record: &ConsumerRecord) -> Option<Pass> {
         let (topic, partition) = (record.topic.clone(), record.partition);
         let pass = self.flight.enter(&TopicPartition { topic, partition })?;

@@ -1,8 +1,8 @@
-//! W3C's `traceparent`: version, trace, parent and flags, in lower-case hexadecimal.
+//! The W3C `traceparent` header: version, trace id, parent span id and flags, in lowercase hex.
 //!
 //! ```text
 //! 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01
-//! ^  ^ trace, 16 bytes                ^ span, 8 bytes  ^ flags, 1 byte: bit 0 says sampled
+//! ^  ^ trace id, 16 bytes             ^ span id, 8 B   ^ flags, 1 byte (bit 0: sampled)
 //! version
 //! ```
 
@@ -16,10 +16,10 @@ pub const TRACEPARENT: &str = "traceparent";
 /// Name of the header that carries vendor-specific trace data next to [`TRACEPARENT`].
 pub const TRACESTATE: &str = "tracestate";
 
-/// The only flag that version 00 knows.
+/// The only flag defined in version 00.
 const SAMPLED: u8 = 1;
 
-/// A place in a trace: which trace, and which span of it.
+/// A W3C trace context, which identifies a span in a distributed trace.
 ///
 /// ```
 /// use tidelog_client::{Record, TraceContext};
@@ -37,7 +37,7 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
-    /// A place in a trace; `None` when an id is zero, which means that there is none.
+    /// Creates a trace context. Returns `None` if an id is zero, which the standard forbids.
     #[must_use]
     pub const fn new(trace_id: u128, span_id: u64, is_sampled: bool) -> Option<Self> {
         match (NonZeroU128::new(trace_id), NonZeroU64::new(span_id)) {
@@ -46,31 +46,31 @@ impl TraceContext {
         }
     }
 
-    /// The first span of a new trace that is sampled, with ids drawn at random.
+    /// Starts a new sampled trace with random ids.
     #[must_use]
     pub fn root() -> Self {
         Self { trace_id: rand::random(), span_id: rand::random(), is_sampled: true }
     }
 
-    /// Another span of the same trace, with an id drawn at random.
+    /// Returns a context in the same trace with a new random span id.
     #[must_use]
     pub fn child(self) -> Self {
         Self { span_id: rand::random(), ..self }
     }
 
-    /// The trace.
+    /// Returns the trace id.
     #[must_use]
     pub const fn trace_id(self) -> u128 {
         self.trace_id.get()
     }
 
-    /// The span.
+    /// Returns the span id.
     #[must_use]
     pub const fn span_id(self) -> u64 {
         self.span_id.get()
     }
 
-    /// Whether its sender records the trace.
+    /// Returns whether the sender sampled the trace.
     #[must_use]
     pub const fn is_sampled(self) -> bool {
         self.is_sampled
@@ -84,15 +84,18 @@ impl fmt::Display for TraceContext {
     }
 }
 
-/// Text that is no `traceparent`.
+/// The error for a malformed `traceparent`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a W3C traceparent: 00-<32 hex digits>-<16 hex digits>-<2 hex digits>, ids not zero")]
+#[error(
+    "invalid W3C traceparent: expected 00-<32 hex digits>-<16 hex digits>-<2 hex digits> with non-zero ids"
+)]
 pub struct InvalidTraceContext;
 
 impl FromStr for TraceContext {
     type Err = InvalidTraceContext;
 
-    /// Of later versions what version 00 knows is read, as Trace Context wants it.
+    /// Parses a `traceparent`. For later versions, it reads only the fields of version 00, as the
+    /// standard requires.
     fn from_str(text: &str) -> Result<Self, InvalidTraceContext> {
         let mut parts = text.splitn(5, '-');
         let mut part = |digits| parts.next().and_then(|part| hex(part, digits));
@@ -109,7 +112,7 @@ impl FromStr for TraceContext {
     }
 }
 
-/// So many lower-case digits, and nothing else.
+/// Parses exactly `digits` lowercase hex digits.
 fn hex(text: &str, digits: usize) -> Option<u128> {
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let is_whole = text.len() == digits && text.bytes().all(is_digit);

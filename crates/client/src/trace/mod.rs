@@ -1,9 +1,9 @@
-//! Traces that go through topics: who sends a record and who handles it belong to one trace.
+//! Propagates distributed traces through topics, from the producer of a record to its handler.
 //!
-//! The record carries the place of its sender in the trace as a header, [`TRACEPARENT`], by W3C's Trace
-//! Context (<https://www.w3.org/TR/trace-context/>). Whatever knows that header, in any language, may
-//! take the trace up. With the feature `otel` producers add it by themselves, and runners do their work
-//! in spans that are children of the sender's. Vendor data in the [`TRACESTATE`] header travels along.
+//! A record carries the sender's span in the [`TRACEPARENT`] header, and vendor data in
+//! [`TRACESTATE`], as defined by W3C Trace Context (<https://www.w3.org/TR/trace-context/>).
+//! Clients in any language can thus continue the trace. With the `otel` feature, producers add the
+//! headers automatically, and runners call handlers in a child span of the sender's.
 
 mod context;
 #[cfg(feature = "otel")]
@@ -20,11 +20,11 @@ use tracing::field::Empty;
 
 use crate::{ReadRecord, Record};
 
-/// What OpenTelemetry's conventions want the system to be called.
+/// The value of OpenTelemetry's `messaging.system` attribute.
 const SYSTEM: &str = "tidelog";
 
 impl Record {
-    /// Adds the place in a trace that the record comes from, in place of one that it had.
+    /// Sets the record's `traceparent` header, replacing any earlier one.
     #[must_use]
     pub fn trace(self, context: TraceContext) -> Self {
         self.without(TRACEPARENT).header(TRACEPARENT, context.to_string())
@@ -38,7 +38,7 @@ impl Record {
         if state.is_empty() { record } else { record.header(TRACESTATE, state) }
     }
 
-    /// Adds the place in the trace of the current span, unless there is one, or no such span.
+    /// Adds the current span's trace context, unless the record already has one.
     pub(crate) fn traced(self) -> Self {
         #[cfg(feature = "otel")]
         if let Some((context, state)) = otel::current().filter(|_| !self.has(TRACEPARENT)) {
@@ -50,8 +50,8 @@ impl Record {
 }
 
 impl ReadRecord {
-    /// The place in a trace that the record comes from; `None` without one, and when it is not what
-    /// Trace Context allows.
+    /// Returns the record's trace context, or `None` if the `traceparent` header is missing or
+    /// invalid.
     #[must_use]
     pub fn trace(&self) -> Option<TraceContext> {
         let header = self.headers.iter().find(|header| header.name.as_str() == TRACEPARENT)?;
@@ -70,7 +70,8 @@ impl ReadRecord {
     }
 }
 
-/// The span in which a record is sent and its ack awaited, with `otel`; without it nothing is made.
+/// Creates the span that covers sending a record until it is acknowledged. It is disabled without
+/// `otel`.
 pub(crate) fn send(record: &Record) -> Span {
     #[cfg(feature = "otel")]
     if let Some(topic) = record.topic() {
@@ -90,11 +91,12 @@ pub(crate) fn send(record: &Record) -> Span {
     Span::none()
 }
 
-/// The span in which a runner handles records that go to the handler together. Of several the first one
-/// is told; with `otel` the span belongs to the trace of a single record, and is linked to those of several.
+/// Creates the span for one handler call, with the first record's position as fields. With `otel`,
+/// the span is a child of a single record's sender, or is linked to the senders of a batch.
 pub(crate) fn process(group: &str, records: &[ReadRecord]) -> Span {
     let first = records.first().expect("a handler is called for records");
-    // What a log shows has the names of our own logs, what a trace shows those of OpenTelemetry.
+    // The short field names match Tidelog's logs. The dotted ones follow OpenTelemetry's
+    // conventions.
     let span = tracing::info_span!(
         "process",
         topic = %first.topic,

@@ -1,4 +1,4 @@
-//! Between our place in a trace and OpenTelemetry's.
+//! Converts between [`TraceContext`] and OpenTelemetry span contexts.
 
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState};
@@ -8,7 +8,7 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 use super::TraceContext;
 use crate::ReadRecord;
 
-/// The context and `tracestate` of the current span, if OpenTelemetry knows of it.
+/// Returns the context and `tracestate` of the current span, if it is an OpenTelemetry span.
 pub(super) fn current() -> Option<(TraceContext, String)> {
     let context = Span::current().context();
     let span = context.span().span_context().clone();
@@ -21,7 +21,8 @@ pub(super) fn current() -> Option<(TraceContext, String)> {
 pub(super) fn adopt(span: &Span, record: &ReadRecord) {
     let Some(sender) = sender(record) else { return };
     let parent = Context::new().with_remote_span_context(sender);
-    // It fails without a layer of OpenTelemetry, or when the span was begun: then there is no trace.
+    // This fails if there is no OpenTelemetry layer or the span has started. The trace is then not
+    // continued.
     let _ = span.set_parent(parent);
 }
 

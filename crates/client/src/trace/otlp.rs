@@ -1,4 +1,4 @@
-//! Sends spans to a collector, by OTLP over gRPC.
+//! Exports spans to an OpenTelemetry collector with OTLP over gRPC.
 
 use opentelemetry::trace::TracerProvider;
 use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithExportConfig};
@@ -10,10 +10,10 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::registry::LookupSpan;
 
-/// What the spans are said to come from.
+/// The instrumentation scope of the exported spans.
 const SCOPE: &str = "tidelog-client";
 
-/// Sends spans to a collector in the background, in batches; only with the feature `otlp`.
+/// Exports spans to a collector in batches, in the background. Requires the `otlp` feature.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -23,7 +23,7 @@ const SCOPE: &str = "tidelog-client";
 ///
 /// let export = OtlpExport::new("billing")?;
 /// tracing_subscriber::registry().with(export.layer()).init();
-/// // Until it is time to go.
+/// // Later, at shutdown:
 /// export.shutdown()?;
 /// # Ok(())
 /// # }
@@ -33,22 +33,23 @@ pub struct OtlpExport {
     provider: SdkTracerProvider,
 }
 
-/// Why spans are not sent.
+/// A failure to export spans.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OtlpError {
-    /// The exporter could not be set up: mostly a variable that is wrong.
-    #[error("set the OTLP exporter up")]
+    /// The exporter could not be created, usually because an `OTEL_*` environment variable is
+    /// invalid.
+    #[error("cannot create the OTLP exporter")]
     Build(#[source] ExporterBuildError),
-    /// The last spans did not reach the collector.
-    #[error("send the last spans")]
+    /// The remaining spans could not be exported at shutdown.
+    #[error("cannot export the remaining spans")]
     Shutdown(#[source] OTelSdkError),
 }
 
 impl OtlpExport {
-    /// Spans of the service of this name, to the collector that OpenTelemetry's variables name:
-    /// `OTEL_EXPORTER_OTLP_ENDPOINT`, or `http://localhost:4317`. To be called in a Tokio runtime. A
-    /// collector that is not there is no error: spans are lost until it is.
+    /// Exports spans under the name `service` to `OTEL_EXPORTER_OTLP_ENDPOINT`, which defaults to
+    /// `http://localhost:4317`. Must be called within a Tokio runtime. An unreachable collector is
+    /// not an error: spans are dropped until it is reachable.
     ///
     /// # Errors
     /// See [`OtlpError::Build`].
@@ -57,7 +58,7 @@ impl OtlpExport {
         Ok(Self::around(service.into(), exporter))
     }
 
-    /// The same, to this collector, as `http://otel:4317`.
+    /// Like [`OtlpExport::new`], with an explicit endpoint such as `http://otel:4317`.
     ///
     /// # Errors
     /// See [`OtlpError::Build`].
@@ -72,7 +73,8 @@ impl OtlpExport {
         Self { provider: provider.with_batch_exporter(exporter).build() }
     }
 
-    /// What takes the spans out of `tracing`: those of level INFO and above, for HTTP/2 has many below.
+    /// Returns the `tracing` layer that feeds the exporter. It ignores spans below INFO, because
+    /// the HTTP/2 library emits many of those.
     pub fn layer<S>(&self) -> impl Layer<S> + use<S>
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
@@ -81,7 +83,7 @@ impl OtlpExport {
         tracing_opentelemetry::layer().with_tracer(tracer).with_filter(LevelFilter::INFO)
     }
 
-    /// Sends what is left. Blocks for as long as the collector takes, 5 s at most.
+    /// Exports the remaining spans. Blocks for up to 5 s.
     ///
     /// # Errors
     /// See [`OtlpError::Shutdown`].

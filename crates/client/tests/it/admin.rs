@@ -1,4 +1,4 @@
-//! Administration: one result per item, and the right broker found.
+//! Tests that admin requests reach the right broker and return one result per item.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn topics_are_created_listed_described_and_deleted() {
     let admin = admin(&cluster).await;
     let wanted = ["a", "b", "a", "c"].map(|name| NewTopic::new(topic(name)).partitions(2));
     let wanted = wanted.map(|topic| topic.config("retention.ms", "1000"));
-    // Spawned, since a call that cannot move between threads is of little use.
+    // Spawn the request to check that its future is `Send`.
     let created = tokio::spawn({
         let admin = admin.clone();
         async move { admin.create_topics(wanted).await }
@@ -72,7 +72,7 @@ async fn offsets_are_looked_up_at_each_leader() {
     for at in 0..3 {
         fill(&cluster.world, "t", at, &[("x", 100), ("y", 200)]);
     }
-    // What the client knows of leaders is old by then.
+    // The client's cached leaders are stale by now.
     admin.wait_for_leaders(&topic("t"), Duration::ZERO).await.unwrap();
     cluster.world.move_leader("t", 1, 3);
     let asked = [

@@ -1,4 +1,4 @@
-//! The first contact.
+//! Tests connecting to a cluster.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use tidelog_client::{Client, Error, ErrorCode};
 
 use crate::fake::{Cluster, PATIENCE};
 
-/// A port that nobody listens on.
+/// Returns the address of a closed port.
 fn closed_port() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
@@ -26,7 +26,7 @@ async fn a_dead_bootstrap_names_every_address() {
 
 #[tokio::test]
 async fn a_silent_bootstrap_is_given_up_within_five_seconds() {
-    // Connections are taken by the kernel, and nobody ever answers on them.
+    // The kernel accepts connections on this listener, but no server ever responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = [silent.local_addr().unwrap().to_string(), closed_port()];
     let began = Instant::now();
@@ -82,7 +82,7 @@ async fn a_broker_that_is_not_ready_is_the_last_resort() {
     assert_eq!(admin.cluster().await.unwrap().controller, None);
 }
 
-/// Time runs out at any moment, also just after a question.
+/// The connect timeout can expire at any moment, including right after a request was sent.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_last_question_without_an_answer_hides_no_earlier_one() {
     let cluster = Cluster::start(1);
@@ -105,8 +105,8 @@ async fn addresses_and_settings_are_checked() {
         assert!(matches!(error, Error::Setting { .. }), "{address}: {error}");
     }
     let error = Client::builder(Vec::<String>::new()).connect().await.unwrap_err();
-    assert_eq!(error.to_string(), "bootstrap.servers=\"\": names no broker");
+    assert_eq!(error.to_string(), "bootstrap.servers=\"\": must list at least one broker");
     let builder = Client::builder(["a:1"]).set("no.such", "1");
     let error = builder.connect().await.unwrap_err();
-    assert_eq!(error.to_string(), "no.such=\"1\": is not a setting of a client");
+    assert_eq!(error.to_string(), "no.such=\"1\": is not a client setting");
 }

@@ -1,4 +1,4 @@
-//! Administration of groups: one result per item.
+//! Tests the admin requests for consumer groups.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn place(topic: &str, partition: u32) -> TopicPartition {
     TopicPartition { topic, partition: PartitionId(partition) }
 }
 
-/// A clock that stands at 10 s.
+/// A clock that is fixed at 10 s.
 #[derive(Debug)]
 struct Still;
 
@@ -27,7 +27,7 @@ impl Clock for Still {
     }
 }
 
-/// Two partitions of four records, made at 1 s, 2 s, 3 s, 4 s.
+/// Creates two partitions of four records, with timestamps of 1 s, 2 s, 3 s and 4 s.
 async fn cluster() -> (Cluster, Admin) {
     let cluster = Cluster::start(3);
     cluster.world.create("orders", 2);

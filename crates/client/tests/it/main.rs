@@ -1,4 +1,4 @@
-//! The client against brokers that fail on command.
+//! Tests the client against fake brokers with fault injection.
 #![expect(clippy::unwrap_used, reason = "clippy exempts tests, but not the functions they share")]
 
 mod admin;

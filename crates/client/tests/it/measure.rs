@@ -1,5 +1,6 @@
-//! How fast the client is by itself, against brokers that only check and keep what they get. Measured,
-//! never asserted: `cargo test -p tidelog-client --release -- --ignored --nocapture measure`.
+//! Measures the client's own throughput, against fake brokers that only validate and store batches.
+//! It asserts no speed. Run it with:
+//! `cargo test -p tidelog-client --release -- --ignored --nocapture measure`.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The producer, in order and once, whatever the brokers do.
+//! Tests that the producer writes each record once and in order, despite broker failures.
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,14 +25,15 @@ fn values(range: std::ops::Range<usize>) -> Vec<String> {
     range.map(|n| n.to_string()).collect()
 }
 
-/// A producer of small batches, one record each unless it is faster than they are sent.
+/// Builds a producer with small batches: one record each, unless records arrive faster than they
+/// are sent.
 async fn producer(cluster: &Cluster) -> Producer {
     let client = cluster.client().connect().await.unwrap();
     let producer = client.producer().linger(Duration::ZERO).batch_bytes(100);
     producer.build().await.unwrap()
 }
 
-/// Enqueues records and waits for all of them; they must have followed each other.
+/// Enqueues records, waits for all of them, and checks that their offsets are consecutive.
 async fn write(producer: &Producer, range: std::ops::Range<usize>) {
     let mut deliveries = Vec::new();
     for n in range {
@@ -165,7 +166,7 @@ async fn a_slow_leader_that_lives_is_waited_for() {
     cluster.world.hold(true);
     let delivery = producer.enqueue(record(0)).await.unwrap();
     let delivery = tokio::spawn(delivery);
-    // Until its life was doubted, and it was asked.
+    // Wait until the producer has probed whether the broker is alive.
     let described = cluster.world.state().described;
     let asked = cluster.world.wait(|state| state.described > described + 1);
     timeout(PATIENCE, asked).await.unwrap();
@@ -217,7 +218,7 @@ async fn a_producer_that_waits_for_ever_writes_all_the_same() {
     timeout(PATIENCE, producer.send(record(0))).await.unwrap().unwrap();
 }
 
-/// A message of more than a broker reads would end the stream, and with it what others send.
+/// A message above the broker's size limit would break the stream, which other partitions share.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_no_topic_takes_fails_alone_and_at_once() {
     let cluster = Cluster::start(1);
@@ -288,7 +289,8 @@ async fn times_out_with_the_second_record_unsent() -> bool {
     true
 }
 
-/// Whoever fetches it only for the next record may be too late with that one, too, and so on.
+/// If the epoch bump only started with the next record, it could make that record time out too, and
+/// so on.
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_timeout_the_new_epoch_is_there_before_the_next_record() {
     let cluster = Cluster::start(1);
@@ -336,7 +338,7 @@ async fn who_times_out_all_the_time_writes_again_once_there_is_a_leader() {
             lead(1);
         }
         assert!(began.elapsed() < PATIENCE, "nothing is written any more");
-        // Each is a batch of its own, and fails by itself.
+        // Each record is its own batch, and fails independently.
         let full = record(1).value(vec![b'x'; 900]);
         outcomes.push(producer.enqueue(full).await.unwrap());
         sleep(Duration::from_millis(20)).await;
@@ -353,7 +355,7 @@ async fn a_refused_batch_fails_alone() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
-    // One record a batch, all of them on their way before the first is refused.
+    // Each batch has one record, and all are in flight before the first is rejected.
     let producer = client.producer().linger(Duration::from_millis(50)).batch_bytes(1);
     let producer = producer.build().await.unwrap();
     write(&producer, 0..1).await;
@@ -381,7 +383,7 @@ async fn a_forgotten_producer_takes_a_new_epoch() {
     assert_eq!(cluster.world.state().epochs_taken, 1);
 }
 
-/// A day later from the first append on.
+/// A clock that jumps ahead by a day after the first append.
 struct Asleep(Arc<World>);
 
 impl fmt::Debug for Asleep {
@@ -397,7 +399,8 @@ impl Clock for Asleep {
     }
 }
 
-/// The first batch of a producer that nobody knows any more would be taken for new.
+/// If the partition has forgotten the producer, it would append a retry of the first batch as a
+/// duplicate.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_machine_that_slept_does_not_send_a_first_batch_again() {
     let cluster = Cluster::start(1);
@@ -428,13 +431,13 @@ async fn a_forgotten_producer_does_not_guess_about_what_may_be_written() {
         partition.leader = 1;
         state.frozen.insert(1);
     });
-    // The answer is lost for good: the broker comes back and knows nothing of the stream.
+    // The response is lost permanently: the restarted broker has no record of the stream.
     cluster.world.change(|state| {
         state.partition(TOPIC, 0).unwrap().epoch += 1;
         state.holding = false;
         state.frozen.clear();
     });
-    // Whichever way it went, it was written once.
+    // In either case, the record was written exactly once.
     let outcome = timeout(PATIENCE, delivery).await.unwrap();
     assert!(outcome.map_or_else(|error| error.maybe_written(), |_| true));
     write(&producer, 2..4).await;
@@ -452,7 +455,10 @@ async fn an_unknown_topic_or_partition_is_told_at_once() {
     assert_eq!(error.code(), Some(ErrorCode::UnknownTopicOrPartition));
     assert!(began.elapsed() < Duration::from_secs(2));
     let error = producer.send(record(0).partition(PartitionId(7))).await.unwrap_err();
-    assert_eq!(error.to_string(), "topic orders has 1 partitions, none of them is 7");
+    assert_eq!(
+        error.to_string(),
+        "partition 7 of topic orders does not exist (partition count: 1)"
+    );
     let error = producer.send(Record::to("no/topic")).await.unwrap_err();
     assert!(error.to_string().contains("only a-z"), "{error}");
 }
@@ -484,15 +490,15 @@ async fn a_flush_waits_for_all_records_of_a_topic_that_is_gone() {
     let error = timeout(PATIENCE, producer.flush()).await.unwrap().unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::UnknownTopicOrPartition), "{error}");
     assert!(first.outcome().is_some() && second.outcome().is_some());
-    // Nobody may be left who waits for records of a topic that is gone.
+    // Every delivery for the deleted topic must resolve.
     cluster.world.create(TOPIC, 2);
     let again = producer.enqueue(to(1)).await.unwrap();
     timeout(PATIENCE, producer.flush()).await.unwrap().unwrap();
     assert!(again.outcome().unwrap().is_ok());
 }
 
-/// What is begun again begins at sequence 0: under the old identity it would pass for a duplicate of
-/// what was written first.
+/// Restarted sender tasks begin at sequence 0. Under the old producer id, the broker would discard
+/// their batches as duplicates.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_that_seemed_gone_is_written_under_a_new_identity() {
     let cluster = Cluster::start(1);
@@ -535,7 +541,7 @@ async fn batches_are_cut_when_their_topic_takes_less_than_it_did() {
         let topic = state.topics.get_mut(TOPIC).unwrap();
         topic.configs.insert("max.message.bytes".to_owned(), "300".to_owned());
     });
-    // These are one batch when they are sent.
+    // These records are sent as one batch.
     write(&producer, 1..200).await;
     assert_eq!(cluster.world.values(TOPIC, 0), values(0..200));
     assert_eq!(cluster.world.state().epochs_taken, 0, "nothing had to begin anew");
@@ -558,7 +564,7 @@ async fn close_flushes_and_takes_no_more() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
-    // Nothing would go for a minute, but for the flush.
+    // Without the flush, the batch would linger for a minute.
     let producer = client.producer().linger(Duration::from_secs(60)).build().await.unwrap();
     let delivery = producer.enqueue(record(0)).await.unwrap();
     timeout(PATIENCE, producer.flush()).await.unwrap().unwrap();
@@ -569,7 +575,7 @@ async fn close_flushes_and_takes_no_more() {
     delivery.await.unwrap();
     let error = other.send(record(2)).await.unwrap_err();
     assert!(matches!(error.failure(), ProduceFailure::Closed) && error.is_fatal());
-    // Somebody may have been looking for a topic meanwhile.
+    // A topic lookup may be in progress at the same time.
     let error = other.warm_up(&TopicName::new(TOPIC).unwrap()).await.unwrap_err();
     assert!(matches!(error.failure(), ProduceFailure::Closed), "{error}");
     assert_eq!(cluster.world.values(TOPIC, 0), values(0..2));
@@ -612,10 +618,10 @@ async fn settings_go_by_kafkas_names() {
     let built = client.producer().set("linger.ms", "7").set("compression.type", "zstd").build();
     assert!(built.await.is_ok());
     let refused = [
-        ("linger.ms", "soon", "linger.ms=\"soon\": is not a whole number from 0"),
-        ("acks", "1", "acks=\"1\": must be all: an ack means a quorum"),
-        ("batch.size", "0", "batch.size=\"0\": must be 1 to 1048576"),
-        ("no.such", "1", "no.such=\"1\": is not a setting of a producer"),
+        ("linger.ms", "soon", "linger.ms=\"soon\": must be a non-negative integer"),
+        ("acks", "1", "acks=\"1\": must be all: writes always wait for a quorum"),
+        ("batch.size", "0", "batch.size=\"0\": must be between 1 and 1048576"),
+        ("no.such", "1", "no.such=\"1\": is not a producer setting"),
     ];
     for (key, value, message) in refused {
         let error = client.producer().set(key, value).build().await.unwrap_err();

@@ -1,4 +1,4 @@
-//! Random faults: whatever happens, what is acknowledged is there, once and in order.
+//! Injects random faults, and checks that every acknowledged record is written once and in order.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::fake::{Cluster, Fault, PATIENCE};
 
-/// A small generator, so that a seed means the same for ever.
+/// A small random number generator of our own, so that a seed always gives the same sequence.
 struct Random(u64);
 
 impl Random {
@@ -65,7 +65,7 @@ async fn run(seed: u64) {
             "seed {seed}: twice, or out of order: {values:?}"
         );
         for (offset, n) in values.iter().enumerate() {
-            assert!(!refused.contains(n), "seed {seed}: {n} is there though it was refused");
+            assert!(!refused.contains(n), "seed {seed}: {n} was written although it was rejected");
             acked.remove(&(*n, offset as u64));
         }
     }
@@ -84,7 +84,7 @@ async fn what_is_acknowledged_is_there_once_and_in_order() {
     }
 }
 
-/// A seed from the hasher that the standard library seeds at random.
+/// Returns a random seed, taken from the standard library's randomly keyed hasher.
 fn rand_seed() -> u32 {
     use std::hash::{BuildHasher, RandomState};
     RandomState::new().hash_one(0) as u32

@@ -1,4 +1,5 @@
-//! The reader: dense and in order, across leaders, or an error that says why not.
+//! Tests that the reader delivers contiguous offsets across leader changes, or else reports an
+//! error.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ async fn client(cluster: &Cluster) -> Client {
     cluster.client().connect().await.unwrap()
 }
 
-/// Batches of three records: "0", "1", "2" …, made at 100, 101, 102 …
+/// Writes batches of three records, with values "0", "1", "2" … and timestamps 100, 101, 102 …
 fn fill_batches(world: &World, partition: usize, batches: std::ops::Range<usize>) {
     for batch in batches {
         let values = (0..3).map(|n| (batch * 3 + n).to_string()).collect::<Vec<_>>();
@@ -89,7 +90,7 @@ async fn partitions_that_were_added_since_are_read_too() {
     assert_eq!(read_all(&mut reader().await.unwrap()).await.unwrap().len(), 12);
 }
 
-/// As an answer to what is sent as soon as somebody listens.
+/// The record could be a reply to a request that is sent as soon as the reader is built.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_once_a_reader_is_there_is_read_from_latest_on() {
     let cluster = Cluster::start(1);
@@ -116,8 +117,8 @@ async fn a_leader_that_tells_of_a_start_that_has_moved_is_not_silent() {
     assert_eq!(first.offset, Offset(3));
 }
 
-/// Who asked for the first record that is still there is given it, wherever that is by now; who asked for
-/// an offset is told that it is gone.
+/// If retention moves the log start, a reader at `Earliest` skips ahead, while a reader at an
+/// explicit offset gets an error.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_start_may_move_until_the_first_record_is_read() {
     let cluster = Cluster::start(1);
@@ -197,7 +198,7 @@ async fn a_slow_link_is_given_more_time() {
     for _ in 0..RECORDS {
         fill(&cluster.world, TOPIC, 0, &[(&value, 0)]);
     }
-    // As much as a leader sends at a time takes longer than it is waited for.
+    // On this slow link, a full response takes longer than the initial response timeout.
     cluster.world.change(|state| state.link_rate = Some(400_000));
     let reader = client(&cluster).await.reader().topic(TOPIC, Position::Earliest);
     let mut reader = reader.until(Until::End).build().await.unwrap();
@@ -219,7 +220,7 @@ async fn a_missing_batch_is_an_error_and_not_skipped() {
         assert_eq!(reader.recv().await.unwrap().unwrap().offset, Offset(offset));
     }
     let error = reader.recv().await.unwrap_err();
-    assert_eq!(error.to_string(), "orders/0 goes on at offset 9, expected 6");
+    assert_eq!(error.to_string(), "offset gap in orders/0: expected offset 6, got 9");
     assert!(error.is_fatal());
 }
 
@@ -278,7 +279,7 @@ async fn a_reader_that_does_not_read_is_not_sent_more_than_its_buffer() {
     }
     assert_eq!(count, 400);
     let ahead = cluster.world.state().fetched_ahead_max;
-    // One response may overdraw, by as much as there is room for at most.
+    // One response can exceed the credit, by at most the buffer size.
     assert!(ahead <= (2 * BUFFER) as u64, "{ahead}");
 }
 
@@ -305,7 +306,10 @@ async fn a_topic_that_is_not_there_is_told_at_once() {
     let topic = TopicName::new(TOPIC).unwrap();
     let reader = client.reader().partition(topic, PartitionId(4), Position::Latest);
     let error = reader.build().await.unwrap_err();
-    assert_eq!(error.to_string(), "topic orders has 1 partitions, none of them is 4");
+    assert_eq!(
+        error.to_string(),
+        "partition 4 of topic orders does not exist (partition count: 1)"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

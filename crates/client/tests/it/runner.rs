@@ -1,4 +1,4 @@
-//! The runner: order by key, retries, dead letters, and a dependency that goes down.
+//! Tests the runner: ordering by key, retries, dead letters and the circuit breaker.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ async fn client(cluster: &Cluster) -> Client {
     cluster.client().connect().await.unwrap()
 }
 
-/// Records "0", "1", "2" … under keys in turn.
+/// Writes the values "0", "1", "2" … with keys assigned round-robin.
 async fn produce(client: &Client, records: usize, keys: usize) {
     let producer = client.producer().build().await.unwrap();
     let records = (0..records).map(|n| {
@@ -38,7 +38,7 @@ fn number(record: &ReadRecord) -> usize {
     std::str::from_utf8(record.value.as_ref().unwrap()).unwrap().parse().unwrap()
 }
 
-/// Handles all records but number 1.
+/// A handler that fails only on record 1.
 async fn all_but_one(record: ReadRecord) -> Result<(), HandlerError> {
     match number(&record) {
         1 => Err(HandlerError::poison("bad")),
@@ -62,7 +62,7 @@ async fn done(runner: &Runner, records: u64) {
     timeout(PATIENCE, done).await.unwrap_or_else(|_| panic!("{:?}", runner.stats()));
 }
 
-/// Everything in the dead-letter topic.
+/// Reads all records in the dead-letter topic.
 async fn dead_letters(client: &Client, topic: &str) -> Vec<ReadRecord> {
     let reader = client.reader().topic(topic, Position::Earliest).until(Until::End);
     let mut reader = reader.build().await.unwrap();
@@ -116,7 +116,7 @@ async fn keys_are_handled_in_order_and_side_by_side() {
         assert_eq!(*seen, (*key..700).step_by(KEYS).collect::<Vec<_>>());
     }
     assert!((2..=4).contains(&most.load(Ordering::SeqCst)), "{most:?}");
-    // Everything is committed, and the member has left.
+    // All records are committed, and the member has left the group.
     let mut state = cluster.world.state();
     let ends = (0..2).map(|at| state.partition(TOPIC, at).unwrap().next_offset as i64);
     let ends = ends.collect::<Vec<_>>();
@@ -188,7 +188,7 @@ async fn poison_and_what_fails_too_often_are_put_aside_with_their_story() {
     }
 }
 
-/// With its story it is larger than a producer sends unless it is told to.
+/// With the dead-letter headers, the record exceeds the producer's default size limit.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_as_large_as_can_be_is_put_aside_whole() {
     let cluster = Cluster::start(1);
@@ -232,7 +232,7 @@ async fn while_a_dependency_is_down_few_calls_are_made_and_none_dies() {
         }
     };
     let runner = fast(client.run(GROUP, [TOPIC], handler)).build().await.unwrap();
-    // As 30 s by the default pauses, ten times as fast.
+    // This models a 30 s outage with the default backoff, at ten times the speed.
     sleep(Duration::from_secs(3)).await;
     assert!(runner.is_paused());
     down.store(false, Ordering::SeqCst);
@@ -300,7 +300,7 @@ async fn a_stop_waits_for_calls_in_progress_and_for_no_others() {
                         go_on.notified().await;
                         Ok(())
                     }
-                    // Waits for its next try for longer than anybody will.
+                    // The backoff is longer than the test runs.
                     1 => Err(HandlerError::transient("later")),
                     _ => Ok(()),
                 }
@@ -354,7 +354,7 @@ async fn a_revoked_partition_is_given_up_when_its_calls_are_done() {
     timeout(PATIENCE, asked).await.unwrap();
     assert!(cluster.world.state().group(GROUP).position("free 1").is_none());
     go_on.notify_one();
-    // Nothing is left of it for the other: all of it was handled, and is committed.
+    // All records were handled and committed, so the other member has nothing to process.
     let freed =
         cluster.world.wait(|state| state.groups[GROUP].position("grant orders/1 to 1").is_some());
     timeout(PATIENCE, freed).await.unwrap();
@@ -384,7 +384,7 @@ async fn dead_letters_need_a_place() {
     let error = timeout(PATIENCE, strict.wait()).await.unwrap().unwrap_err();
     assert_eq!(error.to_string(), "cannot handle orders/0 at offset 1: bad");
     assert!(matches!(error, RunError::Dead { .. }));
-    // What was handled before is committed; what was not is not.
+    // The records before the failure are committed, and the failed record is not.
     assert_eq!(cluster.world.state().group(GROUP).committed(TOPIC, 0), Some(1));
     let made = DeadLetters::suffix(".dead").partitions(3);
     let runner = runner().dead_letters(made).build().await.unwrap();
@@ -418,7 +418,7 @@ async fn topics_that_a_pattern_finds_get_their_place_with_the_first_dead_letter(
     let runner = client.run(GROUP, [] as [&str; 0], all_but_one);
     let runner = fast(runner.consumer(|consumer| consumer.topic_pattern("orders.*")));
     let runner = runner.build().await.unwrap();
-    // The pattern finds the dead letter, too: it is not put aside once more.
+    // The pattern also matches the dead-letter topic, but the record is not dead-lettered again.
     done(&runner, 4).await;
     runner.stop().await.unwrap();
     assert_eq!(dead_letters(&client, "orders.dlq").await.len(), 1);

@@ -1,6 +1,7 @@
-//! A cluster of the kit serves, survives a kill, and forgets nothing over a restart.
+//! Checks that a test cluster serves requests, and keeps its records when brokers are killed and
+//! restarted.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod otlp;
 mod traces;

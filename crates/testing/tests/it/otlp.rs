@@ -1,4 +1,4 @@
-//! Spans reach a collector by OTLP.
+//! Checks that spans are exported to an OTLP collector.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use tracing_subscriber::layer::SubscriberExt;
 
 use crate::create;
 
-/// A collector that keeps what it is sent: of each span the service and the name.
+/// A collector that stores the service name and span name of each span that it receives.
 #[derive(Clone, Debug, Default)]
 struct Collector(Arc<Mutex<Vec<(String, String)>>>);
 

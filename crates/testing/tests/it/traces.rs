@@ -1,4 +1,5 @@
-//! A trace goes from who sends a record, through a topic, to who handles it and what that sends.
+//! Checks that traces propagate through topics, from producers to handlers and on to the records
+//! that those send.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ fn attribute(span: &SpanData, key: &str) -> Option<String> {
     Some(found.value.to_string())
 }
 
-/// Passes an order on as a mail, and tells what it was given.
+/// Sends a mail record for each order, and reports every handled record to `given`.
 async fn pass_on(
     record: ReadRecord,
     producer: Producer,
@@ -39,7 +40,7 @@ fn a_trace_goes_through_topics() {
     let provider = SdkTracerProvider::builder().with_simple_exporter(exporter.clone()).build();
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
     let subscriber = Arc::new(tracing_subscriber::registry().with(layer));
-    // One thread, so that this subscriber is that of all tasks.
+    // Use a single thread, so that the thread-local subscriber applies to all tasks.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let told =
         tracing::subscriber::with_default(subscriber, || runtime.block_on(orders_and_mails()));
@@ -51,7 +52,7 @@ fn a_trace_goes_through_topics() {
         assert_eq!(found.len(), 1, "{name}: {found:#?}");
         found[0]
     };
-    // Each is the child of the one before, over two topics.
+    // Each span is a child of the previous one, across two topics.
     let chain =
         ["checkout", "send orders", "process orders", "send mails", "process mails"].map(named);
     let trace = chain[0].span_context.trace_id();
@@ -69,7 +70,7 @@ fn a_trace_goes_through_topics() {
     ] {
         assert_eq!(attribute(chain[2], key).as_deref(), Some(value), "{key}");
     }
-    // What the application set by itself stays.
+    // A trace context that the application set explicitly is not overwritten.
     assert_eq!(told.trace().unwrap().trace_id(), 7);
 }
 
@@ -114,7 +115,8 @@ fn tracestate_goes_through_topics() {
     });
 }
 
-/// Sends an order in a span, and a receipt with a place in a trace of its own; gives the latter, as handled.
+/// Sends an order within a span, and a receipt with an explicit trace context. Returns the receipt
+/// as the handler saw it.
 async fn orders_and_mails() -> ReadRecord {
     let cluster = Cluster::start(1).await.unwrap();
     let client = Client::builder(cluster.bootstrap()).connect().await.unwrap();
@@ -134,10 +136,10 @@ async fn orders_and_mails() -> ReadRecord {
     producer.send(order).instrument(checkout).await.unwrap();
     let mut next = async || {
         let next = tokio::time::timeout(Duration::from_secs(30), handled.recv());
-        next.await.expect("it comes").unwrap()
+        next.await.expect("a record is handled in time").unwrap()
     };
     let mut both = [next().await, next().await];
-    // The order's handler may end after that of the mail that it sent.
+    // The order's handler may finish after the handler of the mail that it sent.
     both.sort_by_key(|record| record.topic.as_str() == "mails");
     let [order, mail] = both;
     assert_eq!((order.topic.as_str(), mail.topic.as_str()), ("orders", "mails"));

@@ -1,4 +1,4 @@
-//! What is committed, and when.
+//! Tests which offsets are committed, and when.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ async fn only_what_is_marked_is_committed_and_no_record_is_skipped() {
     let cluster = cluster(1, 1, 12);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
     let records = take(&mut consumer, 9).await;
-    // The first position is committed before anything is handed out.
+    // The initial position is committed before any record is delivered.
     assert_eq!(committed(&cluster, 0), Some(0));
     for (marked, expected) in [(2, 0), (8, 0), (0, 1), (1, 3), (4, 3), (3, 5)] {
         consumer.mark(&records[marked]);
@@ -122,11 +122,12 @@ async fn what_may_pass_is_tried_again_and_a_refusal_is_told() {
     assert_eq!(error.code(), Some(ErrorCode::OffsetOutOfRange));
     assert!(matches!(error, CommitError::Refused { .. }) && !error.is_retriable());
     let error = consumer.commit_offsets([(place(7), Offset(1))]).await.unwrap_err();
-    assert_eq!(error.to_string(), "orders/7 is not held any more");
+    assert_eq!(error.to_string(), "cannot commit orders/7: this consumer no longer owns it");
     assert!(!error.maybe_written());
 }
 
-/// The first try takes effect and its answer gets lost; what the second is answered is no proof.
+/// The first attempt succeeds but its response is lost, so a rejected retry does not prove that the
+/// commit failed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_after_a_lost_answer_leaves_the_commit_in_doubt() {
     for (code, held) in [(ErrorCode::OffsetOutOfRange, true), (ErrorCode::FencedMemberEpoch, false)]
@@ -149,7 +150,7 @@ async fn offsets_are_committed_with_what_goes_beside_them_and_read_back() {
     take(&mut consumer, 6).await;
     let offset = OffsetCommit::new(Offset(2)).metadata("half way").leader_epoch(1);
     consumer.commit_offsets([(place(0), offset)]).await.unwrap();
-    // Lower: nothing changes.
+    // Committing a lower offset has no effect.
     consumer.commit_offsets([(place(0), Offset(1))]).await.unwrap();
     let offsets = consumer.committed([place(0), place(1), place(5)]).await.unwrap();
     let first = offsets[&place(0)].as_ref().unwrap();
@@ -163,7 +164,7 @@ async fn offsets_are_committed_with_what_goes_beside_them_and_read_back() {
 async fn where_a_group_begins_is_committed_first() {
     for (start, expected) in [(StartPolicy::Earliest, 0), (StartPolicy::Latest, 3)] {
         let cluster = cluster(2, 1, 3);
-        // The first look-ups fail, and so does the first commit.
+        // The first offset lookups fail, and so does the first commit.
         cluster.world.change(|state| {
             state.lookups_refused = 2;
             state.group(GROUP).refusals.push_back(ErrorCode::CoordinatorNotAvailable);
@@ -171,7 +172,7 @@ async fn where_a_group_begins_is_committed_first() {
         let consumer = builder(&cluster).await.start(start).build().await.unwrap();
         group_is(&cluster, |group| group.committed(TOPIC, 0) == Some(expected)).await;
         drop(consumer);
-        // Written between two owners, neither of whom has committed a record.
+        // These records are written between two owners, neither of which has committed a record.
         fill(&cluster.world, TOPIC, 0, &[("3", 100)]);
         group_is(&cluster, |group| group.members.is_empty()).await;
         let mut consumer = builder(&cluster).await.start(start).build().await.unwrap();

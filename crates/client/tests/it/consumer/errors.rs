@@ -1,4 +1,4 @@
-//! What is refused, by the builder and by the group.
+//! Tests the errors from the consumer's builder and from the coordinator.
 
 use std::time::Duration;
 
@@ -15,22 +15,25 @@ async fn settings_are_checked_and_the_start_is_required() {
     let long = "x".repeat(256);
     let cases = [
         (client.consumer(GROUP).topics([TOPIC]), "auto.offset.reset=\"\": is required"),
-        (client.consumer(GROUP).start(StartPolicy::Latest), "topics=\"\": name a topic"),
+        (
+            client.consumer(GROUP).start(StartPolicy::Latest),
+            "topics=\"\": subscribe to at least one topic",
+        ),
         (client.consumer("").topics([TOPIC]).start(StartPolicy::Latest), "group id is empty"),
         (whole().set("group.id", &long), "group id has 256 bytes"),
         (whole().topics(["no such/topic"]), "topic name"),
         (whole().instance_id(""), "instance id is empty"),
-        (whole().session_timeout(Duration::from_millis(999)), "must be 1000 to 1800000"),
-        (whole().set("rebalance.timeout.ms", "0"), "must be 1000 to 1800000"),
-        (whole().set("auto.commit.interval.ms", "0"), "must be above 0"),
-        (whole().set("max.poll.interval.ms", "x"), "is not a whole number"),
+        (whole().session_timeout(Duration::from_millis(999)), "must be between 1000 and 1800000"),
+        (whole().set("rebalance.timeout.ms", "0"), "must be between 1000 and 1800000"),
+        (whole().set("auto.commit.interval.ms", "0"), "must be greater than 0"),
+        (whole().set("max.poll.interval.ms", "x"), "must be a non-negative integer"),
         (whole().set("enable.auto.commit", "maybe"), "must be true or false"),
         (whole().set("auto.offset.reset", "middle"), "must be earliest, latest or none"),
-        (whole().set("linger.ms", "5"), "is not a setting of a consumer"),
+        (whole().set("linger.ms", "5"), "is not a consumer setting"),
     ];
     for (builder, expected) in cases {
         let error = builder.build().await.unwrap_err().to_string();
-        assert!(error.contains(expected), "{error:?} does not say {expected:?}");
+        assert!(error.contains(expected), "{error:?} does not contain {expected:?}");
     }
     let consumer = client.consumer("x").topics([TOPIC]).set("group.id", GROUP);
     let consumer = consumer.set("auto.offset.reset", "earliest").set("enable.auto.commit", "false");

@@ -1,5 +1,5 @@
-//! What a consumer must not do any more: commit what a seek has undone, follow a leader that was, come
-//! back after it was replaced, or close as if its marks were committed.
+//! Tests fencing. A consumer must not undo an offset reset with a commit, follow a deposed
+//! coordinator, rejoin after it was replaced, or report a clean close with uncommitted marks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,7 +14,8 @@ use super::{
 };
 use crate::fake::Cluster;
 
-/// Two partitions of nine records; the first member is busy giving up the second of them.
+/// A fixture with two partitions of nine records. The first member is blocked while revoking
+/// partition 1.
 struct Scene {
     cluster: Cluster,
     witness: Witness,
@@ -25,7 +26,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// Six records of partition 0 are committed, and all are handed out.
+    /// Commits six records of partition 0, and delivers all records.
     async fn set(auto_commit: Option<Duration>) -> Self {
         let cluster = cluster(1, 2, 9);
         let (witness, busy) = Witness::busy();
@@ -44,7 +45,7 @@ impl Scene {
         Self { cluster, witness, busy, first, second, records }
     }
 
-    /// Marks all of partition 0, and of partition 1 all but the last.
+    /// Marks all records of partition 0, and all but the last of partition 1.
     fn mark(&self) {
         let (of_first, of_second) =
             self.records.iter().partition::<Vec<_>, _>(|record| record.partition.0 == 0);
@@ -53,8 +54,8 @@ impl Scene {
         of_second.for_each(|record| record.mark());
     }
 
-    /// Lets go of the listener, and sees the group go on from where it was sought to, and the second
-    /// member from `second`.
+    /// Releases the listener. Checks that the group resumes at the reset offset, and the second
+    /// member at `second`.
     async fn play_on(mut self, second: u64) {
         assert_eq!(committed(&self.cluster, 0), Some(2));
         self.busy.let_go.notify_one();
@@ -64,7 +65,7 @@ impl Scene {
         assert_eq!(told, ["assigned 0 1", "revoked 1", "lost 0", "assigned 0"]);
         holds(&self.cluster, &self.second, 1).await;
         assert_eq!(next(&mut self.second).await.offset, Offset(second));
-        // From here on its marks count.
+        // From here on, the member's marks take effect again.
         again[..3].iter().for_each(|record| record.mark());
         self.first.commit().await.unwrap();
         let journal = self.cluster.world.state().group(GROUP).journal.clone();
@@ -76,7 +77,7 @@ impl Scene {
     }
 }
 
-/// Takes partition 0 back to 2, and waits until the first member has heard of it.
+/// Resets partition 0 to offset 2, and waits until the first member has learned of it.
 async fn seek(cluster: &Cluster) {
     cluster.world.change(|state| {
         let group = state.group(GROUP);
@@ -86,7 +87,7 @@ async fn seek(cluster: &Cluster) {
     group_is(cluster, |group| group.knows(0)).await;
 }
 
-/// Refuses all commits of a partition from now on.
+/// Rejects all further commits for a partition.
 fn refuse(cluster: &Cluster, partition: u32, code: ErrorCode) {
     let place = (TOPIC.to_owned(), partition);
     cluster.world.change(|state| state.group(GROUP).refused.insert(place, code));
@@ -98,7 +99,7 @@ async fn marks_of_before_a_seek_are_not_committed_after_it_while_the_listener_is
     scene.mark();
     seek(&scene.cluster).await;
     assert!(scene.records.iter().all(|record| record.is_held() == (record.partition.0 == 1)));
-    // What is being revoked is committed still, under the new epoch.
+    // The partition that is being revoked is still committed, under the new member epoch.
     scene.first.commit_offsets([(place(1), Offset(6))]).await.unwrap();
     let error = scene.first.commit_offsets([(place(0), Offset(9))]).await.unwrap_err();
     assert!(matches!(error, CommitError::NotHeld { .. }), "{error}");
@@ -128,7 +129,7 @@ async fn auto_commit_does_not_undo_a_seek() {
     let scene = Scene::set(Some(Duration::from_millis(10))).await;
     seek(&scene.cluster).await;
     scene.mark();
-    // One call commits all that is marked: partition 0 had its turn.
+    // One request commits all marked records, so partition 0 would have been included.
     group_is(&scene.cluster, |group| group.committed(TOPIC, 1) == Some(8)).await;
     scene.play_on(8).await;
 }
@@ -165,7 +166,7 @@ async fn what_was_sought_and_moved_on_meanwhile_is_lost_and_let_go_at_once() {
     scene.busy.let_go.notify_one();
     let began = Instant::now();
     holds(&scene.cluster, &scene.second, 2).await;
-    // Not only with the next heartbeat but one, which comes after three seconds.
+    // The consumer must not wait for a later heartbeat, which would take three seconds.
     assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
     assert_eq!(scene.witness.told(), ["assigned 0 1", "revoked 1", "lost 0"]);
     let again = take(&mut scene.second, 8).await;
@@ -179,7 +180,7 @@ async fn a_leader_that_was_is_not_followed() {
     let witness = Witness::default();
     let first = builder(&cluster).await.listener(witness.clone()).build().await.unwrap();
     holds(&cluster, &first, 2).await;
-    // Of before anything was granted.
+    // This response predates the first assignment.
     let outdated = {
         let mut state = cluster.world.state();
         let member = state.group(GROUP).members.keys().next().unwrap().clone();
@@ -188,7 +189,7 @@ async fn a_leader_that_was_is_not_followed() {
     };
     let second = builder(&cluster).await.build().await.unwrap();
     holds(&cluster, &second, 1).await;
-    // The second member would be told as well, and it knows nothing of this revision.
+    // The second member would receive the scripted response too, but does not know this revision.
     second.close().await.unwrap();
     holds(&cluster, &first, 2).await;
     group_is(&cluster, |group| group.knows(0)).await;
@@ -205,7 +206,7 @@ async fn a_leader_that_was_is_not_followed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_expired_and_made_again_by_a_late_copy_of_its_join_joins_anew() {
-    // It gets its partitions at once, perhaps, as it did the first time.
+    // The member may get its partitions immediately, as it did the first time.
     for back in [0, 1] {
         let cluster = cluster(1, 1, 3);
         let witness = Witness::default();
@@ -243,7 +244,7 @@ async fn a_static_member_that_was_replaced_does_not_come_back() {
     old.iter().for_each(|record| record.mark());
     first.commit().await.unwrap();
     first.close().await.unwrap();
-    // All of them come again, and the second member is not disturbed.
+    // All records are redelivered, and the second member is unaffected.
     assert_eq!(take(&mut second, 9).await[0].offset, Offset(0));
     let journal = cluster.world.state().group(GROUP).journal.clone();
     assert_eq!(journal.iter().filter(|line| line.starts_with("join")).count(), 2, "{journal:?}");
@@ -291,7 +292,7 @@ async fn a_commit_ends_by_its_deadline_and_tells_why() {
     let consumer = client.consumer(GROUP).topics([TOPIC]).start(StartPolicy::Earliest);
     let mut consumer = consumer.manual_commit().build().await.unwrap();
     take(&mut consumer, 3).await.iter().for_each(|record| record.mark());
-    // No new epoch comes.
+    // The new member epoch never arrives.
     refuse(&cluster, 0, ErrorCode::StaleMemberEpoch);
     let began = Instant::now();
     let error = consumer.commit().await.unwrap_err();
@@ -303,7 +304,7 @@ async fn a_commit_ends_by_its_deadline_and_tells_why() {
     consumer.commit().await.unwrap();
 }
 
-/// The member hears of the seek only together with the revocation that came after it.
+/// The member learns of the offset reset in the same response as a later revocation.
 #[tokio::test(flavor = "multi_thread")]
 async fn marks_of_before_a_seek_are_not_committed_when_the_partition_is_asked_back() {
     let cluster = cluster(1, 1, 9);

@@ -1,4 +1,4 @@
-//! Records on their way: paused, sought, bounded, split up.
+//! Tests record delivery: pausing, seeking, flow control and partition streams.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ async fn paused_partitions_wait_and_the_others_go_on() {
     let records = take(&mut consumer, 30).await;
     assert!(records.iter().all(|record| record.partition.0 == 1));
     assert_eq!(consumer.recv_batch(5, Duration::from_millis(50)).await.unwrap().unwrap().len(), 0);
-    // The paused partition's lag is unknown until its first fetch is answered.
+    // The paused partition's lag is unknown until its first fetch response arrives.
     let lag_is_known = async {
         while consumer.lag()[0].records.is_none() {
             sleep(Duration::from_millis(5)).await;
@@ -52,7 +52,7 @@ async fn a_partition_with_a_backlog_leaves_the_others_their_turn() {
     while !taken.contains(&RECORDS) {
         let records = consumer.recv_batch(50, PATIENCE).await.unwrap().unwrap();
         taken[records[0].partition.0 as usize] += records.len();
-        // Fetching is faster than what is done with records.
+        // Fetching is faster than the application's processing.
         sleep(Duration::from_millis(5)).await;
     }
     assert!(taken.iter().all(|count| *count > RECORDS / 3), "{taken:?}");
@@ -67,7 +67,7 @@ async fn a_seek_goes_on_elsewhere_and_forgets_what_was_handed_out() {
     consumer.seek(&place(0), Position::Earliest).await.unwrap();
     let again = take(&mut consumer, 9).await;
     assert_eq!(again[0].offset, Offset(0));
-    // Marks of before count for what was before; they do not reach into what came after.
+    // Records from before the seek cannot move the position after it.
     old.iter().for_each(|record| record.mark());
     again[..2].iter().for_each(|record| record.mark());
     consumer.commit().await.unwrap();
@@ -80,7 +80,7 @@ async fn a_seek_goes_on_elsewhere_and_forgets_what_was_handed_out() {
     assert!(matches!(error, Error::NotAssigned { .. }), "{error}");
 }
 
-/// Power was lost everywhere at once, or a broker was made to go on with what it had.
+/// The log loses committed records, as after a cluster-wide power loss or an unsafe recovery.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_has_lost_records_is_told_and_none_of_the_new_ones_are_skipped() {
     let cluster = cluster(1, 1, 9);
@@ -101,7 +101,7 @@ async fn a_log_that_has_lost_records_is_told_and_none_of_the_new_ones_are_skippe
     assert_eq!(next(&mut consumer).await.offset, Offset(3));
 }
 
-/// Waits until the consumer was told that it is at the end.
+/// Waits until the consumer knows that it has reached the high watermark.
 async fn at_end(consumer: &Consumer) {
     let told = async {
         while consumer.lag().first().is_none_or(|lag| lag.records != Some(0)) {
@@ -111,7 +111,7 @@ async fn at_end(consumer: &Consumer) {
     timeout(PATIENCE, told).await.unwrap();
 }
 
-/// Changes the partition while nobody can see it, and has another broker lead it then.
+/// Changes the partition while fetches are blocked, and then moves its leadership.
 fn behind_the_back(cluster: &Cluster, change: impl FnOnce(&World)) {
     cluster.world.change(|state| state.frozen.extend([1, 2]));
     change(&cluster.world);
@@ -121,7 +121,8 @@ fn behind_the_back(cluster: &Cluster, change: impl FnOnce(&World)) {
     });
 }
 
-/// Nothing was read since the offset was committed, so only the leader can have told of which history it is.
+/// Nothing was read since the commit, so the position's leader epoch can only come from the
+/// leader's response.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_has_lost_records_is_told_who_waits_at_an_offset_without_an_epoch() {
     let cluster = cluster(2, 1, 9);
@@ -160,7 +161,7 @@ async fn a_new_group_begins_so_after_an_outage_too() {
         state.unreadable = false;
         state.partition(TOPIC, 0).unwrap().trim_on_fetch = Some(6);
     });
-    // Its patience is so short that it may run out once more before the first record is there.
+    // The unavailable timeout is so short that it may expire again before the first record arrives.
     let first = async {
         loop {
             match consumer.recv().await {
@@ -182,7 +183,7 @@ async fn a_new_group_goes_on_behind_what_retention_has_taken_whole() {
     assert_eq!(committed(&cluster, 0), Some(9));
 }
 
-/// Once it was told that nothing is there, it is owed all that comes.
+/// Once the consumer has reached the high watermark, it must not skip any later record.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_came_and_went_while_nobody_could_read_is_told() {
     let cluster = cluster(2, 1, 0);
@@ -230,7 +231,8 @@ async fn a_partition_that_was_just_added_is_begun_though_brokers_have_not_heard_
     let mut consumer = builder(&cluster).await.build().await.unwrap();
     take(&mut consumer, 6).await;
     cluster.world.change(|state| {
-        // More than the look-up asks before it gives up: the coordinator knows best.
+        // This outlasts the lookup's own retries. The consumer keeps trying, because the
+        // coordinator assigned the partition.
         state.descriptions_behind = 20;
         state.add_partitions(TOPIC, 1);
     });
@@ -259,7 +261,7 @@ async fn a_consumer_that_does_not_read_is_not_sent_more_than_its_buffer() {
         count += records.len();
     }
     let ahead = cluster.world.state().fetched_ahead_max;
-    // One response may overdraw, by as much as there is room for at most.
+    // One response can exceed the credit, by at most the buffer size.
     assert!(ahead <= (2 * BUFFER) as u64, "{ahead}");
 }
 
@@ -269,7 +271,7 @@ async fn slow_processing_keeps_the_membership() {
     let consumer = builder(&cluster).await.session_timeout(Duration::from_secs(1));
     let mut consumer = consumer.build().await.unwrap();
     let record = next(&mut consumer).await;
-    // As an application does that is busy for longer than the session timeout.
+    // Simulate an application that is busy for longer than the session timeout.
     sleep(Duration::from_millis(1_800)).await;
     consumer.mark(&record);
     consumer.commit().await.unwrap();
@@ -289,7 +291,7 @@ async fn who_marks_nothing_by_the_deadline_leaves_and_may_come_back() {
     let records = take(&mut consumer, 3).await;
     records[0].mark();
     group_is(&cluster, |group| group.members.is_empty() && !group.gone.is_empty()).await;
-    // What was marked is committed.
+    // The marked records were committed.
     assert_eq!(committed(&cluster, 0), Some(1));
     let error = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap_err();
     assert!(matches!(error, ConsumeError::ProcessingDeadline { .. }), "{error}");
@@ -324,7 +326,7 @@ async fn each_partition_has_a_stream_that_ends_when_it_goes() {
         let record = timeout(PATIENCE, first.next()).await.unwrap().unwrap().unwrap();
         assert_eq!((record.partition.0, record.offset), (0, Offset(offset)));
     }
-    // It comes again, and so does a stream.
+    // The partition is assigned again, and gets a new stream.
     other.close().await.unwrap();
     let mut again = timeout(PATIENCE, partitions.next()).await.unwrap().unwrap().unwrap();
     grow(&cluster.world, 1, 6..9);
@@ -343,7 +345,7 @@ async fn a_pattern_subscribes_to_what_it_matches() {
     assert_eq!(take(&mut consumer, 3).await.len(), 3);
 }
 
-/// Takes its time with new partitions.
+/// A listener that is slow in `assigned`.
 struct Preparing(Arc<Busy>);
 
 impl RebalanceListener for Preparing {

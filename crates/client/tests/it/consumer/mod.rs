@@ -1,4 +1,4 @@
-//! Consumers of a group: what they hand out, commit, give up and lose.
+//! Tests the consumer. This module has the shared helpers.
 
 mod commits;
 mod errors;
@@ -21,7 +21,7 @@ use crate::fake::{Cluster, Group, PATIENCE, World, fill};
 const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
 
-/// A cluster whose topic has partitions of so many records each, in batches of three.
+/// Starts a cluster with one topic, and fills its partitions in batches of three records.
 fn cluster(brokers: u32, partitions: u32, records: usize) -> Cluster {
     let cluster = Cluster::start(brokers);
     cluster.world.create(TOPIC, partitions);
@@ -31,7 +31,7 @@ fn cluster(brokers: u32, partitions: u32, records: usize) -> Cluster {
     cluster
 }
 
-/// Records whose values are their offsets.
+/// Appends records whose values are their offsets.
 fn grow(world: &World, partition: usize, offsets: std::ops::Range<usize>) {
     let values = offsets.map(|offset| offset.to_string()).collect::<Vec<_>>();
     for batch in values.chunks(3) {
@@ -58,7 +58,7 @@ async fn next(consumer: &mut Consumer) -> ConsumerRecord {
     timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap().unwrap()
 }
 
-/// The next records; each partition's in order and without a gap.
+/// Receives the next records, and checks that each partition's offsets are contiguous.
 async fn take(consumer: &mut Consumer, count: usize) -> Vec<ConsumerRecord> {
     let mut records = Vec::<ConsumerRecord>::new();
     while records.len() < count {
@@ -82,7 +82,7 @@ fn committed(cluster: &Cluster, partition: u32) -> Option<i64> {
     cluster.world.state().group(GROUP).committed(TOPIC, partition)
 }
 
-/// Waits until the consumer holds so many partitions.
+/// Waits until the consumer owns the given number of partitions.
 async fn holds(cluster: &Cluster, consumer: &Consumer, partitions: usize) {
     let held = async {
         while consumer.assignment().len() != partitions {
@@ -93,14 +93,14 @@ async fn holds(cluster: &Cluster, consumer: &Consumer, partitions: usize) {
     timeout(PATIENCE, held).await.unwrap_or_else(|_| panic!("{:?}", groups()));
 }
 
-/// Writes down what it is told, and may be busy when partitions are revoked.
+/// A rebalance listener that records its callbacks, and can block in `revoked`.
 #[derive(Clone, Default)]
 struct Witness {
     told: Arc<Mutex<Vec<String>>>,
     busy: Option<Arc<Busy>>,
 }
 
-/// Keeps a listener.
+/// A shared handle to the listener, so that the test can inspect it.
 #[derive(Default)]
 struct Busy {
     entered: Notify,
@@ -108,7 +108,7 @@ struct Busy {
 }
 
 impl Witness {
-    /// One that is busy with every revocation until it is let go.
+    /// Returns a listener that blocks in every `revoked` callback until the test releases it.
     fn busy() -> (Self, Arc<Busy>) {
         let busy = Arc::new(Busy::default());
         (Self { busy: Some(Arc::clone(&busy)), ..Self::default() }, busy)

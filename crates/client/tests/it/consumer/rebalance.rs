@@ -1,4 +1,4 @@
-//! Partitions that come, go and are lost.
+//! Tests how partitions are assigned, revoked and lost.
 
 use tidelog_client::{CommitError, Offset, Position};
 
@@ -17,7 +17,7 @@ async fn a_partition_is_given_up_before_it_is_granted_and_the_next_owner_goes_on
     let marked = records.iter().filter(|record| record.offset < Offset(4));
     marked.for_each(|record| first.mark(record));
     let mut second = builder(&cluster).await.build().await.unwrap();
-    // The second member gets partition 1, from where the first has marked it.
+    // The second member gets partition 1, and starts after the first member's marked records.
     let records = take(&mut second, 2).await;
     assert!(records.iter().all(|record| record.partition.0 == 1));
     assert_eq!(records[0].offset, Offset(4));
@@ -26,14 +26,14 @@ async fn a_partition_is_given_up_before_it_is_granted_and_the_next_owner_goes_on
     let at = |entry: &str| journal.iter().position(|line| line == entry).unwrap();
     let order = ["revoking=true orders/1", "commit orders/1 4", "free 1", "grant orders/1 to 1"];
     assert!(order.map(at).is_sorted(), "{journal:?}");
-    // The other partition stayed: what was handed out of it is not handed out again.
+    // The other partition was not revoked, so its records are not redelivered.
     grow(&cluster.world, 0, 6..9);
     grow(&cluster.world, 1, 6..9);
     let records = take(&mut first, 3).await;
     assert!(records.iter().all(|record| record.partition.0 == 0));
     assert_eq!(records[0].offset, Offset(6));
     assert_eq!(take(&mut second, 3).await[0].partition.0, 1);
-    // And it comes back when the second leaves.
+    // Partition 1 returns when the second member leaves.
     second.close().await.unwrap();
     holds(&cluster, &first, 2).await;
     assert_eq!(next(&mut first).await.offset, Offset(4));
@@ -46,7 +46,7 @@ async fn nothing_of_a_revoked_partition_is_handed_out() {
     let kept = take(&mut first, 1).await;
     let second = builder(&cluster).await.build().await.unwrap();
     holds(&cluster, &second, 1).await;
-    // Much of partition 1 was buffered; none of it comes.
+    // Many records of partition 1 were buffered, but none of them is delivered.
     assert_eq!(first.assignment(), [place(0)]);
     let mut left = 300 - kept.iter().filter(|record| record.partition.0 == 0).count();
     while left > 0 {
@@ -67,7 +67,7 @@ async fn a_member_that_was_expired_loses_everything_and_joins_again() {
     let member = cluster.world.state().group(GROUP).members.keys().next().unwrap().clone();
     cluster.world.change(|state| state.expire(GROUP, &member));
     old.iter().for_each(|record| record.mark());
-    // Whether it knows already or not: it is not a member, and may not commit.
+    // The consumer is no longer a member, so its commit fails even if it has not noticed yet.
     match consumer.commit().await {
         Ok(()) => {}
         Err(error) => assert!(matches!(error, CommitError::NotHeld { .. }), "{error}"),
@@ -76,7 +76,7 @@ async fn a_member_that_was_expired_loses_everything_and_joins_again() {
     assert_eq!(again[0].offset, Offset(2));
     assert_eq!(witness.told(), ["assigned 0", "lost 0", "assigned 0"]);
     assert!(!old[5].is_held() && again[0].is_held());
-    // Marks of what was lost count for nothing.
+    // Marks on records from lost partitions have no effect.
     old.iter().for_each(|record| record.mark());
     consumer.commit().await.unwrap();
     assert_eq!(committed(&cluster, 0), Some(2));

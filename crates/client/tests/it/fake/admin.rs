@@ -1,4 +1,4 @@
-//! Changing the cluster: only the controller does, others name it.
+//! The fake admin service. Only the controller applies changes, and other brokers redirect to it.
 
 use tidelog_proto::v1::admin_service_server::AdminService;
 use tidelog_proto::v1::{self, Error, LeaderHint};

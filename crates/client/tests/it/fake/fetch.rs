@@ -1,4 +1,4 @@
-//! Reading: pushed as far as the credit goes.
+//! The fake fetch stream, which pushes batches while it has credit.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl Broker {
             return;
         };
         if let Err(error) = self.push(open, &mut requests, &answers).await {
-            // Whoever reads may be gone.
+            // The client may have disconnected.
             let _ = answers.send(Err(error.into()));
         }
     }
@@ -85,7 +85,7 @@ impl Broker {
         }
     }
 
-    /// Retention that is faster than a reader's first read.
+    /// Simulates retention that deletes records just before a reader's first fetch.
     fn trim_under(&self, open: &FetchOpen, next: u64) -> Result<(), Error> {
         let mut state = self.world.state();
         let partition = state.partition(&open.topic, open.partition as usize).unwrap();
@@ -98,7 +98,7 @@ impl Broker {
         Err(Error::new(ErrorCode::OffsetOutOfRange, format!("{next} is before {start}")))
     }
 
-    /// Where to begin and to stop.
+    /// Resolves the start and stop offsets.
     fn begin(&self, open: &FetchOpen) -> Result<(u64, Option<u64>), Error> {
         let mut state = self.world.state();
         let at = open.partition as usize;
@@ -121,7 +121,7 @@ impl Broker {
             let message = format!("the partition holds {start} to {end}");
             return Err(Error::new(ErrorCode::OffsetOutOfRange, message));
         }
-        // As a log tells that it is not the one that was read.
+        // Like a real broker, use the leader epoch to detect that the log was truncated.
         let epoch_of = |batch| batch::BatchView::new(batch).unwrap().leader_epoch();
         let newer = |epoch| partition.log.iter().find(move |(_, batch)| epoch_of(batch) > epoch);
         let end = open.start_epoch.and_then(newer).map(|(base, _)| *base);
@@ -136,7 +136,7 @@ impl Broker {
         Ok((next, until))
     }
 
-    /// The batches that can go now.
+    /// Returns the batches that can be sent now.
     fn look(
         &self,
         open: &FetchOpen,

@@ -1,4 +1,4 @@
-//! A consumer group as a coordinator keeps it: plain, and scripted where a test wants it.
+//! A simplified group coordinator, whose responses tests can script.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -16,28 +16,28 @@ pub(crate) struct Group {
     pub(crate) members: BTreeMap<String, Member>,
     pub(crate) holders: BTreeMap<Place, Holder>,
     pub(crate) offsets: BTreeMap<Place, v1::CommittedOffset>,
-    /// Which member is to hold a partition, by the number of its joining from 0; otherwise the members
-    /// take turns.
+    /// Pins partitions to members, which are numbered from 0 in join order. Other partitions are
+    /// assigned round-robin.
     pub(crate) pins: BTreeMap<Place, usize>,
-    /// Members that have been, and are not to come again.
+    /// Former members, which may not rejoin.
     pub(crate) gone: BTreeSet<String>,
-    /// Members whose instance another one has taken over.
+    /// Static members that were replaced by another member with the same instance id.
     pub(crate) replaced: BTreeSet<String>,
-    /// How the next commits are refused.
+    /// The errors for the next commits.
     pub(crate) refusals: VecDeque<ErrorCode>,
-    /// How commits of a partition are refused for as long as this stands.
+    /// The error for every commit of a partition, until the entry is removed.
     pub(crate) refused: BTreeMap<Place, ErrorCode>,
-    /// The next commits take effect and their answers get lost; the try after each is refused so.
+    /// The next commits succeed but lose their response, and each retry fails with this error.
     pub(crate) lost_answers: VecDeque<ErrorCode>,
-    /// How the next heartbeats are answered, at once: by a leader that was.
+    /// Immediate responses for the next heartbeats, as if from a deposed coordinator.
     pub(crate) outdated: VecDeque<v1::HeartbeatResponse>,
-    /// The next join is refused so.
+    /// The error for the next join.
     pub(crate) refuse_join: Option<ErrorCode>,
-    /// Heartbeats have their effect, and no answer.
+    /// Whether heartbeats take effect but get no response.
     pub(crate) mute: bool,
-    /// How many heartbeats came.
+    /// The number of heartbeats received.
     pub(crate) beats: u64,
-    /// What happened, in order.
+    /// The events so far, in order.
     pub(crate) journal: Vec<String>,
 }
 
@@ -45,10 +45,10 @@ pub(crate) struct Member {
     pub(crate) joined: usize,
     pub(crate) epoch: u32,
     pub(crate) revision: u64,
-    /// The revision that it named last.
+    /// The revision in the member's latest heartbeat.
     pub(crate) known: u64,
     pub(crate) subscription: v1::Subscription,
-    /// When it was heard of last, and the longest time between two such.
+    /// The time of the latest heartbeat, and the longest gap between two heartbeats.
     pub(crate) heard: Instant,
     pub(crate) silent_max: Duration,
 }
@@ -64,7 +64,7 @@ impl State {
         self.groups.entry(group.to_owned()).or_default()
     }
 
-    /// Brings the partitions of a group to where they should be, as far as their holders let them go.
+    /// Moves partitions to their target owners, once their current owners have released them.
     pub(crate) fn settle(&mut self, group: &str) {
         let group = self.groups.entry(group.to_owned()).or_default();
         let mut members = group.members.iter().collect::<Vec<_>>();
@@ -116,7 +116,7 @@ impl Group {
         self.touch(&member);
     }
 
-    /// What the member holds has changed.
+    /// Records that the member's assignment has changed.
     fn touch(&mut self, member: &str) {
         let epoch = self.epoch;
         if let Some(member) = self.members.get_mut(member) {
@@ -155,7 +155,7 @@ impl Group {
         }
     }
 
-    /// Whether the member has been, and may not be again.
+    /// Returns whether this is a former member that may not rejoin.
     pub(crate) fn check(&self, id: &str) -> Result<(), Error> {
         let refuse = |code| Err(Error::new(code, "by the group"));
         if self.replaced.contains(id) {
@@ -167,7 +167,7 @@ impl Group {
         Ok(())
     }
 
-    /// Whether the member has taken in all that it is to hold.
+    /// Returns whether the member has received its full target assignment.
     pub(crate) fn knows(&self, joined: usize) -> bool {
         self.members.values().any(|m| m.joined == joined && m.known == m.revision)
     }
@@ -255,14 +255,14 @@ impl Group {
         before.unwrap_or(none)
     }
 
-    /// Asks a partition back, until the group is looked at again.
+    /// Revokes a partition until the next rebalance.
     pub(crate) fn revoke(&mut self, place: &Place) {
         let holder = self.holders.get_mut(place).unwrap();
         holder.revoking = true;
         self.members.get_mut(&holder.member).unwrap().revision += 1;
     }
 
-    /// What a member is told.
+    /// Builds the heartbeat response for a member.
     pub(crate) fn answer(
         &self,
         id: &str,
@@ -290,7 +290,7 @@ impl Group {
         }
     }
 
-    /// Waits in the journal, for asserts.
+    /// Finds an event in the journal, for assertions.
     pub(crate) fn position(&self, entry: &str) -> Option<usize> {
         self.journal.iter().position(|line| line == entry)
     }

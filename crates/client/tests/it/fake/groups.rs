@@ -1,4 +1,4 @@
-//! The group service: any broker answers.
+//! The fake group service. Every broker acts as the coordinator.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -75,7 +75,7 @@ impl GroupService for Broker {
             Err(_) => true,
         };
         let wait = Duration::from_millis(request.max_wait_ms.into());
-        // Time is up when it fails, and the answer is as it was.
+        // If the long poll times out, respond with the unchanged assignment.
         let _ = tokio::time::timeout(wait, self.world.wait(news)).await;
         let outdated = |state: &mut State| state.group(&request.group_id).outdated.pop_front();
         if let Some(outdated) = self.world.change(outdated) {

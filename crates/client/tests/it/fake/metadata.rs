@@ -1,4 +1,4 @@
-//! What a broker tells about the cluster.
+//! The fake broker's metadata service.
 
 use tidelog_proto::NOT_READY_HEADER;
 use tidelog_proto::v1::metadata_service_server::MetadataService;
@@ -115,7 +115,7 @@ impl MetadataService for Broker {
         &self,
         request: Request<v1::ListTopicsRequest>,
     ) -> Result<Response<v1::ListTopicsResponse>, Status> {
-        /// Small, so that a list of a few topics has several pages.
+        /// The page size is small, so that listing a few topics needs several pages.
         const PAGE: usize = 2;
         let after = request.into_inner().after;
         let state = self.world.state();

@@ -1,5 +1,6 @@
-//! A cluster in memory behind real sockets: each broker has a runtime of its own, so that it can be
-//! killed like a process. All brokers share one world, in which a test moves leaders and plants faults.
+//! A fake in-memory cluster behind real sockets. Each broker has its own runtime, so that it can be
+//! killed like a process. The brokers share one `World`, which tests use to move leaders and inject
+//! faults.
 
 mod admin;
 mod fetch;
@@ -34,7 +35,7 @@ pub(crate) struct Broker {
     pub(crate) world: Arc<World>,
 }
 
-/// Brokers 1 to n.
+/// A fake cluster with brokers 1 to n.
 pub(crate) struct Cluster {
     pub(crate) world: Arc<World>,
     runtimes: Vec<Option<Runtime>>,
@@ -67,7 +68,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // A runtime may not be dropped where tasks run, but it may be told to go.
+        // Dropping a runtime in an async context panics, so shut it down in the background.
         for runtime in self.runtimes.drain(..).flatten() {
             runtime.shutdown_background();
         }

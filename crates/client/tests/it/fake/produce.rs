@@ -1,4 +1,4 @@
-//! Writing, and the calls of the log service that are not streams.
+//! The fake broker's produce stream, and the unary calls of the log service.
 
 use std::pin::Pin;
 
@@ -16,11 +16,11 @@ use super::world::Fault;
 
 pub(super) type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// The stream breaks.
+/// Signals that the produce stream must break.
 struct Broken;
 
 impl Broker {
-    /// Answers a batch, or breaks the stream.
+    /// Responds to a batch, or breaks the stream.
     fn take(&self, request: &ProduceRequest) -> Result<Result<v1::Appended, Error>, Broken> {
         let ProduceRequest { topic, topic_id, batch, .. } = request;
         let at = request.partition as usize;
@@ -78,7 +78,7 @@ impl Broker {
         while let Some(Ok(request)) = requests.next().await {
             self.world.thaw(self.id).await;
             let Ok(outcome) = self.take(&request) else {
-                // Whoever reads may be gone.
+                // The client may have disconnected.
                 let _ = answers.send(Err(Status::unavailable("broke off")));
                 return;
             };
@@ -187,7 +187,7 @@ impl LogService for Broker {
 }
 
 impl super::world::Partition {
-    /// When the record at `offset` was made; -1 when there is none.
+    /// Returns the timestamp of the record at `offset`, or -1 if there is none.
     fn time(&self, offset: u64) -> i64 {
         let batches = self.log.iter().flat_map(|(_, b)| batch::records(b, 1 << 30).unwrap());
         let mut records = batches.map(Result::unwrap);
@@ -195,7 +195,7 @@ impl super::world::Partition {
         found.map_or(-1, |record| record.timestamp.0)
     }
 
-    /// The first record of this time or later.
+    /// Finds the first record with this timestamp or a later one.
     pub(super) fn find(&self, time: i64) -> (u64, i64) {
         let batches = self.log.iter().flat_map(|(_, b)| batch::records(b, 1 << 30).unwrap());
         let mut records = batches.map(Result::unwrap);

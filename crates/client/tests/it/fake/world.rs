@@ -1,4 +1,4 @@
-//! What the brokers share: topics with their logs, leaders, and planted faults.
+//! The state shared by the fake brokers: topics, logs, leaders and injected faults.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard};
@@ -12,29 +12,29 @@ use tokio::sync::watch;
 
 use super::Group;
 
-/// What goes wrong with the next batch of a partition.
+/// A fault to inject into a partition's next produce request.
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
-    /// It is answered with this error, and not appended.
+    /// The broker rejects the batch with this error.
     Refuse(Error),
-    /// It is appended, and the stream breaks before the answer.
+    /// The broker appends the batch, and breaks the stream before responding.
     LoseAnswer,
-    /// As [`Fault::LoseAnswer`], and the partition forgets who wrote to it.
+    /// Like [`Fault::LoseAnswer`], but the partition also forgets its producers.
     Forget,
-    /// The stream breaks before it is appended.
+    /// The stream breaks before the batch is appended.
     LoseRequest,
-    /// It is appended, and answered with `REQUEST_TIMED_OUT`.
+    /// The broker appends the batch, but responds with `REQUEST_TIMED_OUT`.
     AnswerUnknown,
-    /// The partition gets another leader first, which the error names or not.
+    /// The leader changes first. The error may include a hint to the new leader.
     Move { to: u32, hint: bool },
-    /// Nothing goes wrong: a place holder in a script.
+    /// No fault: a placeholder in a sequence of faults.
     Pass,
 }
 
 #[derive(Default)]
 pub(crate) struct World {
     state: Mutex<State>,
-    /// Raised whenever anything changes.
+    /// Notified whenever the state changes.
     pub(crate) changed: watch::Sender<u64>,
 }
 
@@ -44,33 +44,33 @@ pub(crate) struct State {
     pub(crate) addresses: BTreeMap<u32, String>,
     pub(crate) topics: BTreeMap<String, Topic>,
     pub(crate) topics_made: u64,
-    /// Brokers that take requests and never answer.
+    /// The brokers that accept requests but never respond.
     pub(crate) frozen: BTreeSet<u32>,
-    /// Brokers that take batches and hold the answers back.
+    /// Whether brokers accept batches but delay their responses.
     pub(crate) holding: bool,
     pub(crate) unformed: bool,
     /// The number of `DescribeCluster` calls to reject as a restarting broker does.
     pub(crate) starting_calls: u32,
     /// Brokers that mark their descriptions of the cluster as possibly out of date.
     pub(crate) not_ready: BTreeSet<u32>,
-    /// So many creations are carried out, and their answers lost.
+    /// The number of topic creations that succeed but lose their response.
     pub(crate) creations_unanswered: u32,
-    /// How often the cluster was asked for, which is also how a client asks for a sign of life.
+    /// The number of `DescribeCluster` calls, which include the client's liveness probes.
     pub(crate) described: u32,
     pub(crate) controller: u32,
-    /// Whether nobody can read for now.
+    /// Whether all fetches fail with a retriable error.
     pub(crate) unreadable: bool,
-    /// So many look-ups of offsets fail for now.
+    /// The number of offset lookups to fail with a retriable error.
     pub(crate) lookups_refused: u32,
     pub(crate) producer_next: i64,
     pub(crate) epochs_taken: u32,
-    /// After so many more descriptions of topics this partition moves.
+    /// Moves this partition's leader after the given number of topic descriptions.
     pub(crate) elect_after: Option<(u32, String, usize, u32)>,
-    /// So many descriptions of topics leave the last partition out: it is news to that broker.
+    /// The number of topic descriptions that omit the last partition, as a lagging broker would.
     pub(crate) descriptions_behind: u32,
-    /// The most bytes that were in flight to a reader.
+    /// The peak number of bytes in flight to a reader.
     pub(crate) fetched_ahead_max: u64,
-    /// Bytes a second that come through to a reader.
+    /// The bandwidth to a reader, in bytes per second.
     pub(crate) link_rate: Option<u64>,
 }
 
@@ -87,22 +87,22 @@ pub(crate) struct Partition {
     pub(crate) epoch: i32,
     pub(crate) log_start: u64,
     pub(crate) next_offset: u64,
-    /// Stamped batches, each with its base offset.
+    /// The appended batches, each with its base offset.
     pub(crate) log: Vec<(u64, Bytes)>,
     pub(crate) producers: HashMap<i64, Producer>,
-    /// As soon as the next reader was told where it begins, records begin here.
+    /// The log start moves here right after the next reader has resolved its start offset.
     pub(crate) trim_on_fetch: Option<u64>,
     pub(crate) faults: VecDeque<Fault>,
 }
 
-/// As a partition remembers a producer.
+/// A partition's deduplication state for one producer.
 #[derive(Default)]
 pub(crate) struct Producer {
     pub(crate) epoch: i16,
     pub(crate) last: VecDeque<(i32, u32, u64)>,
 }
 
-/// What an append came to.
+/// The result of an append.
 pub(crate) struct Appended {
     pub(crate) base_offset: u64,
     pub(crate) duplicate: bool,
@@ -113,7 +113,7 @@ impl World {
         self.state.lock().unwrap()
     }
 
-    /// Changes the world and tells whoever watches it.
+    /// Changes the state and notifies all watchers.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let value = change(&mut self.state());
         self.changed.send_modify(|version| *version += 1);
@@ -135,7 +135,7 @@ impl World {
         self.state().addresses[&broker].clone()
     }
 
-    /// Partitions are led by brokers 1, 2, 3 … in turn.
+    /// Creates a topic whose leaders are assigned round-robin, starting with broker 1.
     pub(crate) fn create(&self, topic: &str, partitions: u32) {
         self.change(|state| state.create(topic, partitions));
     }
@@ -161,7 +161,7 @@ impl World {
         self.change(|state| state.holding = hold);
     }
 
-    /// The values of a partition, in the order of its log.
+    /// Returns a partition's record values in log order.
     pub(crate) fn values(&self, topic: &str, partition: usize) -> Vec<String> {
         let mut state = self.state();
         let log = state.partition(topic, partition).unwrap().log.clone();
@@ -171,12 +171,12 @@ impl World {
         values.map(|value| String::from_utf8(value.to_vec()).unwrap()).collect()
     }
 
-    /// Never returns while the broker is frozen.
+    /// Blocks while the broker is frozen.
     pub(crate) async fn thaw(&self, broker: u32) {
         self.wait(|state| !state.frozen.contains(&broker)).await;
     }
 
-    /// Waits until the world is as wanted.
+    /// Waits until the state satisfies a condition.
     pub(crate) async fn wait(&self, wanted: impl Fn(&State) -> bool) {
         let mut changed = self.changed.subscribe();
         while !wanted(&self.state()) {
@@ -213,7 +213,7 @@ impl State {
         (partition.leader, partition.epoch) = (to, partition.epoch + 1);
     }
 
-    /// The error of `broker` when it does not lead.
+    /// Returns the redirect error if `broker` is not the leader.
     pub(crate) fn check_leader(
         &mut self,
         broker: u32,
@@ -242,7 +242,8 @@ impl State {
 }
 
 impl Partition {
-    /// Appends as a partition does: checked, in sequence, and once.
+    /// Appends a batch like a real partition: validates it, checks its sequence and deduplicates
+    /// it.
     pub(crate) fn append(&mut self, bytes: &Bytes, limit: usize) -> Result<Appended, Error> {
         let limits = batch::Limits { batch_bytes_max: limit };
         let info = batch::check(bytes, &limits)
@@ -291,7 +292,7 @@ impl Partition {
     }
 }
 
-/// Puts records straight into a partition, in one batch.
+/// Appends records directly to a partition, as one batch.
 pub(crate) fn fill(world: &World, topic: &str, partition: usize, values: &[(&str, i64)]) {
     let mut builder = batch::Builder::new();
     for (value, time) in values {
@@ -306,5 +307,5 @@ pub(crate) fn fill(world: &World, topic: &str, partition: usize, values: &[(&str
     });
 }
 
-/// A wait that no test should need.
+/// A generous timeout that no passing test should reach.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
