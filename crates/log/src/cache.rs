@@ -1,4 +1,4 @@
-//! The node's budget for the tails of its logs in memory.
+//! The broker-wide memory budget for caching recent log entries.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,23 +9,24 @@ use tidelog_types::LogIndex;
 use crate::log::Log;
 use crate::segment::Segment;
 
-/// How many bytes the logs of a node may hold in memory, all together.
+/// Limits the memory that all logs of a broker use to cache entries.
 ///
-/// Each flush leaves a ticket for what it made evictable; over budget, the oldest tickets of the
-/// node are cashed, whichever log they name. Entries that are not flushed have no ticket and stay,
-/// so a disk that stands still can push the node over, until [`CacheBudget::is_overrun`] tells leaders to take no
-/// more.
+/// Each flush queues a ticket for the entries that it made evictable. When the cache is over
+/// budget, the oldest tickets are evicted first, whichever log they belong to. Unflushed entries
+/// cannot be evicted, so a stalled disk can push the cache over budget. [`CacheBudget::is_overrun`]
+/// then tells leaders to apply backpressure.
 #[derive(Debug)]
 pub struct CacheBudget {
     bytes_max: u64,
     used: AtomicU64,
     tickets: Mutex<Tickets>,
-    /// The closed segments that were read last, newest first.
+    /// The most recently read closed segments, newest first.
     hot: Mutex<VecDeque<Hot>>,
 }
 
-/// How many closed segments of a node keep their file open and their index points loaded, which may be 0.7 MiB for one of
-/// 64 MiB. Fewer: readers of old records load them again and again. More: memory and open files.
+/// How many closed segments per broker keep their file open and their index loaded. The index of a
+/// 64 MiB segment can take 0.7 MiB. Fewer: lagging consumers reload indexes repeatedly. More: uses
+/// more memory and file descriptors.
 const HOT_SEGMENTS_MAX: usize = 64;
 
 #[derive(Debug)]
@@ -34,11 +35,11 @@ struct Hot {
     segment: Arc<Segment>,
 }
 
-/// What may wait for a disk that is slower than those of the other replicas. Smaller: short stalls are felt by
-/// producers. Larger: it costs as much memory.
+/// How far unflushed entries may exceed the budget when this disk is slower than those of the other
+/// replicas. Smaller: producers notice short disk stalls. Larger: uses more memory.
 pub const UNFLUSHED_BYTES_MAX: u64 = 256 << 20;
 
-/// A queue is not swept before it is longer than this.
+/// Stale tickets are not swept until the queue is longer than this.
 const SWEEP_TICKETS_MIN: usize = 1024;
 
 #[derive(Debug)]
@@ -47,7 +48,7 @@ struct Tickets {
     sweep_at: usize,
 }
 
-/// A log whose entries below `end` are flushed and may leave the memory.
+/// Records that the entries of `log` below `end` are flushed and may be evicted.
 #[derive(Debug)]
 struct Ticket {
     log: Weak<Log>,
@@ -55,8 +56,8 @@ struct Ticket {
 }
 
 impl CacheBudget {
-    /// A budget of `bytes_max` bytes. Too small, and followers are fed from disk; too large, and
-    /// the page cache loses what this takes.
+    /// Creates a budget of `bytes_max` bytes. If it is too small, leaders must read from disk to
+    /// replicate. If it is too large, it takes memory from the page cache.
     #[must_use]
     pub fn new(bytes_max: u64) -> Self {
         let tickets = Tickets { queue: VecDeque::new(), sweep_at: SWEEP_TICKETS_MIN };
@@ -64,19 +65,19 @@ impl CacheBudget {
         Self { bytes_max, used, tickets, hot: Mutex::default() }
     }
 
-    /// The bytes that are held now, flushed or not.
+    /// The bytes currently cached, flushed or not.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// The budget.
+    /// The size of the budget in bytes.
     #[must_use]
     pub const fn bytes_max(&self) -> u64 {
         self.bytes_max
     }
 
-    /// Whether so much waits for the disk, over the budget, that nothing more should be appended.
+    /// Whether unflushed entries exceed the budget by so much that leaders should reject appends.
     #[must_use]
     pub fn is_overrun(&self) -> bool {
         self.used() > self.bytes_max + UNFLUSHED_BYTES_MAX
@@ -90,20 +91,21 @@ impl CacheBudget {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Notes that entries of `log` below `end` may go, and lets the oldest go while over budget.
+    /// Marks the entries of `log` below `end` as evictable, then evicts the oldest entries until
+    /// the cache is within budget.
     pub(crate) fn flushed(&self, log: Weak<Log>, end: LogIndex) {
         {
             let mut tickets = self.tickets();
             tickets.queue.push_back(Ticket { log, end });
             if tickets.queue.len() > tickets.sweep_at {
                 let swept = tickets.sweep();
-                // Not under the lock: the last handle of a log may be among them.
+                // Release the lock first: `swept` may hold the last handle of a log.
                 drop(tickets);
                 drop(swept);
             }
         }
         while self.used() > self.bytes_max {
-            // The lock is not held while the log is asked: it takes its own.
+            // Release the ticket lock before calling into the log, which takes its own lock.
             let ticket = self.tickets().queue.pop_front();
             let Some(ticket) = ticket else { return };
             if let Some(log) = ticket.log.upgrade() {
@@ -112,7 +114,8 @@ impl CacheBudget {
         }
     }
 
-    /// Notes that a segment of `log` is read, and lets go of the closed one that was not for longest.
+    /// Marks a segment as recently read, and unloads the least recently read one if too many are
+    /// loaded.
     pub(crate) fn touch(&self, log: &Weak<Log>, segment: &Arc<Segment>) {
         let cold = {
             let mut hot = self.hot();
@@ -123,19 +126,20 @@ impl CacheBudget {
             hot.push_front(Hot { log: Weak::clone(log), segment: Arc::clone(segment) });
             if hot.len() > HOT_SEGMENTS_MAX { hot.pop_back() } else { None }
         };
-        // The lock is not held while the log is asked: it takes its own, and this may be its last handle.
+        // Call the log only after releasing the lock: it takes its own lock, and dropping its last
+        // handle calls `forget`.
         let Some(Hot { log, segment }) = cold else { return };
         if log.upgrade().is_none_or(|log| !log.takes_entries(&segment)) {
             segment.release();
         }
     }
 
-    /// Lets go of all segments of a log that is dropped.
+    /// Releases all cached segments of a log that is being dropped.
     pub(crate) fn forget(&self, log: &Weak<Log>) {
         self.hot().retain(|hot| !Weak::ptr_eq(&hot.log, log));
     }
 
-    /// Lets go of a segment that was deleted.
+    /// Releases a segment that was deleted.
     pub(crate) fn forget_segment(&self, segment: &Arc<Segment>) {
         self.hot().retain(|hot| !Arc::ptr_eq(&hot.segment, segment));
     }
@@ -150,8 +154,8 @@ impl CacheBudget {
 }
 
 impl Tickets {
-    /// Drops the tickets of what has left the memory by other ways: its log was dropped, cut or
-    /// purged. Done each time the queue has doubled, so it costs little and the queue stays bounded.
+    /// Drops the tickets whose entries are already gone because their log was dropped, truncated or
+    /// purged. Runs each time the queue doubles, so it is cheap and keeps the queue bounded.
     fn sweep(&mut self) -> Vec<Arc<Log>> {
         let mut asked = Vec::new();
         self.queue.retain(|ticket| {

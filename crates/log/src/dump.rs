@@ -1,4 +1,5 @@
-//! Reads the files of a log offline, for people: nothing is changed, damage is shown and stepped over.
+//! Reads a log's files offline, for inspection. It changes nothing, and reports and skips
+//! corruption.
 
 use std::fmt;
 use std::io;
@@ -20,14 +21,14 @@ use crate::votes::{self, GroupRecord};
 /// How much of a segment is read at a time.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
-/// What a segment file says of itself.
+/// The header of a segment file, and the file's length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHead {
-    /// The group.
+    /// The Raft group that the segment belongs to.
     pub group: GroupId,
     /// The random number that every CRC in the file is seeded with.
     pub generation: u64,
-    /// What the log before this segment determines.
+    /// The log tail just before this segment's first entry.
     pub frontier: Frontier,
     /// The length of the file.
     pub bytes: u64,
@@ -48,22 +49,22 @@ impl fmt::Display for SegmentHead {
     }
 }
 
-/// An entry in a segment file. All its CRCs hold.
+/// An entry in a segment file whose CRCs are all valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DumpedEntry {
-    /// Where it begins in the file.
+    /// The entry's byte position in the file.
     pub position: u64,
-    /// How long it is there.
+    /// The entry's size in the file.
     pub bytes: u64,
-    /// The entry.
+    /// The entry's header.
     pub header: Header,
-    /// The first index that was not on stable storage when it was written.
+    /// The first index that was not yet synced when this entry was written.
     pub synced_end: LogIndex,
-    /// The heads of its batches.
+    /// The headers of the entry's batches.
     pub batches: SmallVec<[Info; 1]>,
-    /// The bytes of its body; fewer than the header's if it was compacted.
+    /// The size of the stored body. After compaction it is less than the size in the header.
     pub body_bytes: u32,
-    /// Whether it was compacted.
+    /// Whether compaction removed records from the entry.
     pub is_compacted: bool,
 }
 
@@ -95,30 +96,30 @@ impl fmt::Display for DumpedEntry {
     }
 }
 
-/// Bytes in a segment file that are no entry, or not the one that belongs there.
+/// A corrupt range in a segment file: invalid bytes, or a valid entry in the wrong place.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("@{position} damaged: {reason}")]
 pub struct Damage {
-    /// Where it begins in the file.
+    /// The byte position at which the corruption starts.
     pub position: u64,
-    /// What is wrong.
+    /// A description of the problem.
     pub reason: String,
-    /// Where the next whole entry begins; `None` when nothing good comes behind.
+    /// The position of the next valid entry, or `None` if there is none.
     pub resumes_at: Option<u64>,
 }
 
-/// The entries of a segment file, in order, and the damage between them.
+/// An iterator over the entries of a segment file and any corruption between them.
 #[derive(Debug)]
 pub struct Segment {
     head: SegmentHead,
     file: Arc<dyn File>,
     scanner: Scanner,
-    /// Where the next entry must begin its place in the log; unknown right behind damage.
+    /// The log tail that the next entry must follow. It is unknown right after a corrupt range.
     frontier: Option<Frontier>,
     ended: bool,
 }
 
-/// Opens a segment file to walk over its entries.
+/// Opens a segment file to iterate over its entries.
 pub fn segment(disk: &dyn Disk, path: &Path) -> Result<Segment, OpenError> {
     let file = disk::open_to_read(disk, path).map_err(OpenError::io("open", path))?;
     let bytes = file.len().map_err(OpenError::io("open", path))?;
@@ -137,7 +138,7 @@ pub fn segment(disk: &dyn Disk, path: &Path) -> Result<Segment, OpenError> {
     Ok(Segment { head, file, scanner, frontier: Some(frontier), ended: false })
 }
 
-/// Reads a start point.
+/// Reads a checkpoint file.
 pub fn start_point(disk: &dyn Disk, path: &Path) -> Result<StartPoint, OpenError> {
     let bytes = disk::read_all(disk, path).map_err(OpenError::io("read", path))?;
     StartPoint::decode(&bytes.into()).map_err(|err| match err {
@@ -149,7 +150,7 @@ pub fn start_point(disk: &dyn Disk, path: &Path) -> Result<StartPoint, OpenError
     })
 }
 
-/// Reads a node's votes: the newest record of each group.
+/// Reads a votes file, and returns the newest record of each Raft group.
 pub fn votes(disk: &dyn Disk, path: &Path) -> Result<Vec<(GroupId, GroupRecord)>, OpenError> {
     let bytes = disk::read_all(disk, path).map_err(OpenError::io("read", path))?;
     votes::read(&bytes, path)
@@ -160,14 +161,14 @@ fn corrupt(path: &Path, reason: String) -> OpenError {
 }
 
 impl Segment {
-    /// What the file says of itself.
+    /// The header of the segment file.
     #[must_use]
     pub const fn head(&self) -> &SegmentHead {
         &self.head
     }
 
-    /// Steps over what is damaged, to the next whole entry. Nothing is, if all that is left is room for entries
-    /// that were never written.
+    /// Skips a corrupt range up to the next valid entry. Returns `None` if the rest of the file is
+    /// only preallocated space, which is not corruption.
     fn damaged(&mut self, position: u64, reason: String) -> io::Result<Option<Damage>> {
         let resumes_at = self.scanner.pass_damage(|_| true)?;
         (self.frontier, self.ended) = (None, resumes_at.is_none());

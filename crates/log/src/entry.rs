@@ -1,4 +1,4 @@
-//! Entries of the log, on their way in and on their way out.
+//! Log entries, as they are appended and as they are read.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -10,23 +10,23 @@ use crate::error::Error;
 use crate::frontier::Frontier;
 use crate::segment::SegmentSlice;
 
-/// What an entry is. The numbers are on disk, where 4 stands for records that were compacted; 5 and
-/// up are reserved (transactions, queue).
+/// The type of an entry. These numbers are stored on disk. 4 is used there for compacted records,
+/// and 5 and up are reserved for transactions and queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Kind {
-    /// A new leader's first entry: no body.
+    /// The no-op entry that a new leader appends first (Raft paper, section 8). It has no body.
     Blank = 0,
-    /// A change of the group's membership: one opaque part.
+    /// A membership change of the Raft group. Its body is one opaque part.
     Membership = 1,
-    /// Records: one whole batch per part. The only kind that takes offsets.
+    /// Records, with one whole batch per body part. This is the only kind that takes offsets.
     Records = 2,
-    /// A command to the group's state machine: one opaque part.
+    /// A command for the Raft group's state machine. Its body is one opaque part.
     Command = 3,
 }
 
 impl Kind {
-    /// The largest number that an entry has on disk.
+    /// The highest kind number that this version writes to disk.
     pub(crate) const ON_DISK_MAX: u32 = 4;
 
     /// The kind with this number; `None` when this version knows no such kind.
@@ -45,46 +45,52 @@ impl Kind {
 /// An entry to append.
 #[derive(Clone, Debug)]
 pub struct NewEntry {
-    /// Term and index; the index follows the last one.
+    /// The entry's term and index. The index must directly follow the log's last index.
     pub position: LogPosition,
-    /// What it is.
+    /// The type of the entry.
     pub kind: Kind,
-    /// The leader's clock. Where it is behind the log's newest time, that one counts.
+    /// The leader's clock. If it is earlier than the log's latest append time, that time is used.
     pub append_time: Timestamp,
-    /// Records: the how-manieth proposal of records in this term, from zero. Otherwise ignored: 0.
+    /// For records, the sequence number of this proposal within its term, from zero. Other kinds
+    /// ignore it.
     pub ordinal: u64,
-    /// Records: one whole batch per part. Blank: none. Otherwise one opaque part.
+    /// The body: one batch per part for records, no part for a no-op, and one opaque part
+    /// otherwise.
     pub body: SmallVec<[Bytes; 1]>,
-    /// Follower: the leader's chain value. A mismatch is refused as corruption, and with it set
-    /// the CRC of every batch is checked.
+    /// On a follower, the leader's chain checksum for this entry. A mismatch is rejected as
+    /// corruption. Setting it also makes the log verify the CRC of every batch.
     pub expect_chain: Option<u32>,
-    /// Records that another replica has compacted: the parts as they were appended, as many as `body`
-    /// has.
+    /// If the sending replica has compacted this entry: the size and CRC of each part before
+    /// compaction, one for each part of `body`.
     pub original: Option<SmallVec<[Part; 1]>>,
 }
 
-/// An entry without its body. All of it is a function of the log prefix: equal on all replicas.
+/// An entry without its body. It depends only on the log up to this entry, so it is identical on
+/// all replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Term and index.
+    /// The entry's term and index.
     pub position: LogPosition,
-    /// What it is.
+    /// The type of the entry.
     pub kind: Kind,
-    /// When the leader appended it; never goes back within a log.
+    /// When the leader appended the entry. Append times never decrease within a log.
     pub append_time: Timestamp,
-    /// The ordinal that it was proposed with.
+    /// The sequence number of this record proposal within its term.
     pub ordinal: u64,
     /// The ordinal that the next entry with records must carry in this term.
     pub ordinal_next: u64,
-    /// The offset of its first record; without records, the log's next offset.
+    /// The offset of the entry's first record, or the log's next offset if it has no records.
     pub base_offset: Offset,
-    /// How many offsets it takes: the sum of its batches' counts, or 0.
+    /// The number of offsets that the entry's batches cover. It is 0 for other kinds and for void
+    /// entries.
     pub offsets_taken: u32,
-    /// Records out of turn in their term: they take no offset and apply must refuse them.
+    /// Whether these records have an out-of-order ordinal. They take no offsets, and the state
+    /// machine must reject them.
     pub void: bool,
-    /// Covers the entry before, this header, and the CRCs of the body's parts.
+    /// The chain checksum. It covers the previous entry's chain checksum, this header, and the CRCs
+    /// of the body's parts.
     pub chain: u32,
-    /// The bytes of the body as it was appended; a compacted entry holds fewer.
+    /// The size of the body when it was appended. Compaction may have made the stored body smaller.
     pub body_bytes: u32,
 }
 
@@ -95,7 +101,7 @@ impl Header {
         self.base_offset.plus(self.offsets_taken as u64)
     }
 
-    /// The frontier of the log that ends with this entry.
+    /// The tail of a log that ends with this entry.
     #[must_use]
     pub const fn frontier(&self) -> Frontier {
         Frontier {
@@ -108,13 +114,13 @@ impl Header {
         }
     }
 
-    /// The term.
+    /// The term in which the entry was created.
     #[must_use]
     pub const fn term(&self) -> Term {
         self.position.term
     }
 
-    /// The index.
+    /// The entry's index in the Raft log.
     #[must_use]
     pub const fn index(&self) -> LogIndex {
         self.position.index
@@ -124,32 +130,35 @@ impl Header {
 /// An entry of the log.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// All but the body.
+    /// Everything except the body.
     pub header: Header,
-    /// Records only: one per batch, with the base offset and leader epoch that the log stamped.
-    /// Those of a void entry take no offsets: each carries the header's base offset.
+    /// For records, the header of each batch, with its assigned base offset. The batches of a void
+    /// entry take no offsets, so they all have the entry's base offset.
     pub batches: SmallVec<[Info; 1]>,
-    /// The body.
+    /// The entry's payload.
     pub body: Body,
-    /// If the entry was compacted: its parts as they were appended.
+    /// If the entry was compacted: the size and CRC of each part before compaction.
     pub original: Option<SmallVec<[Part; 1]>>,
 }
 
 /// The body of an entry: in memory, or still on disk.
 #[derive(Clone, Debug)]
 pub enum Body {
-    /// The parts, as they were appended or as they were read: heads of batches may not be stamped.
-    /// Who forwards them to another replica need not care, for that one stamps its own.
+    /// The parts, in memory. Batches may not have their base offset and leader epoch yet. That does
+    /// not matter for replication, because each replica sets those fields itself.
     Memory(SmallVec<[Bytes; 1]>),
-    /// On disk.
+    /// A reference to the body in a segment file.
     Slice(SegmentSlice),
 }
 
 impl Body {
-    /// The parts of the body, one whole batch each for records.
+    /// Returns the parts of the body. For records, each part is one batch.
     ///
-    /// A slice is read from disk (it blocks) and checked: the envelope's CRC and every part's.
-    /// Errors: [`Error::Gone`] when the entry was truncated meanwhile, [`Error::Corrupt`], [`Error::Io`].
+    /// A body on disk is read, which blocks, and its CRCs are verified.
+    ///
+    /// # Errors
+    /// [`Error::Gone`] if the entry has been truncated in the meantime, [`Error::Corrupt`] or
+    /// [`Error::Io`].
     pub fn load(&self) -> Result<SmallVec<[Bytes; 1]>, Error> {
         match self {
             Self::Memory(parts) => Ok(parts.clone()),

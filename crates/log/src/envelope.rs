@@ -1,18 +1,19 @@
-//! The envelope around an entry on disk.
+//! The envelope: the on-disk header of a log entry.
 //!
-//! Big endian, as the batches are; each envelope begins at a multiple of 8, so that looking for one
-//! behind damage is cheap.
+//! Numbers are big endian, as in batches. Each envelope starts at a multiple of 8, which makes it
+//! cheap to search for the next one after corruption. Fields marked "local" differ between
+//! replicas.
 //!
 //! ```text
-//!  0  tag           4  local: made from the generation of the file, which no client knows, so that
-//!                      nobody can fill a record with what looks like envelopes
+//!  0  tag           4  local: derived from the file's random generation, which clients don't know,
+//!                      so they cannot forge envelopes inside a record
 //!  4  crc32c        4  local: of all other bytes of the envelope and the first 21 bytes of each
 //!                      batch, seeded with the generation of the file
 //!  8  kind          1
 //!  9  flags         1  bit 0: void
 //! 10  parts         2
-//! 12  offsets       4  how many it takes
-//! 16  synced end    8  local: the first index that was not on stable storage when this was written
+//! 12  offsets       4  the number of offsets that the entry takes
+//! 16  synced end    8  local: the first index that was not yet synced when this was written
 //! 24  term          8
 //! 32  index         8
 //! 40  append time   8
@@ -21,21 +22,21 @@
 //! 64  base offset   8
 //! 72  chain         4
 //! 76  body bytes    4
-//! 80  per part: bytes 4, crc32c 4 (of a batch: its own, from its head; else of the whole part)
-//!     compacted: the same table again, as it was when the entry was appended
+//! 80  per part: bytes 4, crc32c 4 (for a batch, the CRC in its header; else of the whole part)
+//!     if compacted: a second table, with the parts as they were before compaction
 //!     the parts, then zeros up to a multiple of 8
 //! ```
 //!
-//! All but the three local fields is a function of the log prefix alone. The chain value is the
-//! CRC-32C of the previous chain value and of every field that is neither local nor itself, so it
-//! covers the entry before, this entry and, through the part table, every byte of the body that
-//! does not follow from those (a batch's base offset, epoch and length do).
+//! All other fields depend only on the log up to this entry. The chain checksum is the CRC-32C of
+//! the previous chain checksum and of all other non-local fields. Through the part table it also
+//! covers the body, except for each batch's base offset, leader epoch and length, which follow from
+//! the other fields.
 //!
-//! An entry that was *compacted* lacks records that it was appended with. On disk its kind is 4, so
-//! that a version that knows of none refuses the file instead of taking it for damaged. Its chain value
-//! stays: that of the entry as it was appended, of kind 2 and with the second table for its parts. So
-//! the chain goes on to tell that this entry stands in this place; that the body is what compaction
-//! left of it, the CRCs of the first table and of the envelope tell.
+//! A *compacted* entry has lost some of its records. Its kind on disk is 4, so that a version
+//! without compaction rejects the file as too new instead of treating it as corrupt. Its chain
+//! checksum does not change: it is computed with kind 2 and the second table. The chain therefore
+//! still proves that the entry belongs at this position, while the envelope's CRC and the first
+//! table protect the compacted body.
 
 use std::fmt;
 
@@ -47,14 +48,14 @@ use tidelog_types::{LogIndex, LogPosition, Offset, Term, Timestamp, canary};
 use crate::entry::{Header, Kind};
 use crate::wire::Reader;
 
-/// The bytes of an envelope without its part table.
+/// The size of an envelope without its part table.
 pub(crate) const ENVELOPE_BYTES_MIN: usize = 80;
-/// The bytes of a part's place in the table.
+/// The size of one row of the part table.
 pub(crate) const PART_BYTES: usize = 8;
 /// Envelopes begin at multiples of this.
 pub(crate) const ALIGN: u64 = 8;
 
-/// What every envelope of a file begins with.
+/// The first four bytes of every envelope in a file of this generation.
 pub(crate) fn tag(generation: u64) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(b"envelope"), &generation.to_be_bytes()).to_be_bytes()
 }
@@ -64,55 +65,55 @@ const FLAG_VOID: u8 = 1;
 /// The kind that a compacted entry of records has on disk and on the wire.
 const COMPACTED: u8 = 4;
 
-/// A part of a body: its length and the CRC that vouches for it.
+/// The size and CRC of one part of an entry's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// Its bytes.
+    /// The size of the part.
     pub bytes: u32,
-    /// The CRC-32C of a batch, as its head states it, or of the whole part.
+    /// For a batch, the CRC-32C in its header. Otherwise, the CRC-32C of the whole part.
     pub crc: u32,
 }
 
 /// The parts of a body.
 pub(crate) type Parts = SmallVec<[Part; 1]>;
 
-/// The parts of an entry: as they are, and as they were appended if compaction changed them.
+/// An entry's part table: the current parts, and the original ones if compaction changed them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {
     pub(crate) parts: Parts,
-    /// As many as `parts`.
+    /// The parts before compaction. It has the same length as `parts`.
     pub(crate) original: Option<Parts>,
 }
 
 impl Table {
-    /// What the chain value covers.
+    /// The parts as they were appended, which the chain checksum covers.
     pub(crate) fn appended(&self) -> &[Part] {
         self.original.as_ref().unwrap_or(&self.parts)
     }
 
-    /// The bytes of the body as it is.
+    /// The current size of the body.
     pub(crate) fn body_bytes(&self) -> u32 {
         sum(&self.parts)
     }
 
-    /// The bytes of the envelope.
+    /// The size of the envelope, including its part tables.
     pub(crate) fn envelope_bytes(&self) -> usize {
         let tables = if self.original.is_some() { 2 } else { 1 };
         ENVELOPE_BYTES_MIN + self.parts.len() * tables * PART_BYTES
     }
 
-    /// The bytes of the entry in a segment, padding included.
+    /// The size of the entry in a segment, including padding.
     pub(crate) fn entry_bytes(&self) -> u64 {
         (self.envelope_bytes() as u64 + u64::from(self.body_bytes())).next_multiple_of(ALIGN)
     }
 }
 
-/// Whoever made the parts saw to it that they stay below 4 GiB.
+/// The total size of `parts`. It was checked to be below 4 GiB when the table was built.
 fn sum(parts: &[Part]) -> u32 {
     parts.iter().fold(0, |sum, part| sum.saturating_add(part.bytes))
 }
 
-/// An envelope that was read and whose CRC holds.
+/// A decoded envelope whose CRC is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Envelope {
     pub(crate) header: Header,
@@ -120,7 +121,7 @@ pub(crate) struct Envelope {
     pub(crate) table: Table,
 }
 
-/// How long an entry is, read from an envelope whose CRC was not checked yet.
+/// The size of an entry, read from an envelope whose CRC has not been checked yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) envelope_bytes: usize,
@@ -128,7 +129,8 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    /// Looks at the first bytes of what may be an entry.
+    /// Reads the sizes from the fixed part of an envelope. Returns `None` if it is too short or has
+    /// the wrong tag.
     pub(crate) fn peek(fixed: &[u8], generation: u64) -> Option<Self> {
         let fixed = fixed.get(..ENVELOPE_BYTES_MIN)?;
         let parts = usize::from(u16::from_be_bytes([fixed[10], fixed[11]]));
@@ -140,18 +142,19 @@ impl Extent {
         })
     }
 
-    /// The bytes of the whole entry, without padding.
+    /// The size of the whole entry, without padding.
     pub(crate) const fn bytes(self) -> usize {
         self.envelope_bytes + self.body_bytes
     }
 
-    /// The bytes of the whole entry, padding included.
+    /// The size of the whole entry, including padding.
     pub(crate) const fn padded(self) -> u64 {
         (self.bytes() as u64).next_multiple_of(ALIGN)
     }
 }
 
-/// Where the encoded envelope goes: a small one for the chain, the arena of a flush.
+/// A buffer to encode an envelope into: a small stack buffer for the chain checksum, or the write
+/// buffer of a flush.
 pub(crate) trait Sink {
     fn put(&mut self, bytes: &[u8]);
 }
@@ -168,7 +171,7 @@ impl Sink for SmallVec<[u8; 96]> {
     }
 }
 
-/// Writes an envelope with its local fields zero, to be [`seal`]ed.
+/// Encodes an envelope with its local fields set to zero. [`seal`] fills them in.
 pub(crate) fn encode(header: &Header, table: &Table, out: &mut impl Sink) {
     let kind = if table.original.is_some() { COMPACTED } else { header.kind as u8 };
     put(header, kind, table.body_bytes(), &table.parts, out);
@@ -201,7 +204,7 @@ fn put_part(part: &Part, out: &mut impl Sink) {
     out.put(&part.crc.to_be_bytes());
 }
 
-/// The chain value of the entry with this header and these parts.
+/// Computes an entry's chain checksum from the `previous` one.
 pub(crate) fn chain(previous: u32, header: &Header, table: &Table) -> u32 {
     let mut appended = SmallVec::<[u8; 96]>::new();
     let parts = table.appended();
@@ -233,12 +236,12 @@ fn local_crc<'a>(envelope: &[u8], heads: impl Iterator<Item = &'a [u8]>, generat
     heads.fold(crc, crc32c::crc32c_append)
 }
 
-/// Why bytes are no entry.
+/// Why bytes could not be decoded as an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
-    /// Not what was written: torn, damaged, or never an entry.
+    /// The bytes are torn, are corrupt, or never were an entry.
     Bad(&'static str),
-    /// Whole, but of a kind that only a newer version knows.
+    /// The entry is intact, but only a newer version knows its kind.
     NewerKind(u8),
 }
 
@@ -247,19 +250,20 @@ impl fmt::Display for Flaw {
         match self {
             Self::Bad(reason) => f.write_str(reason),
             Self::NewerKind(kind) => {
-                write!(f, "entry of kind {kind}, which this version does not know")
+                write!(f, "unknown entry kind {kind}, written by a newer version")
             }
         }
     }
 }
 
 impl Envelope {
-    /// Reads an envelope and checks its CRC. `entry` holds it and at least the heads of its batches,
-    /// `rest` of the body may be cut short.
+    /// Decodes an envelope and checks its CRC. `entry` must include the envelope and the first 21
+    /// bytes of each batch. The rest of the last batch may be missing.
     pub(crate) fn decode(entry: &[u8], generation: u64) -> Result<Self, Flaw> {
-        let extent = Extent::peek(entry, generation).ok_or(Flaw::Bad("no envelope"))?;
-        let (envelope, body) =
-            entry.split_at_checked(extent.envelope_bytes).ok_or(Flaw::Bad("envelope cut short"))?;
+        let extent = Extent::peek(entry, generation).ok_or(Flaw::Bad("no entry header found"))?;
+        let (envelope, body) = entry
+            .split_at_checked(extent.envelope_bytes)
+            .ok_or(Flaw::Bad("entry header is truncated"))?;
 
         let mut reader = Reader::new(&envelope[4..]);
         let crc = reader.u32();
@@ -277,7 +281,7 @@ impl Envelope {
         let body_bytes = reader.u32();
         let (parts, total) = read_parts(&mut reader, part_count);
         if total != u64::from(body_bytes) {
-            return Err(Flaw::Bad("parts do not add up"));
+            return Err(Flaw::Bad("part sizes do not add up to the body size"));
         }
         let is_compacted = kind_number == COMPACTED;
         let original = is_compacted.then(|| read_parts(&mut reader, part_count));
@@ -287,7 +291,9 @@ impl Envelope {
         if kind_number == Kind::Records as u8 || is_compacted {
             let mut start = 0;
             for part in &parts {
-                let head = body.get(start..start + CRC_FROM).ok_or(Flaw::Bad("head cut short"))?;
+                let head = body
+                    .get(start..start + CRC_FROM)
+                    .ok_or(Flaw::Bad("batch header is truncated"))?;
                 heads.push(head);
                 start += part.bytes as usize;
             }
@@ -298,9 +304,9 @@ impl Envelope {
         let kind = if is_compacted { Some(Kind::Records) } else { Kind::from_number(kind_number) };
         let kind = kind.ok_or(Flaw::NewerKind(kind_number))?;
         let body_bytes = u32::try_from(appended_bytes);
-        let body_bytes = body_bytes.map_err(|_| Flaw::Bad("parts beyond all there can be"))?;
+        let body_bytes = body_bytes.map_err(|_| Flaw::Bad("original body size is out of range"))?;
         if !is_in_range(position.index, base_offset, offsets_taken) {
-            return Err(Flaw::Bad("index or offset beyond all there can be"));
+            return Err(Flaw::Bad("index or offset is out of range"));
         }
         let header = Header {
             position,
@@ -318,10 +324,10 @@ impl Envelope {
         Ok(Self { header, synced_end, table: Table { parts, original } })
     }
 
-    /// Cuts the body into its parts and checks each against its CRC.
+    /// Splits the body into its parts and verifies the CRC of each.
     pub(crate) fn check_body(&self, body: &Bytes) -> Result<SmallVec<[Bytes; 1]>, Flaw> {
         if body.len() != self.table.body_bytes() as usize {
-            return Err(Flaw::Bad("body cut short"));
+            return Err(Flaw::Bad("entry body is truncated"));
         }
         let mut start = 0;
         let mut out = SmallVec::with_capacity(self.table.parts.len());
@@ -344,7 +350,7 @@ impl Envelope {
     }
 }
 
-/// A table of parts, and their bytes together.
+/// Reads a part table. Returns the parts and their total size.
 fn read_parts(reader: &mut Reader<'_>, count: u16) -> (Parts, u64) {
     let mut parts = Parts::with_capacity(usize::from(count));
     let mut total = 0_u64;
@@ -356,22 +362,27 @@ fn read_parts(reader: &mut Reader<'_>, count: u16) -> (Parts, u64) {
     (parts, total)
 }
 
-/// Whether what comes behind an entry still has an index and an offset.
+/// Whether the index and the offset after this entry can be computed without overflow.
 fn is_in_range(index: LogIndex, base_offset: Offset, offsets_taken: u32) -> bool {
     let next_offset = base_offset.0.checked_add(u64::from(offsets_taken));
     index.0 < u64::MAX && next_offset.is_some_and(|next| next <= i64::MAX as u64)
 }
 
-/// Checks that a part is one whole batch, as far as its head tells.
+/// Checks that a part is exactly one batch according to its header.
 pub(crate) fn inspect_batch(part: &Bytes) -> Result<Info, String> {
     let info = Info::read(part).map_err(|err| err.to_string())?;
     if info.bytes as usize != part.len() {
-        return Err(format!("batch of {} bytes in a part of {}", info.bytes, part.len()));
+        return Err(format!(
+            "batch header says {} bytes, but the part has {}",
+            info.bytes,
+            part.len()
+        ));
     }
     Ok(info)
 }
 
-/// The first bytes of a batch, up to and with its CRC, with base offset and epoch stamped.
+/// Returns the bytes of a batch that its own CRC does not cover, with the base offset and leader
+/// epoch set.
 pub(crate) fn stamped_head(part: &[u8], base_offset: Offset, term: Term) -> [u8; CRC_FROM] {
     let mut head = [0; CRC_FROM];
     head.copy_from_slice(&part[..CRC_FROM]);

@@ -1,4 +1,4 @@
-//! What can go wrong with a log.
+//! The errors of this crate.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,48 +9,50 @@ use tidelog_types::{GroupId, LogIndex, Offset, Term};
 use crate::disk;
 use crate::room::Failure;
 
-/// What a caller can do about an [`Error`].
+/// How a caller should react to an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// Try again: the log moved meanwhile, or there was no room.
+    /// Retry: the log changed concurrently, or the disk was full.
     Retry,
-    /// The request is wrong; the log is well.
+    /// The request is invalid. The log is unaffected.
     Invalid,
-    /// Bytes on disk are not what was written: quarantine the replica.
+    /// The data on disk is corrupt. Quarantine the replica.
     Corrupt,
-    /// The log stands still for good: step out.
+    /// The log has failed permanently. Take the replica offline.
     Fatal,
 }
 
-/// Why a log refused, or failed.
+/// Why an operation on a log failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// No record is retained at this offset.
+    /// The offset is outside the retained range of the log.
     #[error("offset {offset} is out of range {log_start}..{written_end}")]
     OutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
         /// The first offset that is retained.
         log_start: Offset,
-        /// The first offset that is not written.
+        /// The first offset that has not been written to a file.
         written_end: Offset,
     },
-    /// The entry was purged.
+    /// The entry was deleted from the start of the log.
     #[error("entry {index} was purged, the log begins at {first}")]
     Purged {
-        /// What was asked for.
+        /// The requested index.
         index: LogIndex,
         /// The first entry that is retained.
         first: LogIndex,
     },
-    /// The entry was truncated, or its segment dropped, between the look-up and the read.
-    #[error("entry {index} is gone")]
+    /// The entry was truncated, or its segment deleted, between the lookup and the read.
+    #[error("entry {index} was removed from the log during the operation")]
     Gone {
-        /// The entry.
+        /// The index of the entry.
         index: LogIndex,
     },
-    /// An entry that does not follow the log's last one.
-    #[error("entry {term}/{index} does not follow {last_term}/{last_index}")]
+    /// An appended entry does not directly follow the log's last entry.
+    #[error(
+        "cannot append index {index} in term {term}: the log ends at index {last_index} in term {last_term}"
+    )]
     NotConsecutive {
         /// The term of the entry.
         term: Term,
@@ -58,66 +60,69 @@ pub enum Error {
         index: LogIndex,
         /// The term of the log's last entry, or 0.
         last_term: Term,
-        /// The index of the log's last entry; the one before its first when it is empty.
+        /// The index of the log's last entry. For an empty log, it is the first index minus one.
         last_index: i128,
     },
-    /// A body that is not what its kind demands.
+    /// The entry's body is not valid for its kind.
     #[error("entry {index} has a malformed body: {reason}")]
     BadBody {
-        /// The entry.
+        /// The index of the entry.
         index: LogIndex,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
-    /// The chain value of an entry is not the leader's: one of the two logs is corrupt.
-    #[error("entry {index} has chain {chain:08x} here, {expected:08x} at the leader")]
+    /// An entry's chain checksum differs from the leader's, so one of the two logs is corrupt.
+    #[error(
+        "log differs from the leader's at entry {index}: checksum {chain:08x}, expected {expected:08x}"
+    )]
     ChainMismatch {
-        /// The entry.
+        /// The index of the entry.
         index: LogIndex,
-        /// What we derive.
+        /// The checksum that this replica computed.
         chain: u32,
-        /// What the leader sent.
+        /// The checksum that the leader sent.
         expected: u32,
     },
-    /// Bytes on disk that are not what was written.
+    /// Data on disk is corrupt.
     #[error("{} is corrupt at byte {position}: {reason}", path.display())]
     Corrupt {
-        /// The file.
+        /// The corrupt file.
         path: PathBuf,
-        /// Where in it.
+        /// The byte position of the corruption.
         position: u64,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
-    /// An earlier write or fsync failed. Nothing is retried, ever: the state of the pages is unknown.
-    #[error("the log is poisoned by an earlier failure")]
+    /// An earlier write or fsync failed. It is never retried, because the state of the file is
+    /// unknown.
+    #[error("the log accepts no more writes after an earlier failure")]
     Poisoned {
         /// The first failure.
         source: Arc<io::Error>,
     },
-    /// The disk is full. The log is as it was, and the same can be tried again.
-    #[error("there is no room left on the disk")]
+    /// The disk is full. The log is unchanged, and the operation can be retried.
+    #[error("the disk is full")]
     Full,
-    /// A start point or a truncation that does not fit the log.
+    /// The operation, such as a checkpoint or a truncation, does not match the state of the log.
     #[error("{reason}")]
     Refused {
-        /// Why.
+        /// Why the operation was rejected.
         reason: String,
     },
-    /// Reading failed, or an operation on the directory.
-    #[error("{action} {}", path.display())]
+    /// A read or a directory operation failed.
+    #[error("cannot {action} {}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file.
+        /// The file or directory involved.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: Arc<io::Error>,
     },
 }
 
 impl Error {
-    /// What the caller can do.
+    /// How the caller should react to this error.
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         match self {
@@ -132,7 +137,7 @@ impl Error {
         }
     }
 
-    /// Whether it is the bytes: they are not what was written, or the disk does not give them. Other replicas have them.
+    /// Whether the data is corrupt or unreadable, so that it can be repaired from another replica.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         match self {
@@ -141,93 +146,94 @@ impl Error {
         }
     }
 
-    /// What the disk, or the thread that asks it, said when it was to do `action` with `path`.
+    /// Returns a function that wraps an I/O error from doing `action` on `path`, for `map_err`.
     pub fn io(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::Io { action, path, source: Arc::new(source) }
     }
 }
 
-/// Why a log, or the votes, could not be opened or created.
+/// Why a log or the votes file could not be opened or created.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Bytes that were durable are damaged or missing: quarantine, never truncate.
+    /// Synced data is corrupt or missing. Quarantine the replica: truncating could lose committed
+    /// entries.
     #[error("{} is corrupt at byte {position}: {reason}", path.display())]
     Corrupt {
-        /// The file.
+        /// The corrupt file.
         path: PathBuf,
-        /// Where in it.
+        /// The byte position of the corruption.
         position: u64,
-        /// The first entry that is damaged or missing, where known.
+        /// The first entry that is corrupt or missing, if known.
         index: Option<LogIndex>,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
-    /// Written by a newer version.
+    /// The file was written by a newer version of Tidelog.
     #[error(
         "{} has format {format}, this version reads up to {supported}: start a newer version",
         path.display()
     )]
     NewerFormat {
-        /// The file.
+        /// The file that is too new.
         path: PathBuf,
-        /// Its format.
+        /// The file's format version.
         format: u32,
-        /// The newest format that we read.
+        /// The newest format version that this build can read.
         supported: u32,
     },
-    /// The directory, or its vote record, is not there: a lost replica.
+    /// The log's directory or its vote record is missing, so the replica is lost.
     #[error("log of {group} is missing: {reason}")]
     Missing {
-        /// The group.
+        /// The Raft group of the log.
         group: GroupId,
-        /// Which half is missing.
+        /// Which part is missing.
         reason: &'static str,
     },
-    /// What the log once held is not back yet: damage was cut off, or power was lost before a sync.
-    #[error("log of {group} lacks entries that it once held, and has not caught up yet")]
+    /// The log lost entries to corruption or a power loss, and has not refetched them yet.
+    #[error("log of {group} may have lost acknowledged entries and must catch up first")]
     Unfinished {
-        /// The group.
+        /// The Raft group of the log.
         group: GroupId,
     },
-    /// There is a log, or a vote record, already.
-    #[error("log of {group} exists already")]
+    /// The Raft group already has a log or a vote record.
+    #[error("log of {group} already exists")]
     Exists {
-        /// The group.
+        /// The Raft group of the log.
         group: GroupId,
     },
-    /// The votes are another node's: a swapped disk.
-    #[error("{} belongs to node {found}, this is node {expected}", path.display())]
+    /// The votes file belongs to another node, for example because disks were swapped.
+    #[error("{} belongs to node {found}, but this is node {expected}", path.display())]
     Foreign {
-        /// The file.
+        /// The votes file.
         path: PathBuf,
         /// The node that wrote it.
         found: tidelog_types::NodeId,
-        /// Who we are.
+        /// The id of this node.
         expected: tidelog_types::NodeId,
     },
-    /// The disk is full. The same can be tried again.
-    #[error("{action} {}: there is no room left on the disk", path.display())]
+    /// The disk is full. The operation can be retried.
+    #[error("cannot {action} {}: the disk is full", path.display())]
     Full {
-        /// What was being done.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file.
+        /// The file or directory involved.
         path: PathBuf,
     },
-    /// The system refused something.
-    #[error("{action} {}", path.display())]
+    /// A file system operation failed.
+    #[error("cannot {action} {}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file.
+        /// The file or directory involved.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
 impl OpenError {
-    /// What a failed write comes to.
+    /// Returns a function that converts a failed write into `Full` or `Io`, for `map_err`.
     pub(crate) fn failed(
         action: &'static str,
         path: impl Into<PathBuf>,

@@ -1,4 +1,4 @@
-//! Who runs the flush jobs: threads in the product, the caller or a hand crank in tests.
+//! Executors for flush jobs: a thread pool in production, and inline or manual ones for tests.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -7,22 +7,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::thread::JoinHandle;
 
-/// Something with writes to flush.
+/// A log or votes file that has pending writes.
 pub trait FlushJob: Send + Sync {
-    /// Writes and syncs all that is pending, then completes it. May block.
+    /// Writes and syncs all pending data, then calls its completion callbacks. May block.
     fn flush(&self);
 }
 
-/// Runs flush jobs, some time after they were submitted, each at least once per submission.
+/// Runs flush jobs asynchronously, at least once per submission.
 ///
-/// A job submits itself at most once until it runs, and once more when what waits for room is tried
-/// again: a queue holds two places per log, and two for the votes.
+/// The queue is bounded in practice. A job submits itself at most once until it runs, plus once for
+/// a retry after a full disk. So each log, and the votes file, is in the queue at most twice.
 pub trait Flusher: Send + Sync + fmt::Debug {
-    /// Queues a job. Never waits for it.
+    /// Queues a job without waiting for it.
     fn submit(&self, job: Arc<dyn FlushJob>);
 }
 
-/// The flushes of a node that were asked for and are not done. A disk that hangs shows by the oldest: it stays.
+/// The broker's submitted but unfinished flushes. If the oldest one never changes, the disk is
+/// hung.
 #[derive(Debug, Default)]
 pub struct Underway {
     last: AtomicU64,
@@ -30,7 +31,7 @@ pub struct Underway {
 }
 
 impl Underway {
-    /// The number of the oldest one. None has it twice.
+    /// The id of the oldest unfinished flush. Ids are never reused.
     #[must_use]
     pub fn oldest(&self) -> Option<u64> {
         self.tickets().first().copied()
@@ -51,7 +52,7 @@ impl Underway {
     }
 }
 
-/// The flushes of one job: the numbers of the one that was asked for and of the one that runs, or 0.
+/// The ids of one job's queued flush and running flush. 0 means that there is none.
 #[derive(Debug, Default)]
 pub(crate) struct Submitted {
     asked: AtomicU64,
@@ -59,7 +60,7 @@ pub(crate) struct Submitted {
 }
 
 impl Submitted {
-    /// Has the job run, if it does not wait for that already.
+    /// Submits the job to the flusher, unless it is already queued.
     pub(crate) fn submit<J: FlushJob + 'static>(
         &self,
         job: &Weak<J>,
@@ -71,12 +72,12 @@ impl Submitted {
         }
         match job.upgrade() {
             Some(job) => flusher.submit(job),
-            // Without an owner left there is nobody to flush for.
+            // The log is being dropped, so there is nothing to flush. Just release the id.
             None => drop(self.begin(underway)),
         }
     }
 
-    /// Whether it is to be submitted now; from then on its flush is under way.
+    /// Registers a queued flush. Returns `false` if one is already queued.
     fn enter(&self, underway: &Underway) -> bool {
         if self.asked.load(Ordering::Acquire) != 0 {
             return false;
@@ -89,14 +90,15 @@ impl Submitted {
         asked.is_ok()
     }
 
-    /// The flush begins: whoever has more to write from now on submits again. It is under way until the result is
-    /// dropped; one at a time.
+    /// Marks the queued flush as running, so that later writes submit a new one. It counts as in
+    /// flight until the returned guard is dropped. Only one flush of a job may run at a time.
     pub(crate) fn begin<'a>(&'a self, underway: &'a Underway) -> Running<'a> {
         self.running.store(self.asked.swap(0, Ordering::AcqRel), Ordering::Release);
         Running { submitted: self, underway }
     }
 
-    /// Part of what the running flush has to write is on the disk: it counts as one that has just begun.
+    /// Gives the running flush a new id after it made progress, so that a long flush does not look
+    /// like a hung disk.
     pub(crate) fn goes_on(&self, underway: &Underway) {
         if self.running.load(Ordering::Acquire) != 0 {
             underway.leave(self.running.swap(underway.enter(), Ordering::AcqRel));
@@ -104,7 +106,7 @@ impl Submitted {
     }
 }
 
-/// A flush that has begun.
+/// A guard that keeps a running flush registered as in flight.
 pub(crate) struct Running<'a> {
     submitted: &'a Submitted,
     underway: &'a Underway,
@@ -127,9 +129,9 @@ fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
     queue.lock().expect("the queue is never held across a job, so nothing panics under it")
 }
 
-/// A pool of threads: the node's concurrent fdatasyncs.
+/// Runs flush jobs on a thread pool. Its size limits the broker's concurrent fdatasyncs.
 ///
-/// Dropping it runs what is queued, then ends the threads.
+/// Dropping it runs the queued jobs and then stops the threads.
 pub struct ThreadFlusher {
     shared: Arc<(Mutex<Queue>, Condvar)>,
     threads: Vec<JoinHandle<()>>,
@@ -176,8 +178,9 @@ fn run_jobs((queue, wake): &(Mutex<Queue>, Condvar)) {
     }
 }
 
-/// A panic in a flush is a broken invariant between memory and disk. Nothing could go on safely, and
-/// waiters would wait for ever, so the process ends; the panic's message was printed before.
+/// Aborts the process if a flush panics. Such a panic means that memory and disk disagree, so
+/// continuing is unsafe, and the waiting appends would hang forever. The panic message has already
+/// been printed.
 struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {
@@ -200,8 +203,8 @@ impl Drop for ThreadFlusher {
         lock(&self.shared.0).stopped = true;
         self.shared.1.notify_all();
         for thread in self.threads.drain(..) {
-            // A job that panicked has failed its log already; there is nobody left to tell here.
-            // The last handle may also be dropped by a job, on a thread of the pool itself.
+            // A job can drop the last handle on a pool thread, which must not join itself. The
+            // result is ignored because a panicking job aborts the process.
             if thread.thread().id() != std::thread::current().id() {
                 let _ = thread.join();
             }
@@ -209,9 +212,10 @@ impl Drop for ThreadFlusher {
     }
 }
 
-/// Runs each job on the thread that submits it, at once.
+/// Runs each job immediately, on the thread that submits it.
 ///
-/// A job that is submitted while another runs (a completion that appends again) runs right after it.
+/// If a job is submitted while another runs, for example by a callback that appends, it runs right
+/// afterwards.
 #[derive(Default)]
 pub struct InlineFlusher(Mutex<Queue>);
 
@@ -238,7 +242,7 @@ impl Flusher for InlineFlusher {
     }
 }
 
-/// Runs jobs when it is told to: for simulations, and for tests that look between two steps.
+/// Runs jobs only on request, for simulations and for tests that inspect the state between steps.
 #[derive(Default)]
 pub struct StepFlusher(Mutex<Queue>);
 
@@ -249,13 +253,13 @@ impl fmt::Debug for StepFlusher {
 }
 
 impl StepFlusher {
-    /// How many jobs wait.
+    /// The number of queued jobs.
     #[must_use]
     pub fn queued(&self) -> usize {
         lock(&self.0).jobs.len()
     }
 
-    /// Runs the job at place `nth` of the queue; `false` when there is none.
+    /// Runs the `nth` job in the queue. Returns `false` if there is none.
     pub fn step(&self, nth: usize) -> bool {
         let job = lock(&self.0).jobs.remove(nth);
         match job {
@@ -272,7 +276,7 @@ impl StepFlusher {
         while self.step(0) {}
     }
 
-    /// Forgets all jobs, as a crash does.
+    /// Discards all queued jobs, as a crash would.
     pub fn clear(&self) {
         lock(&self.0).jobs.clear();
     }

@@ -1,14 +1,15 @@
-//! The formats of this crate's files, for who tells people what a build reads and writes.
+//! The versions of the file formats that this build reads and writes.
 //!
-//! A format is believed only if the checksum over it holds: a newer one keeps a log from opening, whereas damage is
-//! mended. So every later format must keep magic, format and checksum where they are.
+//! A file's version is trusted only if the checksum over it is valid, because the two cases are
+//! handled differently: a newer format prevents the log from opening, while corruption is repaired.
+//! Future formats must therefore keep the magic, version and checksum at the same positions.
 
 use crate::segment::Head;
 use crate::{start, votes};
 
-/// A segment: a `.log` file.
+/// The format version of segments (`.log` files).
 pub const SEGMENT: u32 = Head::FORMAT;
-/// A start point: a `.start` file.
+/// The format version of checkpoints (`.start` files).
 pub const START_POINT: u32 = start::FORMAT;
-/// The votes of a node: `votes.log`.
+/// The format version of the votes file (`votes.log`).
 pub const VOTES: u32 = votes::FORMAT;

@@ -1,4 +1,4 @@
-//! What a log prefix determines, and the one place where the next entry's place is derived.
+//! The log tail, and the derivation of the next entry's offsets and header from it.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -11,27 +11,28 @@ use crate::envelope::{self, Part, Table};
 use crate::error::Error;
 use crate::wire::Reader;
 
-/// Everything that a prefix of the log determines and that the next entry depends on.
+/// The state at the end of a log: everything that the next entry's header depends on.
 ///
-/// Offsets are derived, not proposed: every replica runs [`Frontier::step`] over the same entries,
-/// so by Raft's log matching all agree on offsets, void entries, times and chain values.
+/// Offsets are derived, not replicated. Every replica runs [`Frontier::step`] over the same
+/// entries, so Raft's Log Matching Property makes them agree on offsets, void entries, append times
+/// and chain checksums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Frontier {
-    /// The last entry; `None` before index 0.
+    /// The position of the last entry, or `None` if the log never had one.
     pub last: Option<LogPosition>,
     /// The offset of the next record.
     pub next_offset: Offset,
-    /// The term of the last entry, in which `ordinal_next` counts.
+    /// The term of the last entry, which `ordinal_next` refers to.
     pub ordinal_term: Term,
-    /// The ordinal that the next records of that term must carry. Each new term begins at 0.
+    /// The ordinal that the next record entry of that term must have. Each term starts at 0.
     pub ordinal_next: u64,
     /// The newest append time so far.
     pub append_time: Timestamp,
-    /// The chain value of the last entry; 0 before index 0.
+    /// The chain checksum of the last entry, or 0 if the log never had one.
     pub chain: u32,
 }
 
-/// The bytes of an encoded frontier.
+/// The encoded size of a [`Frontier`].
 pub(crate) const FRONTIER_BYTES: usize = 64;
 
 impl Frontier {
@@ -44,15 +45,17 @@ impl Frontier {
         }
     }
 
-    /// The header of `entry` as the next one of this log. Pure: the same on every replica.
+    /// Derives the header that `entry` gets as the next entry of this log. The result is the same
+    /// on every replica.
     ///
-    /// Errors: an index or term that does not follow, a body that its kind does not allow, a chain
-    /// value other than the leader's.
+    /// # Errors
+    /// The index or term does not follow the last entry, the body is invalid for its kind, or the
+    /// chain checksum differs from the leader's.
     pub fn step(&self, entry: &NewEntry) -> Result<Header, Error> {
         Ok(self.place(entry, &Inspected::of(entry)?)?.header)
     }
 
-    /// [`Frontier::step`] with the body looked at beforehand.
+    /// Like [`Frontier::step`], for a body that has already been inspected.
     pub(crate) fn place(&self, entry: &NewEntry, body: &Inspected) -> Result<Placed, Error> {
         let NewEntry { position, kind, ordinal, .. } = *entry;
         if position.index != self.next_index()
@@ -106,7 +109,7 @@ impl Frontier {
         out
     }
 
-    /// `None` when no log can have it.
+    /// Decodes a log tail. Returns `None` if its index or offset is out of range.
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Option<Self> {
         let has_last = reader.u8() == 1;
         reader.array::<3>();
@@ -129,19 +132,19 @@ impl Frontier {
     }
 }
 
-/// What an entry's body says about itself.
+/// The part table, batch headers and record count of an entry's body.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inspected {
     pub(crate) table: Table,
     pub(crate) batches: SmallVec<[Info; 1]>,
     pub(crate) records: u32,
-    /// The bytes of the body as it was appended.
+    /// The size of the body before any compaction.
     pub(crate) appended_bytes: u32,
 }
 
 impl Inspected {
-    /// Looks at a new entry's body. The CRCs of batches are checked when they came from a leader:
-    /// our own produce path has checked those of its clients.
+    /// Inspects a new entry's body. Batch CRCs are verified only for entries from a leader, because
+    /// the produce path has already verified those from clients.
     pub(crate) fn of(entry: &NewEntry) -> Result<Self, Error> {
         let verify = entry.expect_chain.is_some();
         Self::body(entry.kind, &entry.body, verify)
@@ -149,7 +152,7 @@ impl Inspected {
             .map_err(|reason| Error::BadBody { index: entry.position.index, reason })
     }
 
-    /// The same of an entry that had these parts when it was appended.
+    /// Adds the `original` part table of an entry that another replica compacted.
     fn compacted_from(
         mut self,
         kind: Kind,
@@ -157,15 +160,19 @@ impl Inspected {
     ) -> Result<Self, String> {
         let Some(original) = original else { return Ok(self) };
         if kind != Kind::Records || original.len() != self.table.parts.len() {
-            return Err(format!("{kind:?} compacted from {} parts", original.len()));
+            return Err(format!(
+                "a {kind:?} entry with {} parts cannot be compacted from {} parts",
+                self.table.parts.len(),
+                original.len()
+            ));
         }
         let bytes = original.iter().try_fold(0_u32, |sum, part| sum.checked_add(part.bytes));
-        self.appended_bytes = bytes.ok_or("body over 4 GiB")?;
+        self.appended_bytes = bytes.ok_or("body exceeds 4 GiB")?;
         self.table.original = Some(original.clone());
         Ok(self)
     }
 
-    /// Looks at a body; with `verify`, checks the CRC of each batch.
+    /// Inspects a body. With `verify`, also checks the CRC of each batch.
     pub(crate) fn body(kind: Kind, body: &[Bytes], verify: bool) -> Result<Self, String> {
         let parts_wanted = match kind {
             Kind::Blank => 0..=0,
@@ -173,11 +180,11 @@ impl Inspected {
             Kind::Records => 1..=usize::from(u16::MAX),
         };
         if !parts_wanted.contains(&body.len()) {
-            return Err(format!("{kind:?} with {} parts", body.len()));
+            return Err(format!("a {kind:?} entry cannot have {} parts", body.len()));
         }
         let mut inspected = Self::default();
         for part in body {
-            let bytes = u32::try_from(part.len()).map_err(|_| "part over 4 GiB".to_owned())?;
+            let bytes = u32::try_from(part.len()).map_err(|_| "part exceeds 4 GiB".to_owned())?;
             let crc = if kind == Kind::Records {
                 let info = envelope::inspect_batch(part)?;
                 if verify {
@@ -192,21 +199,21 @@ impl Inspected {
             };
             inspected.table.parts.push(Part { bytes, crc });
             let sum = inspected.appended_bytes.checked_add(bytes);
-            inspected.appended_bytes = sum.ok_or("body over 4 GiB")?;
+            inspected.appended_bytes = sum.ok_or("body exceeds 4 GiB")?;
         }
         Ok(inspected)
     }
 }
 
-/// An entry with its place in the log.
+/// The derived header of an entry, and its batch headers with their assigned offsets.
 #[derive(Clone, Debug)]
 pub(crate) struct Placed {
     pub(crate) header: Header,
     pub(crate) batches: SmallVec<[Info; 1]>,
 }
 
-/// The batches' heads with the base offsets and the epoch that the log stamps. Void batches take no
-/// offsets, so all of them keep the header's.
+/// Assigns a base offset to each batch. The batches of a void entry take no offsets, so they all
+/// get the entry's base offset.
 fn stamped(header: &Header, batches: &[Info]) -> SmallVec<[Info; 1]> {
     let mut base = header.base_offset;
     batches

@@ -1,35 +1,35 @@
-//! Durations, counted in buckets.
+//! A latency histogram with fixed buckets.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Upper bounds of the buckets in microseconds: from what a fast disk takes to what no caller waits for.
+/// The buckets' upper bounds in microseconds, from a fast disk's fsync (250 µs) to 10 s.
 const BOUNDS_US: [u64; 15] = [
     250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,
 ];
 
-/// How often things took how long. Taking a duration costs two additions and no lock.
+/// A latency histogram. Recording a duration takes two atomic additions and no lock.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    /// The last one takes what is longer than every bound.
+    /// The last bucket counts durations above the highest bound.
     buckets: [AtomicU64; BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
 }
 
-/// What a [`Histogram`] holds at a moment.
+/// A snapshot of a [`Histogram`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Distribution {
-    /// Upper bounds in seconds, ascending, each with the number of durations up to it.
+    /// The upper bounds in seconds, ascending, each with its cumulative count.
     pub buckets: Vec<(f64, u64)>,
-    /// All durations.
+    /// The number of recorded durations.
     pub count: u64,
-    /// What they add up to.
+    /// The sum of all recorded durations.
     pub sum: Duration,
 }
 
 impl Histogram {
-    /// Takes one duration.
+    /// Records one duration.
     pub fn record(&self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = BOUNDS_US.partition_point(|bound| *bound < us);
@@ -37,7 +37,8 @@ impl Histogram {
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// What it holds now. Durations that are taken meanwhile may be in one number and not in another.
+    /// Takes a snapshot. A duration recorded concurrently may appear in the sum but not the count,
+    /// or the reverse.
     #[must_use]
     pub fn now(&self) -> Distribution {
         let mut count = 0;

@@ -1,28 +1,99 @@
-//! One Raft group's log on disk, and the votes of all groups of a node.
+//! Storage for Raft: the log of each Raft group, and one file with the votes of all Raft groups on
+//! a broker.
 //!
-//! The log of a partition *is* the record log: entries carry whole record batches, every replica
-//! derives offsets from the log prefix ([`Frontier`]), and a batch lies on disk as the producer
-//! encoded it, its head stamped.
+//! A partition's Raft log *is* its record log, so records are written once. An entry carries whole
+//! Kafka record batches, which are stored as the producer encoded them, apart from the base offset
+//! and leader epoch. This crate knows nothing about elections or the network. It provides the
+//! persistent state of the Raft paper (figure 2), and reads by index, offset and timestamp.
 //!
-//! What stands where:
-//! - [`disk`]: the [`Disk`](disk::Disk) trait, the real disk, one whose syncs are timed into a
-//!   [`Histogram`], one that bounds the open files, and the lock of the data directory.
-//! - [`sim`]: a disk in memory that loses power, tears writes, fails and rots on demand.
-//! - [`Log`]: one group's segments: append, flush, read, truncate, purge, reset, recovery; [`Scrub`]
-//!   finds what has rotted, [`Mending`] and [`Salvaged`] are the ways back.
-//! - [`votes`]: the node's votes, commits and durable marks, in one file.
-//! - [`flusher`]: who runs the flush jobs.
-//! - [`dump`]: reads a segment offline, for people.
+//! # Actors
 //!
-//! Invariants, above all what is deliberately absent:
-//! - No clock, no randomness, no runtime: times and generations are arguments. Only
-//!   [`TimedDisk`](disk::TimedDisk) looks at a clock, for people to read.
-//! - `append` does no I/O. No lock is held across I/O, except a log's own flush lock, and the lock of
-//!   a file handle while its file is closed or reopened.
-//! - A completion is called after the fsync that covers it, in the order of the appends.
-//! - The first failed write or fsync poisons a log or the votes: neither is ever retried. A full disk
-//!   alone is waited out, see [`Room`].
-//! - Every byte that is served was checked against a CRC after it came from the disk.
+//! - A [`Log`] holds the segments of one Raft group. Raft appends to it and truncates it, and
+//!   consumers read from it.
+//! - The [`VotesLog`] holds a [`GroupRecord`] for each Raft group: its term and vote, a commit
+//!   hint, and the *durable mark*, an index below which the log is known to be synced. All Raft
+//!   groups share the file, so one fsync covers many simultaneous elections.
+//! - A [`Flusher`](flusher::Flusher) runs the blocking writes and fsyncs on a thread pool.
+//! - The [`CacheBudget`] limits the memory that all logs use to cache recent entries.
+//! - A [`Disk`](disk::Disk) abstracts the file system. [`sim`] implements one in memory that can
+//!   lose power, tear writes, fail and corrupt data. [`dump`] reads the files offline.
+//!
+//! # The write path
+//!
+//! 1. [`Log::append`] derives each entry's [`Header`], caches the entry in memory and submits a
+//!    flush job. It does no I/O, so the leader can replicate an entry while writing it to its own
+//!    disk (Ongaro's thesis, section 10.2.1).
+//! 2. The flush job writes all pending entries and syncs them with one fdatasync (group commit).
+//! 3. The job calls the completion callbacks ([`Done`]) in append order, and raises the durable
+//!    mark. Only now may Raft count the entries as stored on this replica.
+//!
+//! Raft requires stable storage before a replica responds. A topic with
+//! [`Durability::Replicated`](tidelog_types::Durability::Replicated) departs from that: its appends
+//! complete once written, and are synced about a second later (*deferred sync*). After a power
+//! loss, such a replica must catch up before it votes again.
+//!
+//! # Offsets are derived
+//!
+//! The leader does not replicate offsets. Each replica computes them from the preceding entries
+//! with [`Frontier::step`], and Raft's Log Matching Property (section 5.3) makes all replicas
+//! agree. Two more fields are derived in the same way:
+//!
+//! - The leader numbers its record proposals within a term with an *ordinal*. If one proposal is
+//!   dropped, later ones are out of order and become *void*: they stay in the log, but take no
+//!   offsets. This keeps a producer's batches from being appended with a gap.
+//! - The *chain checksum* is a running CRC over the whole log. A follower compares its value with
+//!   the leader's, which detects logs that diverged through corruption.
+//!
+//! # Files
+//!
+//! ```text
+//! <data>/votes.log                 the votes of all Raft groups
+//! <data>/<Raft group>/
+//!     <first index>.log            a segment: a header, then entries
+//!     <first index>.idx            its sparse index, rebuilt if it is missing or corrupt
+//!     <first index>.start          its checkpoint: the state before its first entry
+//!     <first index>.spare          a deleted segment's file, kept for recycling
+//!     <first index>.rotten         a copy of a corrupt segment, kept for diagnosis
+//!     compacted                    how far compaction has progressed
+//!     torn                         marker: recovery discarded a torn tail
+//!     unfinished                   marker: the replica must catch up before it votes
+//! ```
+//!
+//! As in Kafka, only the last (*active*) segment is written to, and retention deletes whole
+//! segments. A [`StartPoint`] takes the place of Raft's snapshot (section 7). It holds the state
+//! machine and the membership but no records, so it is small enough to write for every segment.
+//!
+//! [`Compaction`] is Kafka's key-based compaction, not Raft's. It removes records from inside
+//! batches and keeps every entry, so the Raft log never has a gap.
+//!
+//! # Failures
+//!
+//! Raft assumes that stable storage never loses data. This crate detects when it does:
+//!
+//! - [`Log::open`] distinguishes a *torn tail*, a write that a crash interrupted, from *corruption*
+//!   of synced data. It truncates a torn tail. It reports corruption, because truncating
+//!   acknowledged entries could lose committed records.
+//! - A [`Scrub`] rereads the segments to find bit rot.
+//! - A [`Mending`] rewrites a corrupt closed segment from another replica while the Raft group
+//!   keeps running. In other cases, [`Log::salvage`] keeps the intact prefix and the replica
+//!   refetches the rest before it may vote.
+//! - A failed write or fsync *poisons* the log or the votes file: all later writes fail. The fsync
+//!   is never retried, because the kernel may already have dropped the dirty pages.
+//! - A write to a full disk is the exception. It waits in [`Room`] and is retried.
+//!
+//! # Invariants
+//!
+//! - Indexes and offsets are contiguous, within a segment and across segments. Terms and append
+//!   times never decrease.
+//! - `durable mark <= synced end <= written end <= log end`, except while a log is being salvaged.
+//! - Completion callbacks run in append order, after the fsync that covers their entries, unless
+//!   the sync is deferred.
+//! - Every byte read from disk is verified against a CRC before it is served. Corrupt bytes cause
+//!   an error, never a panic.
+//! - The lock on a log's in-memory state is never held during I/O.
+//! - There is no clock, randomness or async runtime here: times and random numbers are arguments,
+//!   so simulations are deterministic. Only [`TimedDisk`](disk::TimedDisk) reads a clock, for
+//!   metrics.
 
 pub mod cache;
 pub mod disk;

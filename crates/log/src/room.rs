@@ -1,9 +1,11 @@
-//! A full disk: the one failure of a write that is no end.
+//! Handling a full disk, the only write failure that is retried.
 //!
-//! A write that finds no room has changed nothing that was safe, and what it was to write is still in
-//! memory. So its owner keeps it, gives back the room of what got in, and waits here until it is told to
-//! try again. That holds for writes, for the making of names, and for a file that is made anew as a whole.
-//! What a failed sync has left of a file that is written on is unknown, whatever the reason it gives.
+//! A write that fails with ENOSPC has not harmed any durable data, and its contents are still in
+//! memory. So the log truncates the partial write and waits here until the broker asks it to retry.
+//! The same applies to creating and renaming files, and to files that are rewritten from scratch.
+//!
+//! A failed fsync of a file that stays in use is never retried, even on ENOSPC, because the file's
+//! contents are then unknown.
 
 use std::fmt;
 use std::io;
@@ -11,22 +13,23 @@ use std::sync::{Mutex, MutexGuard, Weak};
 
 use crate::flusher::{FlushJob, Flusher};
 
-/// Why bytes are not where they were to be.
+/// Why a write failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// There was no room. All is as it was before, and can be tried again.
+    /// The disk is full. Nothing has changed, and the write can be retried.
     Full(io::Error),
-    /// Nobody knows what is on the disk.
+    /// The state of the disk is unknown, so the write must not be retried.
     Final(io::Error),
 }
 
 impl Failure {
-    /// What the failure of a write, or of making a name, comes to.
+    /// Classifies an error from a write, a file creation or a rename. Do not use it for the fsync
+    /// of a file that stays in use.
     pub(crate) fn of_write(err: io::Error) -> Self {
         if is_full(&err) { Self::Full(err) } else { Self::Final(err) }
     }
 
-    /// The same failure, for one more of those whom it concerns.
+    /// Copies the failure, to report it to several callers.
     pub(crate) fn duplicate(&self) -> Self {
         let copy = |err: &io::Error| io::Error::new(err.kind(), err.to_string());
         match self {
@@ -36,7 +39,7 @@ impl Failure {
     }
 }
 
-/// Whether an error says that the disk is full. A quota is a disk of one's own.
+/// Whether an error means that the disk is full or that a disk quota is exceeded.
 #[must_use]
 pub fn is_full(err: &io::Error) -> bool {
     matches!(err.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
@@ -55,16 +58,16 @@ impl From<Failure> for io::Error {
     }
 }
 
-/// The logs of a node, and its votes, that wait for room on the disk.
+/// The logs, and the votes file, that are waiting for free disk space.
 #[derive(Default)]
 pub struct Room {
     waiting: Mutex<Vec<Waiting>>,
 }
 
-/// A log that found no room.
+/// A flush job whose last write hit a full disk.
 struct Waiting {
     job: Weak<dyn FlushJob>,
-    /// Whether it is about to try again: another try would only take a thread from other files.
+    /// Whether a retry is already queued. A second one would only occupy a flusher thread.
     tries: bool,
 }
 
@@ -75,13 +78,13 @@ impl fmt::Debug for Room {
 }
 
 impl Room {
-    /// How many logs, the votes counted as one, found no room when they last tried.
+    /// The number of logs that are waiting for space. The votes file counts as one.
     #[must_use]
     pub fn awaited_by(&self) -> usize {
         self.waiting().iter().filter(|waiting| waiting.job.strong_count() > 0).count()
     }
 
-    /// Has everything that waits try again. It waits until it has found room.
+    /// Submits a retry for every waiting job. A job stays registered until its write succeeds.
     pub fn try_again(&self, flusher: &dyn Flusher) {
         let mut waiting = self.waiting();
         let rest = waiting.iter_mut().filter(|waiting| !waiting.tries);
@@ -91,12 +94,12 @@ impl Room {
             Some(job)
         });
         let jobs: Vec<_> = jobs.collect();
-        // They come back here, some at once.
+        // Release the lock first: a job may run inline and register itself again.
         drop(waiting);
         jobs.into_iter().for_each(|job| flusher.submit(job));
     }
 
-    /// Notes who waits, having tried in vain; once, however often it is said.
+    /// Registers a job whose write hit a full disk. Registering it twice has no further effect.
     pub(crate) fn await_by(&self, job: Weak<dyn FlushJob>) {
         let mut waiting = self.waiting();
         match waiting.iter_mut().find(|other| other.job.ptr_eq(&job)) {
@@ -105,14 +108,14 @@ impl Room {
         }
     }
 
-    /// Notes who waits no more.
+    /// Unregisters a job whose write has succeeded.
     pub(crate) fn leave(&self, job: &Weak<dyn FlushJob>) {
         let is_other = |other: &Waiting| !other.job.ptr_eq(job) && other.job.strong_count() > 0;
         self.waiting().retain(is_other);
     }
 
     fn waiting(&self) -> MutexGuard<'_, Vec<Waiting>> {
-        self.waiting.lock().expect("nothing panics under the lock of those that wait")
+        self.waiting.lock().expect("nothing panics under the lock of the space waiters")
     }
 }
 
@@ -128,7 +131,7 @@ mod tests {
         fn flush(&self) {}
     }
 
-    /// Keeps what it is given.
+    /// A flusher that counts submitted jobs and never runs them.
     #[derive(Default)]
     struct Busy(Mutex<usize>);
 

@@ -1,4 +1,4 @@
-//! Start points: the state before a segment, from which a restart or a new replica begins.
+//! Checkpoints: the state before a segment, from which a restarted or new replica begins.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tidelog_types::LogIndex;
@@ -6,25 +6,26 @@ use tidelog_types::LogIndex;
 use crate::frontier::{FRONTIER_BYTES, Frontier};
 use crate::wire::Reader;
 
-/// The state before the first entry of a segment: all that the log before it determines.
+/// The state of a Raft group just before the first entry of a segment.
 ///
-/// It is a partition's snapshot: record bytes are not part of it. On disk, and on the wire:
+/// It serves as the Raft snapshot of a partition, and contains no records. Its layout on disk and
+/// on the wire:
 ///
 /// ```text
 ///  0  magic        8  "tidestrt"
 ///  8  format       4  1
-/// 12  crc32c       4  of all that follows, seeded with the format less 1
+/// 12  crc32c       4  of all that follows, seeded with the format minus 1
 /// 16  index        8
-/// 24  frontier    64
-/// 88  machine         to the end
+/// 24  log tail    64
+/// 88  machine         all remaining bytes
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartPoint {
     /// The first index of the segment.
     pub index: LogIndex,
-    /// The frontier of the log that ends right before `index`.
+    /// The log tail just before `index`.
     pub frontier: Frontier,
-    /// State machine and membership before `index`, opaque here.
+    /// The encoded state machine and membership before `index`. This crate does not interpret them.
     pub machine: Bytes,
 }
 
@@ -32,14 +33,14 @@ const MAGIC: &[u8; 8] = b"tidestrt";
 pub(crate) const FORMAT: u32 = 1;
 const HEADER_BYTES: usize = 24 + FRONTIER_BYTES;
 
-/// Why bytes are no start point.
+/// Why a checkpoint could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MalformedStart {
-    /// Written by a newer version.
-    #[error("start point has format {0}, this version reads up to {FORMAT}")]
+    /// The checkpoint was written by a newer version of Tidelog.
+    #[error("checkpoint has format {0}, but this version only reads formats up to {FORMAT}")]
     NewerFormat(u32),
-    /// Damaged, or something else.
-    #[error("malformed start point: {0}")]
+    /// The bytes are corrupt, or are not a checkpoint.
+    #[error("malformed checkpoint: {0}")]
     Damaged(&'static str),
 }
 
@@ -47,7 +48,7 @@ impl StartPoint {
     /// The newest format that this version reads.
     pub(crate) const FORMAT: u32 = FORMAT;
 
-    /// The bytes, for disk and wire.
+    /// Encodes the checkpoint for the disk or the wire.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut covered = BytesMut::with_capacity(8 + FRONTIER_BYTES);
@@ -64,7 +65,7 @@ impl StartPoint {
         out.freeze()
     }
 
-    /// Reads what [`StartPoint::encode`] wrote.
+    /// Decodes the output of [`StartPoint::encode`].
     pub fn decode(bytes: &Bytes) -> Result<Self, MalformedStart> {
         let mut reader = Reader::new(bytes);
         if &reader.array::<8>() != MAGIC {
@@ -72,7 +73,7 @@ impl StartPoint {
         }
         let format = reader.u32();
         if format == 0 {
-            return Err(MalformedStart::Damaged("no format"));
+            return Err(MalformedStart::Damaged("invalid format version 0"));
         }
         let crc = reader.u32();
         if checksum(format, reader.rest()) != crc {
@@ -86,9 +87,12 @@ impl StartPoint {
         if reader.overrun() {
             return Err(MalformedStart::Damaged("too short"));
         }
-        let frontier = frontier.ok_or(MalformedStart::Damaged("beyond all there can be"))?;
+        let frontier =
+            frontier.ok_or(MalformedStart::Damaged("index or offset is out of range"))?;
         if frontier.next_index() != index {
-            return Err(MalformedStart::Damaged("frontier does not end at its index"));
+            return Err(MalformedStart::Damaged(
+                "last entry does not precede the checkpoint's index",
+            ));
         }
         Ok(Self { index, frontier, machine: bytes.slice(HEADER_BYTES..) })
     }

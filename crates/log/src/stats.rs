@@ -1,8 +1,8 @@
-//! What a node's logs asked of the disk.
+//! Disk write counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counters of a node, shared by its votes and all its logs.
+/// A broker's disk write counters, shared by its votes file and all its logs.
 #[derive(Debug, Default)]
 pub struct Stats {
     syncs: AtomicU64,
@@ -16,13 +16,13 @@ impl Stats {
         self.syncs.load(Ordering::Relaxed)
     }
 
-    /// The bytes that were written before those syncs.
+    /// The total number of bytes written.
     #[must_use]
     pub fn synced_bytes(&self) -> u64 {
         self.synced_bytes.load(Ordering::Relaxed)
     }
 
-    /// A file was written to and synced.
+    /// Counts one write of `bytes` and one sync.
     pub(crate) fn count(&self, bytes: u64) {
         self.wrote(bytes);
         self.synced();

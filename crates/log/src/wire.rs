@@ -1,8 +1,9 @@
-//! Reading and writing fixed fields. Everything on disk is big endian, as the batches are.
+//! Decoding fixed-size fields. All numbers on disk are big endian, as in record batches.
 
-/// Reads fields off the front of a buffer.
+/// Reads fields from the front of a buffer.
 ///
-/// Past the end it yields zeros and remembers: check [`Reader::overrun`] before the values count.
+/// Reading past the end returns zeros and sets a flag. Check [`Reader::overrun`] before trusting
+/// the values.
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
@@ -14,7 +15,7 @@ impl<'a> Reader<'a> {
         Self { rest: bytes, overrun: false }
     }
 
-    /// Whether more was read than there was.
+    /// Whether any read went past the end of the buffer.
     pub(crate) const fn overrun(&self) -> bool {
         self.overrun
     }

@@ -1,7 +1,8 @@
 //! Record batches: Kafka's format, version 2, byte for byte.
 //!
-//! What a producer encodes is what lies on disk and what a consumer gets. All numbers are big
-//! endian. The source of the layout is Kafka's protocol guide, "Record Batch" (KIP-98, KIP-82).
+//! The bytes that a producer encodes are the bytes stored on disk and sent to consumers. All
+//! numbers are big endian. The layout is that of "Record Batch" in Kafka's protocol guide (KIP-98,
+//! KIP-82).
 //!
 //! ```text
 //!  at  bytes  field
@@ -18,18 +19,20 @@
 //!  51      2  producer epoch         -1: none
 //!  53      4  base sequence          -1: none
 //!  57      4  record count
-//!  61      …  records, as one block under the codec
+//!  61      …  records, compressed as one block
 //!
 //!  a record:  length varint · attributes i8 · timestamp delta varlong · offset delta varint
 //!             key length varint (-1: null) · key · value length varint (-1: null) · value
 //!             header count varint · headers
 //!  a header:  name length varint · name · value length varint (-1: null) · value
 //! ```
-//! Varints are zigzag-encoded, seven bits a byte, the lowest bits first. Header names may repeat.
+//! Varints are zigzag-encoded, seven bits per byte, least significant first. Header names may
+//! repeat.
 //!
-//! Base offset and leader epoch lie before the CRC, so that [`stamp`] leaves the producer's checksum
-//! valid from one end to the other. A broker calls [`validate`] at produce and [`verify_crc`] on what it
-//! gets from a leader or a disk. Only compaction encodes records again ([`retain`]).
+//! The CRC does not cover the base offset and leader epoch. The leader can therefore set
+//! ("[`stamp`]") them, and the producer's checksum still protects the batch end to end. A broker
+//! calls [`validate`] on produce, and [`verify_crc`] on batches from a leader or from disk. Only
+//! compaction re-encodes records ([`retain`]).
 //!
 //! ```
 //! use tidelog_types::batch::{self, Builder, Codec, Limits, NewRecord};

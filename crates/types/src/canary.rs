@@ -1,75 +1,77 @@
-//! Bugs planted on purpose, to see that tests catch them. Only in builds with `--cfg tidelog_faults`;
-//! elsewhere [`canary!`](crate::canary!) is the constant `false`, and nothing of this file is in what
-//! ships.
+//! Deliberately injected bugs ("canaries"), which prove that the tests can catch them.
+//!
+//! This module exists only in builds with `--cfg tidelog_faults`. In all other builds,
+//! [`canary!`](crate::canary!) is the constant `false`.
 
 use std::sync::OnceLock;
 
-/// The environment variable that plants a bug by its name, for tests that know nothing of bugs.
+/// The environment variable that injects a bug by name, so that any test can be run against it.
 pub const VARIABLE: &str = "TIDELOG_CANARY";
 
-/// A bug that can be planted.
+/// A bug that can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Canary {
     /// A flush completes without its fdatasync.
     AckBeforeFsync,
-    /// A write that found the disk full counts as written.
+    /// A write that failed because the disk is full is treated as successful.
     FullDiskAcked,
     /// A vote is never written.
     VoteNotSaved,
-    /// A vote is saved before what was appended earlier is on disk.
+    /// A vote is saved before the entries appended earlier are on disk.
     VoteOvertakesAppend,
-    /// A leader that restarts leads its old term again.
+    /// A restarted leader resumes leading in its old term.
     LeaderRestored,
-    /// An entry out of turn counts.
+    /// An entry with an out-of-order ordinal takes effect instead of being void.
     OrdinalNotChecked,
-    /// Consumers are given what is written, committed or not.
+    /// Consumers can read records above the high watermark.
     ReadAboveCommit,
-    /// A saved commit above the log is believed.
+    /// A saved commit index beyond the end of the log is trusted.
     SavedCommitTrusted,
-    /// A partition's start points forget its producers.
+    /// A partition's checkpoints omit the producer state.
     ProducersForgotten,
-    /// A new leader begins without the producers that its partition knows.
+    /// A new leader starts without the partition's producer state.
     ProducersReset,
-    /// A read that goes on in the next segment skips its first entry.
+    /// A read that continues into the next segment skips that segment's first entry.
     RollSkipsOne,
-    /// The name of a new segment is never synced.
+    /// The directory is not synced after a segment is created.
     SegmentNotInDirectory,
-    /// Damage to what was safe is cut off like a torn tail.
+    /// Corruption of durable entries is truncated as if it were a torn tail.
     CorruptTakenForTorn,
-    /// The bytes of records are not checked when they come from the disk.
+    /// Record checksums are not verified when reading from disk.
     CrcNotChecked,
-    /// A leader serves though no quorum has heard of it.
+    /// A leader serves requests without a quorum confirming its leadership.
     DeposedLeaderServes,
-    /// Segments are purged that hold records nobody trimmed.
+    /// A purge deletes segments that still hold retained records.
     PurgeTakesRetained,
-    /// One segment more is purged than the start point allows.
+    /// A purge deletes one more segment than the checkpoint allows.
     PurgePassesStart,
-    /// An offset that a group commits late sets it back.
+    /// A delayed offset commit moves a consumer group's offset backwards.
     CommitGoesBack,
-    /// A member's commit covers one record more than it has handled.
+    /// A member commits one more record than it has processed.
     CommitSkipsOne,
-    /// A commit of a consumer group is taken under any epoch of its member.
+    /// An offset commit is accepted whatever its member epoch is.
     MemberEpochIgnored,
     /// A broker that lost its disk comes back under its old identity.
     WipedNodeAccepted,
-    /// A replica is deleted as soon as it should be elsewhere, whether its group needs it or not.
+    /// A reassigned replica is deleted at once, even if its Raft group still needs it.
     LeavesUnreleased,
-    /// A replica that was given up and is made anew votes before it holds what it held.
+    /// A replica that was removed and recreated votes before it has caught up.
     ForgottenLogVotes,
-    /// Compaction takes a key's newest record out and keeps the older ones.
+    /// Compaction removes a key's newest record and keeps the older ones.
     CompactionTakesNewest,
-    /// A broker that was declared lost for good is let in when it comes back.
+    /// A broker that was declared permanently lost can rejoin the cluster.
     LostLetIn,
-    /// A broker is taken out of the cluster whatever it still holds.
+    /// A broker is removed from the cluster while it still hosts replicas.
     RemovedWhileNeeded,
-    /// A broker that was removed is not told so when it comes back.
+    /// A removed broker that restarts is not told that it was removed.
     RemovedNotTold,
-    /// A replica whose acks ran ahead of its disk votes after a power loss, though it has not caught up.
+    /// A replica that acknowledged unsynced entries votes after a power loss, before it has caught
+    /// up.
     PowerLossForgotten,
 }
 
 impl Canary {
-    /// Every one.
+    /// All bugs that can be injected.
     pub const ALL: [Self; 28] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
@@ -101,7 +103,7 @@ impl Canary {
         Self::PowerLossForgotten,
     ];
 
-    /// The bug of this name, in whatever case.
+    /// Finds a bug by name, ignoring case.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|bug| format!("{bug:?}").eq_ignore_ascii_case(name))
@@ -110,25 +112,28 @@ impl Canary {
 
 static PLANTED: OnceLock<Option<Canary>> = OnceLock::new();
 
-/// Plants a bug in this process, for good.
+/// Injects a bug for the rest of this process's life.
 ///
 /// # Panics
-/// When something has been planted, or looked for, already.
+/// If a bug has already been injected, or any code has already checked for one.
 pub fn plant(canary: Canary) {
     PLANTED.set(Some(canary)).expect("a bug is planted before anything runs");
 }
 
-/// Whether this bug is planted.
+/// Whether this bug is injected.
 ///
 /// # Panics
-/// When the environment names a bug that does not exist: a test would pass for the wrong reason.
+/// If the environment names an unknown bug. The test would otherwise pass for the wrong reason.
 #[must_use]
 pub fn planted(canary: Canary) -> bool {
     *PLANTED.get_or_init(from_environment) == Some(canary)
 }
 
-#[expect(clippy::disallowed_methods, reason = "a test that plants a bug has no other way in here")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "tests can reach a child process only through its environment"
+)]
 fn from_environment() -> Option<Canary> {
     let name = std::env::var(VARIABLE).ok()?;
-    Some(Canary::named(&name).unwrap_or_else(|| panic!("{VARIABLE}: no bug is called {name:?}")))
+    Some(Canary::named(&name).unwrap_or_else(|| panic!("{VARIABLE}: unknown bug {name:?}")))
 }

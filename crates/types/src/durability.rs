@@ -1,12 +1,13 @@
-//! What an ack of a topic's records stands for.
+//! The durability that an acknowledgement guarantees for a topic's records.
 
-/// Where a record lies at a majority of its partition's replicas before it is acked.
+/// How a majority of a partition's replicas must have stored a record before it is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// On stable storage: it outlives a power loss of all machines at once.
+    /// Synced to disk. The record survives a simultaneous power loss on all machines.
     #[default]
     Fsync,
-    /// With the operating system, and on stable storage about a second later: it outlives the death of all
-    /// processes at once, and a power loss of any minority of the machines.
+    /// Written to the page cache, and synced about a second later. The record survives a
+    /// simultaneous crash of all broker processes, and a power loss on any minority of the
+    /// machines.
     Replicated,
 }

@@ -2,24 +2,25 @@
 
 use std::fmt;
 
-/// What a caller can do about an error.
+/// How a caller should react to an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
-    /// Try the same again, after a pause.
+    /// Retry the same request after a backoff.
     Retry,
-    /// Ask another broker, after a look at fresh metadata.
+    /// Refresh the metadata and send the request to another broker.
     Redirect,
-    /// The request is wrong and stays wrong.
+    /// The request is invalid. Retrying it will not help.
     Invalid,
-    /// Stored or sent bytes are not what they were.
+    /// Data was corrupted on disk or in transit.
     Corrupt,
-    /// The component that answered is of no more use.
+    /// The component that returned the error cannot be used any more.
     Fatal,
 }
 
 macro_rules! error_codes {
     ($($(#[$doc:meta])* $variant:ident = $number:literal, $name:literal, $kind:ident;)*) => {
-        /// A code of the native API. Numbers below 1000 are Kafka's, the others are ours.
+        /// An error code of the native API. Numbers below 1000 are Kafka's, the others are
+        /// Tidelog's own.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
         pub enum ErrorCode {
@@ -42,7 +43,7 @@ macro_rules! error_codes {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// What a caller can do.
+            /// How the caller should react to this error.
             #[must_use]
             pub const fn kind(self) -> Kind {
                 match self { $(Self::$variant => Kind::$kind,)* }
@@ -58,19 +59,19 @@ macro_rules! error_codes {
 }
 
 error_codes! {
-    /// Something failed that has no code of its own.
+    /// An unexpected error that has no more specific code.
     UnknownServerError = -1, "UNKNOWN_SERVER_ERROR", Fatal;
-    /// The offset lies below the log start or above the high watermark.
+    /// The offset is below the log start offset or above the high watermark.
     OffsetOutOfRange = 1, "OFFSET_OUT_OF_RANGE", Invalid;
-    /// A batch fails its checksum or is not laid out as a batch.
+    /// A batch fails its checksum or is malformed.
     CorruptMessage = 2, "CORRUPT_MESSAGE", Corrupt;
-    /// No such topic, or no such partition of it.
+    /// The topic or the partition does not exist.
     UnknownTopicOrPartition = 3, "UNKNOWN_TOPIC_OR_PARTITION", Invalid;
-    /// The partition has no leader now.
+    /// The partition currently has no leader.
     LeaderNotAvailable = 5, "LEADER_NOT_AVAILABLE", Retry;
     /// This broker does not lead the partition.
     NotLeader = 6, "NOT_LEADER_OR_FOLLOWER", Redirect;
-    /// No answer in time; a write may have happened.
+    /// The request timed out. A write may or may not have taken effect.
     RequestTimedOut = 7, "REQUEST_TIMED_OUT", Retry;
     /// The broker is not up.
     BrokerNotAvailable = 8, "BROKER_NOT_AVAILABLE", Retry;
@@ -78,85 +79,86 @@ error_codes! {
     MessageTooLarge = 10, "MESSAGE_TOO_LARGE", Invalid;
     /// The coordinator is replaying its log.
     CoordinatorLoadInProgress = 14, "COORDINATOR_LOAD_IN_PROGRESS", Retry;
-    /// The coordinator of the group has no leader now.
+    /// The consumer group's coordinator currently has no leader.
     CoordinatorNotAvailable = 15, "COORDINATOR_NOT_AVAILABLE", Retry;
-    /// This broker does not lead the coordinator of the group.
+    /// This broker is not the consumer group's coordinator.
     NotCoordinator = 16, "NOT_COORDINATOR", Redirect;
-    /// The topic name breaks the rule.
+    /// The topic name is invalid.
     InvalidTopic = 17, "INVALID_TOPIC_EXCEPTION", Invalid;
-    /// The group id breaks the rule.
+    /// The consumer group id is invalid.
     InvalidGroupId = 24, "INVALID_GROUP_ID", Invalid;
-    /// The group has no such member (any more): it was expired, or replaced.
+    /// The member is not in the consumer group. Its session may have expired, or it was replaced.
     UnknownMemberId = 25, "UNKNOWN_MEMBER_ID", Invalid;
     /// The session timeout is out of bounds.
     InvalidSessionTimeout = 26, "INVALID_SESSION_TIMEOUT", Invalid;
-    /// The metadata of a commit is too long.
+    /// The metadata of an offset commit is too long.
     InvalidCommitOffsetSize = 28, "INVALID_COMMIT_OFFSET_SIZE", Invalid;
-    /// A timestamp is of a type, or out of the bounds, that the topic does not take.
+    /// The topic does not accept the type or the value of a timestamp.
     InvalidTimestamp = 32, "INVALID_TIMESTAMP", Invalid;
-    /// A topic of this name exists.
+    /// A topic with this name already exists.
     TopicAlreadyExists = 36, "TOPIC_ALREADY_EXISTS", Invalid;
     /// The number of partitions is out of bounds.
     InvalidPartitions = 37, "INVALID_PARTITIONS", Invalid;
     /// The replication factor is zero or exceeds the number of brokers.
     InvalidReplicationFactor = 38, "INVALID_REPLICATION_FACTOR", Invalid;
-    /// The brokers that a partition is to have replicas on are none, too many, unknown or repeated.
+    /// The replica assignment is empty, is too long, or lists an unknown or duplicate broker.
     InvalidReplicaAssignment = 39, "INVALID_REPLICA_ASSIGNMENT", Invalid;
     /// A configuration key is unknown or its value out of bounds.
     InvalidConfig = 40, "INVALID_CONFIG", Invalid;
-    /// This broker does not lead the metadata group.
+    /// This broker is not the controller, which is the leader of the metadata Raft group.
     NotController = 41, "NOT_CONTROLLER", Redirect;
     /// The request is malformed.
     InvalidRequest = 42, "INVALID_REQUEST", Invalid;
-    /// The batch does not follow the producer's last one.
+    /// The batch's sequence number does not follow that of the producer's last batch.
     OutOfOrderSequence = 45, "OUT_OF_ORDER_SEQUENCE_NUMBER", Invalid;
-    /// The batch was appended long ago; its offset is no longer known.
+    /// The batch is a duplicate that is too old for its offset to be known.
     DuplicateSequence = 46, "DUPLICATE_SEQUENCE_NUMBER", Invalid;
     /// A newer instance of the producer exists.
     InvalidProducerEpoch = 47, "INVALID_PRODUCER_EPOCH", Fatal;
     /// The disk of the partition failed.
     StorageError = 56, "KAFKA_STORAGE_ERROR", Retry;
-    /// The partition does not know the producer id (any more): take a new epoch.
+    /// The partition has no state for the producer id. The producer must bump its epoch.
     UnknownProducerId = 59, "UNKNOWN_PRODUCER_ID", Invalid;
-    /// An earlier move of the partition is not over.
+    /// An earlier reassignment of the partition is still in progress.
     ReassignmentInProgress = 60, "REASSIGNMENT_IN_PROGRESS", Retry;
-    /// The group has members.
+    /// The consumer group still has members.
     NonEmptyGroup = 68, "NON_EMPTY_GROUP", Invalid;
-    /// No such group.
+    /// The consumer group does not exist.
     GroupIdNotFound = 69, "GROUP_ID_NOT_FOUND", Invalid;
     /// The batch's codec is unknown to the broker.
     UnsupportedCompression = 76, "UNSUPPORTED_COMPRESSION_TYPE", Invalid;
     /// The high watermark of a new leader is not known yet.
     OffsetNotAvailable = 78, "OFFSET_NOT_AVAILABLE", Retry;
-    /// The group has as many members as it may have.
+    /// The consumer group has reached its maximum number of members.
     GroupMaxSizeReached = 81, "GROUP_MAX_SIZE_REACHED", Invalid;
-    /// Another member has taken the instance over.
+    /// Another static member has joined with the same instance id.
     FencedInstanceId = 82, "FENCED_INSTANCE_ID", Fatal;
-    /// A member of the group subscribes to the topic.
+    /// A member of the consumer group is subscribed to the topic.
     GroupSubscribedToTopic = 86, "GROUP_SUBSCRIBED_TO_TOPIC", Invalid;
     /// A record breaks a rule of its topic.
     InvalidRecord = 87, "INVALID_RECORD", Invalid;
-    /// The feature level is not raised: a broker does not support it, or it would be lowered.
+    /// The feature level was not changed: a broker does not support the new level, or it is lower
+    /// than the current one.
     FeatureUpdateFailed = 96, "FEATURE_UPDATE_FAILED", Invalid;
     /// No topic has this id.
     UnknownTopicId = 100, "UNKNOWN_TOPIC_ID", Retry;
     /// The request was meant for another cluster.
     InconsistentClusterId = 104, "INCONSISTENT_CLUSTER_ID", Invalid;
-    /// The member does not hold the partition.
+    /// The partition is not assigned to the member.
     FencedMemberEpoch = 110, "FENCED_MEMBER_EPOCH", Invalid;
-    /// The member's holdings have changed: a heartbeat tells how.
+    /// The member's assignment has changed. The next heartbeat returns the new one.
     StaleMemberEpoch = 113, "STALE_MEMBER_EPOCH", Retry;
     /// The topic pattern does not parse.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", Invalid;
-    /// A budget of the broker is used up.
+    /// The broker has reached one of its resource limits.
     ResourceExhausted = 1000, "RESOURCE_EXHAUSTED", Retry;
-    /// The disk is full; reads go on.
+    /// The disk is full. Reads still work.
     StorageFull = 1001, "STORAGE_FULL", Retry;
-    /// The cluster has not formed yet.
+    /// The cluster has not finished bootstrapping.
     ClusterNotFormed = 1002, "CLUSTER_NOT_FORMED", Retry;
-    /// The replica found damage and stepped out.
+    /// The replica found corruption and is quarantined.
     ReplicaQuarantined = 1003, "REPLICA_QUARANTINED", Retry;
-    /// The request names a group, member or feature that this version does not have.
+    /// The request uses a kind of group, member or feature that this version does not support.
     Unsupported = 1004, "UNSUPPORTED", Invalid;
 }
 

@@ -1,9 +1,11 @@
-//! Places where a process can be made to kill itself. Only in builds with `--cfg tidelog_faults`;
-//! elsewhere [`failpoint!`](crate::failpoint!) is nothing, and nothing of this file is in what ships.
+//! Failpoints: places in the code where a test can make the process kill itself.
 //!
-//! A place is written `what/step/phase`, as `segment/write/half`. The environment says at which of them
-//! the process ends and at which time it comes there, as `segment/write/half:3`; see [`VARIABLE`]. Of
-//! several, separated by commas, the one that is due first ends it.
+//! This module exists only in builds with `--cfg tidelog_faults`. In all other builds,
+//! [`failpoint!`](crate::failpoint!) expands to nothing.
+//!
+//! A failpoint is named `what/step/phase`, such as `segment/write/half`. Setting [`VARIABLE`] to
+//! `segment/write/half:3` kills the process the third time that it gets there. With several
+//! comma-separated failpoints, the first to reach its count kills the process.
 
 use std::fmt;
 use std::io::Write;
@@ -11,17 +13,17 @@ use std::str::FromStr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The environment variable that names places, each with a count from 1.
+/// The environment variable that lists the enabled failpoints, each with a count of at least 1.
 pub const VARIABLE: &str = "TIDELOG_FAILPOINT";
 
-/// When, in a step, the process ends.
+/// The moment within a step at which the process is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
-    /// Nothing of the step is done.
+    /// Before the step starts.
     Before,
     /// Half of the bytes of a write are written.
     Half,
-    /// The step is done, and nobody knows.
+    /// After the step, before its caller learns the result.
     After,
 }
 
@@ -35,14 +37,14 @@ impl Phase {
     }
 }
 
-/// A place where a process can end.
+/// A failpoint: a place where the process can be killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Site {
-    /// What the step is done to or by.
+    /// The kind of file or the component that the step belongs to.
     pub what: &'static str,
-    /// The step.
+    /// The operation, such as `write` or `sync`.
     pub step: &'static str,
-    /// Where in the step.
+    /// The moment within the step.
     pub phase: Phase,
 }
 
@@ -52,10 +54,10 @@ impl fmt::Display for Site {
     }
 }
 
-/// Every step that has failpoints: what it is done to, and its name. A process that has one planted
-/// and comes to a step that is not here aborts, so that the list stays whole.
+/// Every step that has failpoints, by file kind or component. To keep this list complete, a process
+/// with any failpoint enabled aborts when it reaches a step that is not listed.
 pub const STEPS: &[(&str, &[&str])] = &[
-    // What the log writes, by the kind of file.
+    // The log's file operations, by kind of file.
     ("segment", &["create", "write", "sync", "cut", "rename", "remove"]),
     ("index", &["create", "write", "remove"]),
     ("start", &["create", "write", "sync", "rename", "remove"]),
@@ -65,13 +67,13 @@ pub const STEPS: &[(&str, &[&str])] = &[
     ("rewrite", &["create", "write", "sync", "remove"]),
     ("aside", &["create", "write", "sync", "rename", "remove"]),
     ("directory", &["create", "rename", "remove", "sync"]),
-    // What a replica does between its disk and its engine.
+    // A replica's storage operations on behalf of Raft.
     ("replica", &["append", "vote", "apply", "snapshot", "install", "truncate", "purge"]),
-    // What a client is told.
+    // Responses to clients.
     ("answer", &["produce", "commit", "create"]),
 ];
 
-/// The places of every step.
+/// Lists all failpoints.
 pub fn sites() -> impl Iterator<Item = Site> {
     STEPS.iter().flat_map(|(what, steps)| {
         let sites = move |step| phases(what, step).iter().map(move |p| (step, *p));
@@ -83,13 +85,13 @@ pub fn sites() -> impl Iterator<Item = Site> {
 fn phases(what: &str, step: &str) -> &'static [Phase] {
     match (what, step) {
         (_, "write") => &[Phase::Before, Phase::Half, Phase::After],
-        // What comes after is the network's.
+        // Losing a response after it was sent is a network fault, not a crash.
         ("answer", _) => &[Phase::Before],
         _ => &[Phase::Before, Phase::After],
     }
 }
 
-/// A place, and how often the process passes it before it ends there.
+/// An enabled failpoint, and the number of hits left until it kills the process.
 #[derive(Debug)]
 struct Planted {
     site: Site,
@@ -100,7 +102,8 @@ impl FromStr for Planted {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || format!("{VARIABLE}: {text:?} is no failpoint: expected {EXAMPLE}");
+        let expected =
+            || format!("{VARIABLE}: invalid failpoint {text:?}: expected a value like {EXAMPLE}");
         let (name, count) = text.rsplit_once(':').ok_or_else(expected)?;
         let site = sites().find(|site| site.to_string() == name).ok_or_else(expected)?;
         let left: u64 = count.parse().map_err(|_| expected())?;
@@ -112,17 +115,19 @@ const EXAMPLE: &str = "segment/write/half:3";
 
 static PLANTED: OnceLock<Vec<Planted>> = OnceLock::new();
 
-/// Ends the process when it is planted to end here, and has come here often enough.
+/// Kills the process if this failpoint is enabled and has reached its count.
 ///
 /// # Panics
-/// When the environment names no failpoint: a test would pass for the wrong reason.
+/// If the environment names an unknown failpoint. The test would otherwise pass for the wrong
+/// reason.
 pub fn reached(what: &str, step: &str, phase: Phase) {
     if let Some(site) = due(what, step, phase) {
         die(site);
     }
 }
 
-/// Whether the process is to end here now, after what the caller does before [`die`].
+/// Counts a hit, and returns the failpoint if it should kill the process now. The caller can do
+/// some work first, and then calls [`die`].
 ///
 /// # Panics
 /// As [`reached`].
@@ -133,7 +138,7 @@ pub fn due(what: &str, step: &str, phase: Phase) -> Option<Site> {
         return None;
     }
     if !STEPS.iter().any(|(kind, steps)| *kind == what && steps.contains(&step)) {
-        say(&format!("no failpoint is called {what}/{step}: add it to the list"));
+        say(&format!("unknown failpoint {what}/{step}: add it to failpoint::STEPS"));
         std::process::abort();
     }
     let is_here = |site: Site| (site.what, site.step, site.phase) == (what, step, phase);
@@ -142,7 +147,7 @@ pub fn due(what: &str, step: &str, phase: Phase) -> Option<Site> {
     last.then_some(here.site)
 }
 
-/// Ends the process as SIGKILL does, at once: nothing is flushed, closed or told.
+/// Kills the process with SIGKILL, so nothing is flushed or closed.
 pub fn die(site: Site) -> ! {
     say(&format!("{DYING} {site}"));
     let killed = rustix::process::kill_process(rustix::process::getpid(), KILL);
@@ -152,15 +157,18 @@ pub fn die(site: Site) -> ! {
 
 const KILL: rustix::process::Signal = rustix::process::Signal::KILL;
 
-/// How the last line of a process that ended at a failpoint begins.
+/// The prefix of the last line that a process prints when a failpoint kills it.
 pub const DYING: &str = "killed at failpoint";
 
 fn say(line: &str) {
-    // Who reads it counts a death without a line as one that is not ours.
+    // If this write fails, the test sees an exit without the line and reports an unexpected crash.
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-#[expect(clippy::disallowed_methods, reason = "a test of processes has no other way in here")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "tests can reach a child process only through its environment"
+)]
 fn from_environment() -> Vec<Planted> {
     let Ok(text) = std::env::var(VARIABLE) else {
         return Vec::new();

@@ -1,8 +1,8 @@
-//! Feature levels: what a cluster does and writes, and which of it a build understands.
+//! Feature levels, which make rolling upgrades safe (like Kafka's `metadata.version`, KIP-584).
 //!
-//! A cluster has one level. A build supports a range of them, so that brokers can be replaced one by one
-//! by those of another version: nothing that the older one does not understand happens before the level is
-//! raised, and it is never lowered (decision record 0014).
+//! A cluster has one level, and each build supports a range of levels. A feature that older brokers
+//! would not understand stays off until the level is raised, so brokers can be upgraded one at a
+//! time. The level is never lowered.
 
 use std::fmt;
 
@@ -11,25 +11,25 @@ use std::fmt;
 pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
-    /// The level of clusters that know of no levels.
+    /// The level of clusters that were created before feature levels existed.
     pub const FIRST: Self = Self(1);
 
     /// Topics may be compacted.
     pub const COMPACTION: Self = Self(2);
 
-    /// Brokers are given their ids.
+    /// The cluster can assign ids to joining brokers.
     pub const IDS: Self = Self(3);
 
-    /// Acks may mean replicated, and not yet synced.
+    /// Topics may acknowledge records once they are replicated, before they are synced.
     pub const REPLICATED: Self = Self(4);
 
-    /// New replicas go to brokers that answer.
+    /// New replicas are placed only on reachable brokers.
     pub const PLACEMENT: Self = Self(5);
 
     /// Batches may be compressed with gzip or snappy.
     pub const CODECS: Self = Self(6);
 
-    /// What the level is about; `None` when it is newer than this build.
+    /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
     pub fn feature(self) -> Option<&'static Feature> {
         FEATURES.iter().find(|feature| feature.level == self)
@@ -48,24 +48,24 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// What becomes possible at a level.
+/// The feature that a level enables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// The level, from which on it is.
+    /// The lowest level at which the feature is available.
     pub level: FeatureLevel,
-    /// Its name, in one word.
+    /// The feature's one-word name.
     pub name: &'static str,
-    /// What it allows, in one line.
+    /// A one-line description of what the feature allows.
     pub allows: &'static str,
 }
 
-/// All levels that this build knows, without a gap. A new one is added here, and what it allows asks the
-/// metadata whether it holds.
+/// All levels that this build knows, without gaps. To add a feature, append it here and make its
+/// code check the cluster's level in the metadata.
 pub const FEATURES: [Feature; 6] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
-        allows: "everything that tidelog did before it had feature levels",
+        allows: "all features that predate feature levels",
     },
     Feature {
         level: FeatureLevel::COMPACTION,
@@ -75,17 +75,17 @@ pub const FEATURES: [Feature; 6] = [
     Feature {
         level: FeatureLevel::IDS,
         name: "ids",
-        allows: "brokers that join without a broker_id: the cluster gives them one",
+        allows: "brokers that join without a broker_id: the cluster assigns one",
     },
     Feature {
         level: FeatureLevel::REPLICATED,
         name: "replicated",
-        allows: "topics whose durability is replicated: acks that do not wait for disks",
+        allows: "topics whose durability is replicated: acks that do not wait for fsync",
     },
     Feature {
         level: FeatureLevel::PLACEMENT,
         name: "placement",
-        allows: "new partitions that keep off brokers which do not answer",
+        allows: "placement of new partitions that avoids unreachable brokers",
     },
     Feature {
         level: FeatureLevel::CODECS,
@@ -96,24 +96,24 @@ pub const FEATURES: [Feature; 6] = [
 
 /// The levels that a build supports, both ends included. Displayed as `1 to 5`, or `1` alone.
 ///
-/// Invariant: `min <= max`, unless somebody else's bytes say otherwise; then it holds nothing.
+/// Invariant: `min <= max`. A range decoded from a peer may violate this, and is then empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureLevels {
-    /// The lowest.
+    /// The lowest supported level.
     pub min: FeatureLevel,
-    /// The highest.
+    /// The highest supported level.
     pub max: FeatureLevel,
 }
 
 impl FeatureLevels {
-    /// Those of this build.
+    /// The levels that this build supports.
     pub const SUPPORTED: Self =
         Self { min: FEATURES[0].level, max: FEATURES[FEATURES.len() - 1].level };
 
-    /// Those of a build that does not say: it knows of no levels.
+    /// The levels assumed for a broker that reports none, because it predates feature levels.
     pub const UNSAID: Self = Self { min: FeatureLevel::FIRST, max: FeatureLevel::FIRST };
 
-    /// Whether a cluster of this level can have a broker of this build.
+    /// Whether a broker that supports these levels can join a cluster at `level`.
     #[must_use]
     pub fn contains(self, level: FeatureLevel) -> bool {
         (self.min..=self.max).contains(&level)

@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The longest id of a group, member, instance or client in bytes.
+/// The maximum length of a consumer group id, member id, instance id or client id, in bytes.
 pub const GROUP_ID_BYTES_MAX: usize = 255;
 
 macro_rules! group_texts {
@@ -15,10 +15,10 @@ macro_rules! group_texts {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Checks `text` against the rule.
+            /// Validates `text` as an id.
             ///
             /// # Errors
-            /// [`InvalidGroupText`] says which part of the rule is broken.
+            /// The id is empty, is too long, or contains a control character.
             pub fn new(text: &str) -> Result<Self, InvalidGroupText> {
                 check($what, text)?;
                 Ok(Self(Arc::from(text)))
@@ -62,32 +62,34 @@ macro_rules! group_texts {
 group_texts! {
     /// The id of a consumer group: 1 to 255 bytes without control characters. Cheap to clone.
     ///
-    /// Not to be taken for [`crate::GroupId`], which names a Raft group.
+    /// Do not confuse it with [`crate::GroupId`], which identifies a Raft group.
     GroupName, "group id";
-    /// The id of a member, chosen at random by itself; the rule is that of [`GroupName`].
+    /// The id of a consumer group member, which the member generates at random. It follows the same
+    /// rules as [`GroupName`].
     MemberId, "member id";
-    /// What stays the same about a static member over its restarts; the rule is that of [`GroupName`].
+    /// The id that a static member keeps across restarts (Kafka's `group.instance.id`). It follows
+    /// the same rules as [`GroupName`].
     InstanceId, "instance id";
 }
 
-/// Why the id of a group, a member or an instance is refused.
+/// Why a consumer group id, member id or instance id is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InvalidGroupText {
-    /// It has no character.
+    /// The id is empty.
     Empty {
-        /// Which id.
+        /// The kind of id, such as "group id".
         what: &'static str,
     },
-    /// It is longer than [`GROUP_ID_BYTES_MAX`].
+    /// The id is longer than [`GROUP_ID_BYTES_MAX`].
     TooLong {
-        /// Which id.
+        /// The kind of id, such as "group id".
         what: &'static str,
-        /// Its length.
+        /// The length of the id.
         bytes: usize,
     },
-    /// It holds a control character.
+    /// The id contains a control character.
     Control {
-        /// Which id.
+        /// The kind of id, such as "group id".
         what: &'static str,
         /// The first such character.
         character: char,
@@ -102,7 +104,7 @@ impl fmt::Display for InvalidGroupText {
                 write!(f, "{what} has {bytes} bytes, at most {GROUP_ID_BYTES_MAX} are allowed")
             }
             Self::Control { what, character } => {
-                write!(f, "{what} holds the control character {character:?}")
+                write!(f, "{what} contains the control character {character:?}")
             }
         }
     }

@@ -1,9 +1,9 @@
-//! Ids of brokers, replicas, topics, groups and producers.
+//! Ids of brokers, Raft nodes, topics, Raft groups and producers.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A broker's number, chosen by the operator and unique in the cluster.
+/// A broker's id, unique in the cluster. The operator or the cluster assigns it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BrokerId(pub u32);
 
@@ -13,7 +13,7 @@ impl fmt::Display for BrokerId {
     }
 }
 
-/// Which life of a broker: raised by the metadata group when a broker comes back with an empty disk.
+/// A counter that the metadata Raft group increments each time a broker rejoins with an empty disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u32);
 
@@ -25,12 +25,13 @@ impl fmt::Display for Incarnation {
 
 /// A Raft node: one incarnation of a broker.
 ///
-/// Raft must never meet a voter that forgot its vote, so a wiped broker is another node.
+/// Raft is unsafe if a voter forgets its vote, so a broker that lost its disk rejoins as a
+/// different node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId {
     /// The broker.
     pub broker: BrokerId,
-    /// Its incarnation.
+    /// The broker's incarnation.
     pub incarnation: Incarnation,
 }
 
@@ -41,7 +42,8 @@ impl NodeId {
         Self { broker: BrokerId(broker), incarnation: Incarnation(incarnation) }
     }
 
-    /// Broker in the high half, incarnation in the low half: the form on disk and on the wire.
+    /// The encoding on disk and on the wire: the broker id in the high 32 bits, the incarnation in
+    /// the low 32.
     #[must_use]
     pub const fn to_u64(self) -> u64 {
         (self.broker.0 as u64) << 32 | self.incarnation.0 as u64
@@ -70,7 +72,7 @@ impl fmt::Display for PartitionId {
     }
 }
 
-/// A topic's UUID. A topic deleted and created again under its old name has another one.
+/// A topic's UUID. A topic that is deleted and recreated under the same name gets a new id.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicId(pub u128);
 
@@ -78,7 +80,7 @@ impl TopicId {
     /// The internal topic whose partitions are the coordinators of consumer groups.
     pub const CONSUMER_GROUPS: Self = Self(1);
 
-    /// Whether the topic is the cluster's own: its log holds commands, not records.
+    /// Whether this is an internal topic, whose log holds commands instead of records.
     #[must_use]
     pub const fn is_internal(self) -> bool {
         self.0 < 256
@@ -118,7 +120,7 @@ impl FromStr for TopicId {
     }
 }
 
-/// An id that is not written as ids are.
+/// The text is not a valid topic id or Raft group id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InvalidId;
 
@@ -130,22 +132,22 @@ impl fmt::Display for InvalidId {
 
 impl std::error::Error for InvalidId {}
 
-/// A Raft group: a partition of a topic, or one of the cluster's own groups.
+/// The id of a Raft group: a topic partition, the metadata log, or a consumer group coordinator.
 ///
-/// The cluster's own groups live under reserved topic ids, which no UUID of version 4 can equal.
+/// Internal Raft groups use reserved topic ids, which no version 4 UUID can equal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId {
     /// The topic, or a reserved id.
     pub topic: TopicId,
-    /// The partition, or the number of the internal group.
+    /// The partition, or the number of the internal Raft group.
     pub partition: PartitionId,
 }
 
 impl GroupId {
-    /// The metadata group.
+    /// The Raft group that replicates the cluster metadata.
     pub const METADATA: Self = Self { topic: TopicId(0), partition: PartitionId(0) };
 
-    /// The group of a topic's partition.
+    /// The Raft group of a topic partition.
     #[must_use]
     pub const fn new(topic: TopicId, partition: PartitionId) -> Self {
         Self { topic, partition }
@@ -175,7 +177,7 @@ impl GroupId {
 }
 
 impl fmt::Display for GroupId {
-    /// `metadata`, or `<topic id>-<partition>`; also the name of the group's directory.
+    /// Writes `metadata` or `<topic id>-<partition>`. This is also the name of the log's directory.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if *self == Self::METADATA {
             return f.write_str("metadata");
@@ -197,7 +199,7 @@ impl FromStr for GroupId {
     }
 }
 
-/// An idempotent producer's id, handed out by the metadata group; never reused.
+/// An idempotent producer's id. The metadata Raft group allocates it and never reuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerId(pub i64);
 
@@ -217,7 +219,7 @@ impl fmt::Display for ProducerId {
 pub struct ProducerEpoch(pub i16);
 
 impl ProducerEpoch {
-    /// No epoch: stands beside [`ProducerId::NONE`].
+    /// The epoch of a batch whose producer id is [`ProducerId::NONE`].
     pub const NONE: Self = Self(-1);
 }
 
@@ -228,7 +230,7 @@ impl fmt::Display for ProducerEpoch {
 }
 
 impl From<u64> for NodeId {
-    /// As [`NodeId::from_u64`].
+    /// The same as [`NodeId::from_u64`].
     fn from(packed: u64) -> Self {
         Self::from_u64(packed)
     }

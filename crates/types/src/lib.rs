@@ -1,6 +1,43 @@
-//! The words that every crate speaks: ids, positions, names, error codes and the record-batch bytes.
+//! The types that all Tidelog crates share: ids, positions, names, error codes and record batches.
 //!
-//! Nothing here does I/O, reads a clock or needs a runtime.
+//! # Identities
+//!
+//! Each partition is replicated by its own Raft group, identified by a [`GroupId`]: the [`TopicId`]
+//! and the [`PartitionId`]. As in KIP-516, a topic is identified by a UUID, so a recreated topic
+//! cannot be confused with its predecessor. The cluster metadata and the consumer group
+//! coordinators are Raft groups too, under reserved topic ids. A *consumer* group is identified by
+//! a [`GroupName`].
+//!
+//! A member of a Raft group is a [`NodeId`]: a [`BrokerId`] and an [`Incarnation`]. Raft requires
+//! that a voter never forgets its vote or its log (Raft paper, figure 2), so a broker that lost its
+//! disk comes back as a new incarnation.
+//!
+//! # Positions
+//!
+//! A partition has two kinds of position. A [`LogIndex`] counts Raft entries, and an [`Offset`]
+//! counts records. They differ because one entry can hold many records, or none (a no-op or a
+//! membership change). Each is its own type, so the compiler rejects a mix-up. The Raft [`Term`]
+//! serves as Kafka's leader epoch.
+//!
+//! # Record batches
+//!
+//! [`batch`] implements Kafka's record format v2 (KIP-98) byte for byte. A producer encodes a
+//! batch, the leader validates it and assigns its base offset, and the same bytes are then
+//! replicated, stored and served to consumers. Transactions are not supported: transactional and
+//! control batches are rejected on produce. The compression codecs are Cargo features.
+//!
+//! # Errors and upgrades
+//!
+//! An [`ErrorCode`] has Kafka's number and name wherever Kafka has one, and a [`Kind`] that tells
+//! the caller whether to retry. A [`FeatureLevel`] keeps new behaviour off until every broker
+//! supports it.
+//!
+//! # Invariants
+//!
+//! - This crate does no I/O, reads no clock, draws no random numbers and needs no runtime. The only
+//!   exceptions are the fault-injection modules, which exist only in test builds with `--cfg
+//!   tidelog_faults`.
+//! - Decoding untrusted bytes never panics, and decompression always has a size limit.
 
 pub mod batch;
 #[cfg(tidelog_faults)]
@@ -30,7 +67,7 @@ pub use names::{
 };
 pub use positions::{LogIndex, LogPosition, Offset, Term, Timestamp};
 
-/// Whether the bug of this name is planted; see `canary`.
+/// Whether the named bug is injected. See the `canary` module.
 #[cfg(tidelog_faults)]
 #[macro_export]
 macro_rules! canary {
@@ -39,7 +76,7 @@ macro_rules! canary {
     };
 }
 
-/// Whether the bug of this name is planted: only ever in a build with `--cfg tidelog_faults`.
+/// Whether the named bug is injected. Always `false` without `--cfg tidelog_faults`.
 #[cfg(not(tidelog_faults))]
 #[macro_export]
 macro_rules! canary {
@@ -48,7 +85,7 @@ macro_rules! canary {
     };
 }
 
-/// Ends the process here when a test wants it so; see `failpoint`.
+/// Kills the process here if a test enabled this failpoint. See the `failpoint` module.
 #[cfg(tidelog_faults)]
 #[macro_export]
 macro_rules! failpoint {
@@ -57,7 +94,8 @@ macro_rules! failpoint {
     };
 }
 
-/// Ends the process here when a test wants it so: only ever in a build with `--cfg tidelog_faults`.
+/// Kills the process here if a test enabled this failpoint. Does nothing without `--cfg
+/// tidelog_faults`.
 #[cfg(not(tidelog_faults))]
 #[macro_export]
 macro_rules! failpoint {

@@ -1,4 +1,4 @@
-//! Topic names, by Kafka's rule.
+//! Topic names, validated as in Kafka.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -13,15 +13,16 @@ pub const CONSUMER_GROUPS_TOPIC: &str = "__consumer_groups";
 /// The longest topic name in bytes, as in Kafka.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
-/// A topic's name: 1 to 249 of `[a-zA-Z0-9._-]`, neither `.` nor `..`. Cheap to clone.
+/// A topic name: 1 to 249 characters from `[a-zA-Z0-9._-]`, other than `.` and `..`. Cheap to
+/// clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Arc<str>);
 
 impl TopicName {
-    /// Checks `name` against the rule.
+    /// Validates `name` as a topic name.
     ///
     /// # Errors
-    /// [`InvalidTopicName`] says which part of the rule is broken.
+    /// [`InvalidTopicName`] says why the name is invalid.
     pub fn new(name: &str) -> Result<Self, InvalidTopicName> {
         if name.is_empty() {
             return Err(InvalidTopicName::Empty);
@@ -72,19 +73,19 @@ impl FromStr for TopicName {
     }
 }
 
-/// Why a topic name is refused.
+/// Why a topic name is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InvalidTopicName {
-    /// It has no character.
+    /// The name is empty.
     Empty,
-    /// It is longer than [`TOPIC_NAME_BYTES_MAX`].
+    /// The name is longer than [`TOPIC_NAME_BYTES_MAX`].
     TooLong {
-        /// Its length.
+        /// The length of the name.
         bytes: usize,
     },
-    /// It is `.` or `..`.
+    /// The name is `.` or `..`.
     Dots,
-    /// It holds a character outside `[a-zA-Z0-9._-]`.
+    /// The name contains a character outside `[a-zA-Z0-9._-]`.
     Character {
         /// The first such character.
         character: char,
@@ -101,9 +102,9 @@ impl fmt::Display for InvalidTopicName {
                     "topic name has {bytes} bytes, at most {TOPIC_NAME_BYTES_MAX} are allowed"
                 )
             }
-            Self::Dots => f.write_str("topic name is '.' or '..'"),
+            Self::Dots => f.write_str("topic name cannot be '.' or '..'"),
             Self::Character { character } => {
-                write!(f, "topic name holds {character:?}, only a-z A-Z 0-9 . _ - are allowed")
+                write!(f, "topic name contains {character:?}, only a-z A-Z 0-9 . _ - are allowed")
             }
         }
     }

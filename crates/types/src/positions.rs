@@ -1,4 +1,5 @@
-//! Positions and times, one newtype each, so that a record position is never mistaken for a Raft one.
+//! Positions and times. Each has its own type, so that an offset cannot be mistaken for a Raft
+//! index.
 
 use std::fmt;
 
@@ -12,7 +13,7 @@ macro_rules! position {
             /// The first position.
             pub const ZERO: Self = Self(0);
 
-            /// The position `count` places later.
+            /// This position advanced by `count`.
             #[must_use]
             pub const fn plus(self, count: u64) -> Self {
                 Self(self.0 + count)
@@ -43,14 +44,14 @@ macro_rules! position {
 }
 
 position! {
-    /// The position of a record in its partition, as users see it: dense, from zero.
+    /// The position of a record in its partition. Offsets are assigned consecutively from zero.
     ///
-    /// On the wire and in a batch it is an `i64`; ours never passes `i64::MAX`.
+    /// On the wire and in a batch it is an `i64`, so an offset never exceeds `i64::MAX`.
     Offset
 }
 
 position! {
-    /// The position of an entry in the Raft log of its group.
+    /// The index of an entry in a Raft log.
     LogIndex
 }
 
@@ -81,9 +82,10 @@ impl Term {
     }
 }
 
-/// Where an entry stands in a Raft log: the term of its leader and its index.
+/// The term and index of an entry in a Raft log.
 ///
-/// Ordered as Raft compares logs, by term first.
+/// Positions are ordered by term and then by index, as Raft compares logs (Raft paper, section
+/// 5.4.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {
     /// The term of the leader that created the entry.

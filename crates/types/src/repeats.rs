@@ -1,35 +1,36 @@
-//! Messages between brokers that come once more, and late. Only in builds with `--cfg tidelog_faults`: nothing of this file
-//! is in what ships.
+//! Fault injection that duplicates and delays messages between brokers. This module exists only in
+//! builds with `--cfg tidelog_faults`.
 //!
-//! A connection repeats nothing. But what was on its way when it broke may come after what was sent again on the next one,
-//! and a proxy may send it twice.
+//! One TCP connection never duplicates a message. But a message in flight when a connection breaks
+//! can arrive after its retry on the next connection, and a proxy can deliver it twice.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One in so many messages is repeated, while any are.
+/// While duplication is on, one in this many messages is duplicated.
 const ONE_IN: u64 = 4;
 
-/// How often it was said that messages are repeated, less how often that it is over.
+/// The number of [`begin`] calls without a matching [`end`].
 static ON: AtomicU64 = AtomicU64::new(0);
 static SEEN: AtomicU64 = AtomicU64::new(0);
 static REPEATED: AtomicU64 = AtomicU64::new(0);
 
-/// Some messages come twice from now on, in all brokers of this process.
+/// Starts duplicating messages, for all brokers in this process.
 pub fn begin() {
     ON.fetch_add(1, Ordering::Relaxed);
 }
 
-/// They do no more, unless others have said so, too.
+/// Undoes one [`begin`]. Duplication stops when all of them are undone.
 pub fn end() {
     ON.fetch_sub(1, Ordering::Relaxed);
 }
 
-/// How many were repeated.
+/// The number of messages duplicated so far.
 pub fn repeated() -> u64 {
     REPEATED.load(Ordering::Relaxed)
 }
 
-/// The number of this message among those that are repeated, if it is one of them.
+/// Decides whether to duplicate the current message. If so, returns the number of earlier
+/// duplicates.
 pub fn is_due() -> Option<u64> {
     if ON.load(Ordering::Relaxed) == 0 {
         return None;

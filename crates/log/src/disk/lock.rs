@@ -1,4 +1,4 @@
-//! The lock of a data directory: one process at a time.
+//! The lock that keeps two processes from using the same data directory.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -11,25 +11,25 @@ use crate::room::is_full;
 /// Why a data directory could not be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// Another process holds it.
+    /// Another process holds the lock.
     #[error("data directory {} is in use by pid {pid}", data.display())]
     InUse {
         /// The data directory.
         data: PathBuf,
-        /// The process that holds it, as it wrote it down; `unknown` when it has not yet.
+        /// The pid in the lock file, or `unknown` if the holder has not written it yet.
         pid: String,
     },
     /// The lock file could not be opened, locked or written.
-    #[error("lock data directory {}", data.display())]
+    #[error("cannot lock data directory {}", data.display())]
     Io {
         /// The data directory.
         data: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
-/// A held lock (`flock`) on `<data>/lock`. The system drops it when the process ends, however it ends.
+/// An exclusive `flock` on `<data>/lock`. The OS releases it when the process exits or crashes.
 #[derive(Debug)]
 pub struct DataLock {
     _file: fs::File,
@@ -56,15 +56,15 @@ impl DataLock {
         file.set_len(0).map_err(io)?;
         file.rewind().map_err(io)?;
         match writeln!(file, "{}", std::process::id()) {
-            // It is the lock that counts, and a full disk is no reason not to start.
+            // The pid is only informational, so a full disk must not prevent startup.
             Err(err) if is_full(&err) => {}
             written => written.map_err(io)?,
         }
         Ok(Self { _file: file })
     }
 
-    /// Tells whether `data` could be locked now, and leaves it as it is: no file is made, no pid written.
-    /// Whoever tries to lock it in the very moment of the look may be refused.
+    /// Checks whether `data` could be locked, without creating a file or writing a pid. The check
+    /// briefly takes a shared lock, so a concurrent [`DataLock::acquire`] may fail.
     pub fn look(data: &Path) -> Result<(), LockError> {
         let io = |source| LockError::Io { data: data.to_owned(), source };
         let mut file = match fs::File::open(data.join("lock")) {
@@ -79,7 +79,7 @@ impl DataLock {
     }
 }
 
-/// Another process holds the lock: the one that wrote its pid into `file`.
+/// Builds the error for a lock that another process holds, reading its pid from `file`.
 fn in_use(data: &Path, file: &mut fs::File) -> LockError {
     let mut pid = String::new();
     if let Err(source) = file.read_to_string(&mut pid) {

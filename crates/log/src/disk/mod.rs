@@ -1,4 +1,4 @@
-//! What the log needs of a disk, so that tests and simulations can lose its power.
+//! The file system interface of the log. Tests and simulations replace it to inject faults.
 
 mod bounded;
 mod lock;
@@ -18,23 +18,23 @@ pub use timed::TimedDisk;
 
 use crate::room::Failure;
 
-/// Bytes that are written again at a time.
+/// The chunk size in which [`rewrite`] copies a file onto itself.
 const REWRITE_BYTES: usize = 1024 * 1024;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Open {
-    /// Make a new file, to read and write. Fails with `AlreadyExists` when there is one.
+    /// Create a new file for reading and writing. Fails with `AlreadyExists` if it exists.
     Create,
-    /// Open an existing file, to read and write.
+    /// Open an existing file for reading and writing.
     Write,
-    /// Open an existing file, to read only.
+    /// Open an existing file read-only.
     Read,
 }
 
-/// A file system, as far as the log uses one.
+/// The file system operations that the log uses.
 ///
-/// Nothing but [`File::sync_data`], [`File::sync_all`] and [`Disk::sync_dir`] makes anything durable.
+/// Only [`File::sync_data`], [`File::sync_all`] and [`Disk::sync_dir`] make changes durable.
 pub trait Disk: Send + Sync + Debug + 'static {
     /// Opens a file.
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn File>>;
@@ -42,13 +42,13 @@ pub trait Disk: Send + Sync + Debug + 'static {
     /// Whether there is a file or directory at `path`.
     fn exists(&self, path: &Path) -> io::Result<bool>;
 
-    /// The names in a directory, sorted.
+    /// Lists the names in a directory, sorted.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
 
-    /// Makes a directory. Fails with `AlreadyExists` when there is one; its parent must exist.
+    /// Creates a directory, whose parent must exist. Fails with `AlreadyExists` if it exists.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Gives a file or directory another name. A file at `to` is replaced.
+    /// Renames a file or directory. An existing file at `to` is replaced.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file. Handles that are open stay readable.
@@ -57,10 +57,10 @@ pub trait Disk: Send + Sync + Debug + 'static {
     /// Removes an empty directory.
     fn remove_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Makes the names in a directory durable: what was created, renamed and removed in it.
+    /// Fsyncs a directory, which makes the creations, renames and removals in it durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// The bytes that are free for us on the file system of `dir`.
+    /// The free space available to this process on the file system of `dir`, in bytes.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
 }
 
@@ -69,25 +69,25 @@ pub trait File: Send + Sync + Debug {
     /// Reads up to `buffer.len()` bytes; fewer only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
 
-    /// Writes all the slices, one behind the other. After an error any part may have been written.
+    /// Writes all the slices consecutively. After an error, any part may have been written.
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()>;
 
-    /// Makes the file's bytes durable, and its length as far as reading them needs it (fdatasync).
+    /// Makes the file's data and length durable (fdatasync).
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Makes the file's bytes and all that is known about it durable (fsync).
+    /// Makes the file's data and all its metadata durable (fsync).
     fn sync_all(&self) -> io::Result<()>;
 
-    /// Cuts the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
 
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
 
-    /// How many names it has: its hard links.
+    /// The number of hard links to the file.
     fn links(&self) -> io::Result<u64>;
 
-    /// Hints that these bytes, which are synced, are not going to be read soon.
+    /// Hints that the page cache may drop this range, which is synced and will not be read soon.
     fn uncache(&self, range: Range<u64>);
 
     /// Whether the file is empty.
@@ -96,7 +96,8 @@ pub trait File: Send + Sync + Debug {
     }
 }
 
-/// Removes a file, and says whether there was one. A directory of many segments is not listed for it.
+/// Removes a file if it exists, and returns whether it did. This avoids listing a directory of many
+/// segments.
 pub(crate) fn remove_if_there(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     match disk.remove_file(path) {
         Ok(()) => Ok(true),
@@ -108,28 +109,29 @@ pub(crate) fn remove_if_there(disk: &dyn Disk, path: &Path) -> io::Result<bool> 
 /// The errno of an input/output error, on every Unix.
 const EIO: i32 = 5;
 
-/// Whether a read failed because of what lies there: a sector that the disk cannot read, or one that a file system with
-/// checksums of its own does not vouch for.
+/// Whether a read failed with EIO: the disk has a bad sector, or the file system's own checksum
+/// failed.
 pub(crate) fn is_unreadable(err: &io::Error) -> bool {
     err.raw_os_error() == Some(EIO)
 }
 
-/// Makes a call that changes nothing, a second time if the disk answers EIO. What cannot be read counts as damaged, and
-/// one call that fails must not cost a copy: it may be the one that a majority needs.
+/// Runs a read-only call, and retries it once on EIO. Unreadable data is treated as corrupt, so
+/// without the retry one transient error could quarantine a replica that the quorum needs.
 fn insist<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     match call() {
-        Err(error) if is_unreadable(&error) => call()
-            .inspect(|_| tracing::warn!(%error, "the disk answered only when it was asked again")),
+        Err(error) if is_unreadable(&error) => {
+            call().inspect(|_| tracing::warn!(%error, "disk read failed, but succeeded on retry"))
+        }
         answer => answer,
     }
 }
 
-/// Opens a file to read only; see [`insist`].
+/// Opens a file read-only, retrying once on EIO.
 pub(crate) fn open_to_read(disk: &dyn Disk, path: &Path) -> io::Result<Arc<dyn File>> {
     insist(|| disk.open(path, Open::Read))
 }
 
-/// [`File::read_at`]; see [`insist`].
+/// Calls [`File::read_at`], retrying once on EIO.
 pub(crate) fn read(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     insist(|| file.read_at(buffer, position))
 }
@@ -137,15 +139,15 @@ pub(crate) fn read(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Res
 /// Reads a whole small file.
 ///
 /// # Errors
-/// As the disk fails.
+/// The file cannot be opened or read.
 pub fn read_all(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
     read_up_to(disk, path, u64::MAX)
 }
 
-/// Reads a file up to so many bytes.
+/// Reads the first `bytes_max` bytes of a file, or all of a shorter one.
 ///
 /// # Errors
-/// As the disk fails.
+/// The file cannot be opened or read.
 pub fn read_up_to(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let file = open_to_read(disk, path)?;
     let wanted = file.len()?.min(bytes_max);
@@ -155,7 +157,7 @@ pub fn read_up_to(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Ve
     Ok(bytes)
 }
 
-/// Writes `range` of a file again, as it reads now.
+/// Reads `range` of a file and writes it back, so that the next fsync covers those pages.
 pub(crate) fn rewrite(file: &dyn File, range: Range<u64>) -> io::Result<()> {
     let mut position = range.start;
     let bytes_max = range.end.saturating_sub(range.start).min(REWRITE_BYTES as u64) as usize;
@@ -172,16 +174,17 @@ pub(crate) fn rewrite(file: &dyn File, range: Range<u64>) -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces the file at `path` so that after a crash it is whole, old or new: write, fsync, rename,
-/// fsync the directory.
+/// Replaces the file at `path` atomically: writes and syncs a temporary file, renames it, and syncs
+/// the directory. After a crash the file has either its old or its new contents.
 ///
 /// # Errors
-/// As the disk fails; then the file is as it was, or, when only the directory failed, either.
+/// An I/O error. The file is then unchanged, unless only the directory sync failed, in which case
+/// it may have either contents.
 pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     try_replace(disk, path, bytes).map_err(io::Error::from)
 }
 
-/// The same, telling a full disk from other failures.
+/// Like [`replace`], but distinguishes a full disk from other failures.
 pub(crate) fn try_replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let dir = path.parent().ok_or_else(|| io::Error::other("file without a directory"))?;
     let temporary = path.with_extension("tmp");
@@ -197,8 +200,9 @@ pub(crate) fn try_replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<
     Ok(disk.sync_dir(dir)?)
 }
 
-/// Makes a file and has `write` fill it, and sync it if need be. On a full disk nothing of it stays, and
-/// another try begins with another file: so also a sync that found no room is none that must be final.
+/// Creates a file and calls `write` to fill and optionally sync it. If the disk is full, the file
+/// is removed. A retry then starts with a new file, so even an fsync that failed with ENOSPC is
+/// safe to retry.
 pub(crate) fn write_anew(
     disk: &dyn Disk,
     path: &Path,
@@ -215,7 +219,8 @@ pub(crate) fn write_anew(
     }
 }
 
-/// Removes a directory and the files in it, if it is there; not durable before the parent is synced.
+/// Removes a directory and its files, if it exists. The removal is durable once the parent is
+/// synced.
 pub(crate) fn remove_tree(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     if !disk.exists(dir)? {
         return Ok(());

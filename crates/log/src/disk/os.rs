@@ -1,4 +1,4 @@
-//! The disk of the operating system.
+//! The real file system.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
@@ -13,21 +13,21 @@ use rustix::io::Errno;
 
 use super::{Disk, File, Open};
 
-/// The most slices that one vectored write takes (Linux: `IOV_MAX`).
+/// The maximum number of slices in one vectored write (`IOV_MAX` on Linux).
 const SLICES_MAX: usize = 1024;
 
-/// Pause until a file is opened again, when the process or the machine had too many open, and how often that is
-/// done: for 10 s. Who has none for longer fails like a broken disk.
+/// The pause between attempts to open a file when file descriptors are exhausted, and the number of
+/// attempts. After 10 s in total, the error is treated as a disk failure.
 const HANDLE_PAUSE: Duration = Duration::from_millis(10);
 const HANDLE_TRIES: u32 = 1000;
 
-/// The disk of the operating system. Where too many files are open, it waits for one to be closed.
+/// The real file system. When file descriptors are exhausted, it waits for one to become free.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsDisk;
 
-/// Opens a file, or anything that takes a handle, as soon as there is one. A log that took this failure for one of its
-/// disk would end, though nothing is wrong with what it holds.
-#[expect(clippy::disallowed_methods, reason = "no event tells that somebody closes a file")]
+/// Calls `open`, retrying while file descriptors are exhausted. Otherwise a log would treat this
+/// temporary error as a disk failure and stop, although its data is intact.
+#[expect(clippy::disallowed_methods, reason = "there is no event for a descriptor becoming free")]
 fn open<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let lacks_handles = |err: &io::Error| {
         let errno = Errno::from_io_error(err);
@@ -60,7 +60,7 @@ impl Disk for OsDisk {
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in open(|| fs::read_dir(dir))? {
-            // A name that is no UTF-8 is none of ours.
+            // Tidelog only creates UTF-8 names, so other files can be ignored.
             if let Ok(name) = entry?.file_name().into_string() {
                 names.push(name);
             }
@@ -115,7 +115,7 @@ impl File for OsFile {
     fn write_at(&self, slices: &[IoSlice<'_>], mut position: u64) -> io::Result<()> {
         let mut slices = slices.to_vec();
         let mut rest = slices.as_mut_slice();
-        IoSlice::advance_slices(&mut rest, 0); // Drops empty slices in front.
+        IoSlice::advance_slices(&mut rest, 0); // Skip leading empty slices.
         while !rest.is_empty() {
             let count = rest.len().min(SLICES_MAX);
             match rustix::io::pwritev(&self.0, &rest[..count], position) {
@@ -153,9 +153,9 @@ impl File for OsFile {
 
     #[cfg(target_os = "linux")]
     fn uncache(&self, range: Range<u64>) {
-        // No length would mean all the rest.
+        // To fadvise, a length of zero means the whole rest of the file.
         let Some(bytes) = std::num::NonZeroU64::new(range.end - range.start) else { return };
-        // Where the hint is not taken, all is as without it.
+        // This is only a hint, so a failure is harmless.
         let _ =
             rustix::fs::fadvise(&self.0, range.start, Some(bytes), rustix::fs::Advice::DontNeed);
     }

@@ -1,4 +1,4 @@
-//! A disk whose syncs are timed.
+//! A disk wrapper that measures fsync latency.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -9,7 +9,7 @@ use std::time::Instant;
 use super::{Disk, File, Open};
 use crate::Histogram;
 
-/// A disk that remembers how long its syncs took, of files and of directories.
+/// A disk that records the latency of every file and directory sync.
 #[derive(Clone, Debug)]
 pub struct TimedDisk {
     disk: Arc<dyn Disk>,
@@ -17,14 +17,14 @@ pub struct TimedDisk {
 }
 
 impl TimedDisk {
-    /// `disk`, whose syncs are recorded in `syncs`, also those that fail.
+    /// Wraps `disk`, recording the latency of its syncs in `syncs`, including failed ones.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, syncs: Arc<Histogram>) -> Self {
         Self { disk, syncs }
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "what is measured is the machine's disk")]
+#[expect(clippy::disallowed_methods, reason = "this measures the real disk")]
 fn timed<T>(syncs: &Histogram, sync: impl FnOnce() -> T) -> T {
     let began = Instant::now();
     let synced = sync();
@@ -36,7 +36,7 @@ impl Disk for TimedDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn File>> {
         let file = self.disk.open(path, open)?;
         Ok(match open {
-            // Never synced.
+            // Read-only files are never synced.
             Open::Read => file,
             Open::Create | Open::Write => {
                 Arc::new(TimedFile { file, syncs: Arc::clone(&self.syncs) })

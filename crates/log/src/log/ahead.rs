@@ -1,8 +1,11 @@
-//! Acks that run ahead of the disk: entries are completed once they are written, and synced about a second
-//! later, or as soon as they are many, while the log goes on taking others.
+//! Deferred sync, for topics with `Durability::Replicated`.
 //!
-//! After a power loss the log may lack what it has acked. So its vote record says that it runs ahead before it
-//! does; what that means after a power loss is the node's business ([`Log::mark_behind`]).
+//! Appends complete as soon as they are written. They are synced about a second later, or sooner if
+//! many bytes accumulate, while the log keeps accepting appends.
+//!
+//! After a power loss, the log may lack entries that it acknowledged. So before the first deferred
+//! sync, the log durably sets `runs_ahead` in its vote record. The broker checks that flag after a
+//! power loss and calls [`Log::mark_behind`].
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,19 +19,20 @@ use crate::entry::Kind;
 use crate::flusher::FlushJob;
 use crate::segment::Segment;
 
-/// So many bytes are synced without waiting for the tick. Fewer: more syncs. More: the disk stands idle between ticks, and
-/// the end of a segment, at which entries wait for all before them, takes longer.
+/// Once this many bytes are unsynced, they are synced without waiting for the tick. Smaller: more
+/// fsyncs. Larger: the disk idles between ticks, and rolling a segment, which waits for a full
+/// sync, takes longer.
 const OVERDUE_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Whether a log runs ahead of its disk.
+/// The deferred sync state of one log.
 pub(super) struct Ahead {
-    /// Somebody wants it.
+    /// Whether the topic's durability allows deferred syncs.
     wanted: AtomicBool,
-    /// The vote record says so, on stable storage.
+    /// Whether `runs_ahead` is durably set in the vote record.
     noted: AtomicBool,
-    /// Syncs what was completed.
+    /// The job that syncs the acknowledged entries.
     job: Arc<dyn FlushJob>,
-    /// Written ahead since the last sync began.
+    /// The bytes written since the last sync began.
     bytes: AtomicU64,
 }
 
@@ -54,8 +58,9 @@ impl FlushJob for LaterSync {
 }
 
 impl Log {
-    /// What the completion of an entry stands for, from some moment on. Records and blank entries alone run
-    /// ahead: memberships and commands are always synced first.
+    /// Sets whether appends must be synced before they complete. The change takes effect
+    /// asynchronously. Only records and no-ops can be synced late: membership changes and commands
+    /// are always synced first.
     pub fn set_durability(&self, durability: Durability) {
         let wanted = durability == Durability::Replicated;
         if self.ahead.wanted.swap(wanted, Ordering::AcqRel) == wanted || !wanted {
@@ -70,28 +75,28 @@ impl Log {
         self.env.votes.let_run_ahead(self.group, Box::new(noted));
     }
 
-    /// Whether these entries are completed before they are synced.
+    /// Whether these entries may complete before they are synced.
     pub(super) fn runs_ahead_with(&self, entries: &[Held]) -> bool {
         self.ahead.wanted.load(Ordering::Acquire)
             && self.ahead.noted.load(Ordering::Acquire)
             && entries.iter().all(|held| matches!(held.header.kind, Kind::Records | Kind::Blank))
     }
 
-    /// Has what was completed synced with the next tick.
+    /// Schedules a sync for the next tick.
     pub(super) fn sync_later(&self) {
         self.env.votes.sync_later(self.group, &self.ahead.job);
     }
 
-    /// Has it synced sooner, if it is much.
+    /// Starts a sync early if at least [`OVERDUE_BYTES`] are unsynced.
     pub(super) fn sync_if_overdue(&self) {
         if self.ahead.bytes.load(Ordering::Relaxed) >= OVERDUE_BYTES {
             self.env.votes.sync_soon(self.group, &self.ahead.job);
         }
     }
 
-    /// Syncs what is written, while others write more.
+    /// Syncs the entries written so far, without blocking further writes.
     fn sync_rest(&self) {
-        // Nothing is cut meanwhile, so that the mark is never above the end of the log.
+        // Block truncation, so that the durable mark cannot be raised beyond the end of the log.
         let _upkeep = lock(&self.upkeep);
         let (segment, end) = {
             let state = self.state();
@@ -101,7 +106,7 @@ impl Log {
             (Arc::clone(state.last()), state.written.next_index())
         };
         let bytes = segment.end();
-        // A segment that is closed meanwhile is synced by whoever closes it.
+        // If a flush rolls the segment concurrently, that flush syncs the rest of it.
         if let Err(err) = self.sync_segment(&segment) {
             self.poison(err);
             self.forget_nothing();
@@ -113,19 +118,20 @@ impl Log {
         self.env.votes.raise_mark(self.group, state.synced_end);
     }
 
-    /// After a failure: what was acked and not synced may be gone by the next start, though the machine has not
-    /// lost power. So the log does not open before it has caught up.
+    /// After an I/O failure, marks the log as behind if it has unsynced entries. Acknowledged
+    /// entries may be gone at the next startup even without a power loss, so the replica must catch
+    /// up before it rejoins.
     pub(super) fn forget_nothing(&self) {
         if self.state().is_synced() {
             return;
         }
         if let Err(err) = Self::mark_behind(&self.env, self.group) {
-            // It is poisoned already: this only tells why the disk is no more use.
+            // The log is already poisoned, so the first error is the one that is kept.
             self.poison(io::Error::other(err));
         }
     }
 
-    /// Syncs a segment, and no other one at the same time.
+    /// Syncs a segment. Only one sync per log runs at a time.
     pub(super) fn sync_segment(&self, segment: &Segment) -> io::Result<()> {
         let _one = lock(&self.syncing);
         self.unpoisoned()?;
@@ -135,7 +141,7 @@ impl Log {
         self.end_at_failure(file.sync_data())
     }
 
-    /// Syncs what is in the files, if anything is to be; the flush lock is held.
+    /// Syncs all written entries, if any are unsynced. The caller holds the flush lock.
     pub(super) fn catch_up_with_writes(&self) -> io::Result<()> {
         let segment = {
             let state = self.state();
@@ -157,7 +163,8 @@ impl Log {
         }
     }
 
-    /// Whoever syncs next must know of a failure before it is told anything.
+    /// Poisons the log if the sync failed. This must happen under the sync lock: the kernel reports
+    /// the error only once, so the next sync would falsely succeed.
     fn end_at_failure(&self, synced: io::Result<()>) -> io::Result<()> {
         synced.map_err(|err| {
             let poison = Arc::clone(self.state().poison.get_or_insert_with(|| Arc::new(err)));
@@ -167,7 +174,7 @@ impl Log {
 }
 
 impl State {
-    /// Whether all that is written is on stable storage.
+    /// Whether all written entries are synced.
     pub(super) fn is_synced(&self) -> bool {
         self.synced_end == self.written.next_index()
     }

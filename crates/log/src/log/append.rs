@@ -1,4 +1,4 @@
-//! Taking entries in: into memory, and into the queue of what to flush.
+//! Appending entries: they are cached in memory and queued for the next flush.
 
 use std::io;
 use std::sync::Arc;
@@ -13,10 +13,11 @@ use crate::frontier::{Frontier, Inspected, Placed};
 use crate::segment::Head;
 
 impl Log {
-    /// Appends entries: all of them or none. No I/O: they can be read from memory on return.
+    /// Appends all of `entries`, or none on an error. It does no I/O, and the entries are readable
+    /// from memory when it returns.
     ///
-    /// `done` is called exactly once, after the fsync that covers them, in the order of appends;
-    /// also when they are refused, or the log is poisoned, before this returns.
+    /// `done` is called exactly once, in append order, after the fsync that covers the entries. If
+    /// the entries are rejected or the log is poisoned, `done` gets the error before this returns.
     pub fn append(&self, entries: Vec<NewEntry>, done: Done) -> Result<Vec<Header>, Error> {
         let mut done = Some(done);
         let appended = self.try_append(entries, &mut done);
@@ -31,7 +32,7 @@ impl Log {
         appended
     }
 
-    /// Calls `done` once everything appended so far is on stable storage.
+    /// Calls `done` once all entries appended so far are synced.
     pub fn after_flush(&self, done: Done) {
         let poison = {
             let mut state = self.state();
@@ -54,7 +55,7 @@ impl Log {
         entries: Vec<NewEntry>,
         done: &mut Option<Done>,
     ) -> Result<Vec<Header>, Error> {
-        // Bodies are looked at before the lock is taken: that is where the work is.
+        // Inspecting the bodies is the expensive part, so do it before taking the lock.
         let bodies = entries.iter().map(|e| self.inspect(e)).collect::<Result<Vec<_>, _>>()?;
 
         let segment_bytes = self.segment_bytes.load(Ordering::Relaxed);
@@ -80,7 +81,7 @@ impl Log {
             return Err(Error::BadBody {
                 index: entry.position.index,
                 reason: format!(
-                    "{} bytes, at most {}",
+                    "it has {} bytes, at most {} are allowed",
                     body.appended_bytes, self.config.entry_bytes_max
                 ),
             });
@@ -106,8 +107,9 @@ fn place_all(
 }
 
 impl State {
-    /// Takes one entry in; returns what it costs. Segments are divided here, not in the flush, so
-    /// that apply, which may come first, knows where one begins.
+    /// Caches one entry and returns its memory cost. Segment boundaries are decided here and not in
+    /// the flush, because the state machine can apply an entry before it is flushed and must know
+    /// where to write a checkpoint.
     fn hold(
         &mut self,
         entry: NewEntry,

@@ -1,16 +1,17 @@
-//! Compaction: of each key the newest record stays.
+//! Log compaction, which keeps only the newest record of each key, like Kafka's log cleaner.
 //!
-//! A pass reads what came since the last one and notes the newest offset of each key in it; then it
-//! goes over the closed segments, oldest first, and writes those anew in which a record is superseded
-//! by a noted one, or is a tombstone whose time is over. Envelopes stay, so the Raft log has no hole;
-//! what is taken out are records within their batches.
+//! A pass first reads the records appended since the last pass, and builds a map from each key to
+//! its newest offset. It then visits the closed segments, oldest first, and rewrites those that
+//! hold a superseded record or an expired tombstone. Records are removed from inside their batches
+//! and every entry stays, so the Raft log has no gaps.
 //!
 //! Invariants:
-//! - Of a key, the record with the highest offset below the end of what was noted is never taken out,
-//!   unless it is a tombstone.
-//! - Segments are written oldest first, each durably before the next: a tombstone goes after all that
-//!   it supersedes, whatever cuts the pass short.
-//! - What the pass notes and takes out lies below the goal, which is committed: no cut reaches it.
+//! - Within the range that the map covers, a key's newest record is never removed, unless it is an
+//!   expired tombstone.
+//! - Segments are rewritten oldest first, and each is durable before the next. So even after a
+//!   crash, a tombstone is never removed before the records that it supersedes.
+//! - A pass only considers records below its goal, which is committed, so a Raft truncation cannot
+//!   affect them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,20 +28,20 @@ use crate::entry::{Entry, Header, Kind, NewEntry};
 use crate::envelope::Part;
 use crate::error::Error;
 
-/// What a key costs in memory beside its bytes.
+/// The memory overhead of a key in the offset map.
 const KEY_BYTES: usize = 64;
 
-/// What a pass may use.
+/// The memory limits of a compaction pass.
 #[derive(Clone, Copy, Debug)]
 pub struct CompactLimits {
-    /// The bytes of keys that are noted at a time. With more keys than that a pass ends early and the
-    /// next goes on, reading all segments again.
+    /// The maximum size of the offset map. When it is full, the pass stops early, and the next pass
+    /// continues from there and rereads all segments.
     pub keys_bytes_max: usize,
-    /// What a batch may inflate to; one that is larger stays as it is.
+    /// The maximum decompressed size of a batch. Larger batches are not compacted.
     pub inflate_bytes_max: usize,
 }
 
-/// What a pass did.
+/// Statistics of a compaction pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CompactReport {
@@ -48,63 +49,63 @@ pub struct CompactReport {
     pub read: u64,
     /// Bytes that were written.
     pub written: u64,
-    /// Bytes by which segments became smaller.
+    /// Bytes of disk space that were freed.
     pub freed: u64,
-    /// Records that were taken out.
+    /// The number of records removed.
     pub removed: u64,
 }
 
-/// What one step of a pass did.
+/// The result of one step of a compaction pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompactStep {
-    /// So many bytes were read.
+    /// The step read this many bytes, and there is more to do.
     Read(u64),
-    /// The pass is over.
+    /// The pass has finished.
     Over(CompactReport),
 }
 
-/// One pass over a log.
+/// One compaction pass over a log.
 #[derive(Debug)]
 pub struct Compaction {
     log: Arc<Log>,
     since: u64,
     rule: Rule,
-    /// What the log is compacted to when the pass is over, unless keys run out of room.
+    /// How far the log will be compacted after this pass, unless the offset map fills up.
     goal: Compacted,
     phase: Phase,
     report: CompactReport,
 }
 
-/// Which records stay.
+/// Decides which records to keep.
 #[derive(Debug)]
 struct Rule {
     limits: CompactLimits,
-    /// The newest offset of each key between what was compacted before and `end`.
+    /// The offset map: each key's newest offset between the end of the previous pass and `end`.
     newest: HashMap<Bytes, Offset>,
     keys_bytes: usize,
-    /// Records from here on stay.
+    /// Records at or above this offset are kept.
     end: Offset,
-    /// Tombstones below this go.
+    /// Tombstones below this offset are removed.
     tombstones_to: Offset,
 }
 
 #[derive(Debug)]
 enum Phase {
-    /// Keys are noted from this entry on.
+    /// Building the offset map, continuing at this entry.
     Keys(LogIndex),
-    /// The first segment that begins here or later comes next.
+    /// Choosing the first segment that starts at or after this index.
     Segment(LogIndex),
-    /// It is looked whether anything goes from a segment, from this entry on.
+    /// Checking whether a segment has any record to remove, continuing at `next`.
     Look { closed: Closed, next: LogIndex },
-    /// A segment is written anew.
+    /// Rewriting a segment.
     Write(Box<Rewrite>),
     /// Nothing is left to do.
     Over,
 }
 
 impl Compaction {
-    /// A pass up to `goal`, which is committed. Records above [`Compacted::to`] and all in the segment
-    /// that takes entries stay.
+    /// Starts a pass up to `goal`, which must be committed. Records above [`Compacted::to`] and
+    /// records in the active segment are kept.
     #[must_use]
     pub fn new(log: Arc<Log>, goal: Compacted, limits: CompactLimits) -> Self {
         let since = log.uncompactions();
@@ -113,7 +114,7 @@ impl Compaction {
             let state = log.state();
             let behind = state.segments.partition_point(|s| s.base_offset() <= done.to);
             let from = state.segments[behind.saturating_sub(1)].first_index();
-            // Below the beginning of the log nothing is left to be superseded.
+            // No record below the log start is left to be superseded, so skip that range.
             (from, done.to.max(state.first().base_offset().min(goal.to)))
         };
         let rule = Rule {
@@ -127,11 +128,12 @@ impl Compaction {
         Self { log, since, rule, goal, phase, report: CompactReport::default() }
     }
 
-    /// Goes on by about `bytes` bytes. Blocks.
+    /// Processes about `bytes` more bytes. Blocks.
     ///
     /// # Errors
-    /// Damage, the disk, or [`Error::Gone`] when the log was cut or purged under the pass: then
-    /// another pass is due. What was done stays done.
+    /// Corruption, an I/O error, or [`Error::Gone`] if the log was truncated or purged
+    /// concurrently, in which case the caller should start a new pass. Segments that were already
+    /// rewritten stay compacted.
     pub fn step(&mut self, bytes: usize) -> Result<CompactStep, Error> {
         let before = self.report.read;
         self.phase = match std::mem::replace(&mut self.phase, Phase::Over) {
@@ -219,12 +221,12 @@ impl Compaction {
         };
         if reached != (Compacted { to, tombstones_to }) {
             let noted = self.log.note_compacted(reached, self.since);
-            noted.map_err(Error::io("note compaction of", &self.log.dir))?;
+            noted.map_err(Error::io("save the compaction progress of", &self.log.dir))?;
         }
         Ok(Phase::Over)
     }
 
-    /// Entries from `from` on, at least one.
+    /// Loads about `bytes` of entries starting at `from`, and at least one entry.
     fn load(&mut self, from: LogIndex, end: LogIndex, bytes: usize) -> Result<Vec<Entry>, Error> {
         let entries = self.log.load(from..end, bytes)?;
         if entries.is_empty() {
@@ -241,7 +243,7 @@ impl Rule {
         self.keys_bytes >= self.limits.keys_bytes_max
     }
 
-    /// Notes the keys of an entry.
+    /// Adds an entry's keys to the offset map.
     fn note(&mut self, entry: &Entry) -> Result<(), Error> {
         let mut added = 0;
         for (info, part) in batches(entry)? {
@@ -261,7 +263,7 @@ impl Rule {
         Ok(())
     }
 
-    /// Whether a record stays. One without a key supersedes nothing and is superseded by none.
+    /// Whether to keep a record. Records without a key are always kept.
     fn keeps(&self, offset: Offset, record: &Keyed<'_>) -> bool {
         let Some(key) = record.key else { return true };
         if offset >= self.end {
@@ -275,7 +277,7 @@ impl Rule {
         }
     }
 
-    /// Whether any record of an entry goes.
+    /// Whether compaction would remove any record from this entry.
     fn takes_from(&mut self, entry: &Entry) -> Result<bool, Error> {
         if entry.header.base_offset >= self.end {
             return Ok(false);
@@ -292,13 +294,13 @@ impl Rule {
         Ok(takes)
     }
 
-    /// What an entry at `offset` holds cannot be seen, and stays whatever supersedes it: so do all
-    /// tombstones behind it.
+    /// Keeps all tombstones from `offset` on, because the batch there cannot be decoded. It may
+    /// hold records that those tombstones delete, and the keys would reappear.
     fn keep_tombstones_from(&mut self, offset: Offset) {
         self.tombstones_to = self.tombstones_to.min(offset);
     }
 
-    /// The entry as it is to be written, and how many records it has lost.
+    /// Returns the compacted entry and the number of records removed from it.
     fn apply(&mut self, entry: Entry) -> Result<(NewEntry, u64), Error> {
         let mut parts = entry.body.load()?;
         let mut removed = 0;
@@ -326,8 +328,8 @@ impl Rule {
         Ok((entry, removed))
     }
 
-    /// What is left of a batch, and how many records have gone; `None` when it stays as it is. An error
-    /// when it cannot be inflated here: it is whole all the same, and stays.
+    /// Returns the compacted batch and the number of records removed, or `None` if it is unchanged.
+    /// An error means that the batch cannot be decompressed here. It is not corrupt, and is kept.
     fn retain(&self, info: &Info, part: &Bytes) -> Result<Option<(Bytes, u64)>, BatchError> {
         let view = BatchView::new(part)?;
         if view.is_control() {
@@ -343,8 +345,8 @@ impl Rule {
     }
 }
 
-/// The batches of an entry whose records may go, with their places in the log. A void entry's take no
-/// offsets, and those of a control batch are no records.
+/// The batches of an entry that can be compacted, with their assigned offsets. A void entry has
+/// none, because it takes no offsets.
 fn batches(entry: &Entry) -> Result<Vec<(Info, Bytes)>, Error> {
     if entry.header.kind != Kind::Records || entry.header.void {
         return Ok(Vec::new());
@@ -353,8 +355,8 @@ fn batches(entry: &Entry) -> Result<Vec<(Info, Bytes)>, Error> {
     Ok(entry.batches.iter().copied().zip(parts).collect())
 }
 
-/// Shows the keys of a batch with their offsets in the log; `false` when not all of them can be seen, for
-/// it cannot be inflated here.
+/// Calls `each` with the offset and key of every record in a batch, skipping control batches.
+/// Returns `false` if some records could not be decompressed or decoded.
 fn each_key(
     info: &Info,
     part: &Bytes,
@@ -370,7 +372,8 @@ fn each_key(
     batch::each_key(part, inflate_bytes_max, each).is_ok()
 }
 
-/// In memory a batch may not be stamped yet: its place is what the log says.
+/// Translates an offset in a batch to the log's offset. A cached batch may not have its real base
+/// offset yet.
 fn placed(info: &Info, base: Offset, offset: Offset) -> Offset {
     info.base_offset.plus(offset.0 - base.0)
 }

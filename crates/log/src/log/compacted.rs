@@ -1,4 +1,4 @@
-//! How far a log is compacted, and the small file that remembers it.
+//! A log's compaction progress, and the file that stores it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,17 +10,17 @@ use crate::disk::{self, Disk};
 use crate::error::Error;
 use crate::wire::Reader;
 
-/// How far a log is compacted. With less than is true, or nothing, the same is done again; more than is
-/// true would let tombstones go while what they supersede is still here.
+/// How far a log is compacted. Understating it only repeats work. Overstating it would let
+/// compaction remove tombstones while the records that they delete still exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compacted {
-    /// Below this offset no record is superseded by another below it.
+    /// Below this offset, each key has at most one record.
     pub to: Offset,
     /// Below this offset there are no tombstones.
     pub tombstones_to: Offset,
 }
 
-/// The file, beside the segments:
+/// The file's name in the log's directory. Its layout:
 ///
 /// ```text
 ///  0  magic          8  "tidecmpt"
@@ -39,7 +39,7 @@ impl Compacted {
         dir.join(FILE)
     }
 
-    /// What the file in `dir` says; nothing when it is not there, or cannot be read or understood.
+    /// Loads the progress from `dir`. A missing, unreadable or invalid file counts as no progress.
     pub(super) fn load(disk: &dyn Disk, dir: &Path) -> io::Result<Self> {
         match disk::read_all(disk, &Self::path(dir)) {
             Ok(bytes) => Ok(Self::decode(&bytes).unwrap_or_default()),
@@ -50,7 +50,7 @@ impl Compacted {
         }
     }
 
-    /// Forgets what the file says, durably.
+    /// Durably resets the progress by deleting the file.
     pub(super) fn forget(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
         if disk::remove_if_there(disk, &Self::path(dir))? {
             disk.sync_dir(dir)?;
@@ -86,13 +86,13 @@ impl Log {
         self.state().compacted
     }
 
-    /// How often [`Log::uncompact`] was called.
+    /// How many times the compaction progress has been invalidated.
     pub(super) fn uncompactions(&self) -> u64 {
         self.state().uncompactions
     }
 
-    /// Notes that the closed segments are compacted so far, unless that was undone since there were
-    /// `since` [`Log::uncompactions`]. Blocks.
+    /// Saves the progress of a pass, unless [`Log::uncompactions`] has changed from `since` while
+    /// the pass ran. Blocks.
     pub(super) fn note_compacted(&self, compacted: Compacted, since: u64) -> io::Result<()> {
         let _upkeep = lock(&self.upkeep);
         if self.uncompactions() != since || self.poisoned().is_some() {
@@ -101,15 +101,15 @@ impl Log {
         self.set_compacted(compacted)
     }
 
-    /// Notes that records at or above `from` may be superseded again. Blocks.
+    /// Marks the records from offset `from` on as needing compaction again. Blocks.
     pub(super) fn uncompact(&self, from: Offset) -> Result<(), Error> {
         let _upkeep = lock(&self.upkeep);
         self.alive()?;
         let noted = self.uncompact_within(from);
-        noted.map_err(Error::io("forget compaction of", &self.dir))
+        noted.map_err(Error::io("reset the compaction progress of", &self.dir))
     }
 
-    /// The same, while `upkeep` is held.
+    /// Like [`Log::uncompact`], for a caller that holds the maintenance lock.
     pub(super) fn uncompact_within(&self, from: Offset) -> io::Result<()> {
         let Compacted { to, tombstones_to } = {
             let mut state = self.state();
@@ -123,7 +123,7 @@ impl Log {
         self.set_compacted(lower)
     }
 
-    /// `upkeep` is held.
+    /// Durably stores the progress. The caller holds the maintenance lock.
     fn set_compacted(&self, compacted: Compacted) -> io::Result<()> {
         disk::replace(&*self.env.disk, &Compacted::path(&self.dir), &compacted.encode())?;
         self.state().compacted = compacted;

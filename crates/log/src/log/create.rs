@@ -1,6 +1,7 @@
-//! Creating and deleting logs, so that a crash leaves a whole log or none.
+//! Creating and deleting logs atomically: a crash leaves either a complete log or none.
 //!
-//! A new log is built in `<group>.new` and renamed; the one it replaces becomes `<group>.old`.
+//! A new log is built in `<group>.new` and then renamed. A log that it replaces is first renamed to
+//! `<group>.old`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,14 +21,16 @@ use crate::room::Failure;
 use crate::segment::{Head, Segment};
 use crate::start::StartPoint;
 
-/// A log that is whole on stable storage, and is nobody's yet: after a crash, or when it is dropped, its group has none.
+/// A log that is built and synced but not yet installed. If it is dropped or the broker crashes,
+/// the Raft group still has no log.
 #[derive(Debug)]
 pub struct NewLog(Arc<Log>);
 
 impl NewLog {
-    /// Builds a log that begins at index 0, with its `first` entry if there is one. Blocks.
+    /// Builds a log that starts at index 0, optionally with its `first` entry. Blocks.
     ///
-    /// Errors: [`OpenError::Exists`] unless the group is unknown here or was deleted; the disk.
+    /// # Errors
+    /// [`OpenError::Exists`] if the Raft group already has a log here, or an I/O error.
     pub fn build(
         env: Env,
         group: GroupId,
@@ -50,11 +53,11 @@ impl NewLog {
         built.map_err(OpenError::failed("create", directory(&env.data, group)))
     }
 
-    /// Gives new logs of one node their vote records and their places, durably, with three syncs for all of them. One
-    /// result for each, in their order. Blocks.
+    /// Durably installs new logs of one broker: writes their vote records and renames their
+    /// directories, with three fsyncs in total. Returns one result per log, in order. Blocks.
     ///
-    /// After a crash at any point each is either whole or not there at all. One that fails here may have its vote record
-    /// by then, and is opened, not built again.
+    /// After a crash, each log is either complete or absent. After an error, a log may already have
+    /// its vote record. It must then be opened instead of being built again.
     #[must_use]
     pub fn place_all(logs: Vec<Self>) -> Vec<Result<Arc<Log>, OpenError>> {
         let logs: Vec<_> = logs.into_iter().map(|new| new.0).collect();
@@ -67,7 +70,7 @@ impl NewLog {
     }
 }
 
-/// Fails unless a log of the group can be created; finishes a deletion that was cut short.
+/// Checks that the Raft group has no log, and finishes an interrupted deletion.
 fn make_way(env: &Env, group: GroupId) -> Result<(), OpenError> {
     let dir = directory(&env.data, group);
     let io = |action| OpenError::io(action, dir.clone());
@@ -75,8 +78,8 @@ fn make_way(env: &Env, group: GroupId) -> Result<(), OpenError> {
     if record.is_some_and(|record| !record.deleted) {
         return Err(OpenError::Exists { group });
     }
-    if env.disk.exists(&dir).map_err(io("look for"))? {
-        // Without a record it is a lost replica.
+    if env.disk.exists(&dir).map_err(io("check for"))? {
+        // A directory without a vote record belongs to a lost replica. Don't overwrite it.
         if record.is_none() {
             return Err(OpenError::Exists { group });
         }
@@ -86,7 +89,8 @@ fn make_way(env: &Env, group: GroupId) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// The vote record is what makes a log exist: `<group>.new` is durable before it, and recovery renames that if need be.
+/// Installs built logs. A log exists once its vote record is durable, so `<group>.new` is synced
+/// first, and recovery finishes the rename after a crash.
 fn place(logs: &[Arc<Log>]) -> Result<(), Failure> {
     let Some(env) = logs.first().map(|log| &log.env) else { return Ok(()) };
     env.disk.sync_dir(&env.data)?;
@@ -99,20 +103,20 @@ fn place(logs: &[Arc<Log>]) -> Result<(), Failure> {
 }
 
 impl Log {
-    /// Creates the log of a group and its vote record, durably. Blocks.
+    /// Durably creates an empty log and its vote record. Blocks.
     ///
-    /// It is empty and begins at index 0. After a crash at any point it is either whole or not there at all. A group that
-    /// was deleted can be created again. Many logs cost less as [`NewLog`]s.
+    /// After a crash, the log is either complete or absent. A deleted Raft group can be created
+    /// again. To create many logs with fewer fsyncs, use [`NewLog`].
     pub fn create(env: Env, group: GroupId, config: Config) -> Result<Arc<Self>, OpenError> {
         let NewLog(log) = NewLog::build(env, group, config, None)?;
         place(slice::from_ref(&log)).map_err(OpenError::failed("create", &log.dir))?;
         Ok(log)
     }
 
-    /// Deletes the log of a group, first from the votes, then from the disk. Blocks.
+    /// Deletes a log: marks its vote record as deleted, then removes its files. Blocks.
     ///
-    /// The group's vote outlives it, marked as deleted: Raft must not forget one. To finish a
-    /// deletion that a crash cut short, call it again.
+    /// The vote is kept, because forgetting it could let this node vote twice in one term. Call
+    /// this again to finish a deletion that a crash interrupted.
     pub fn delete(env: &Env, group: GroupId) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
         let io = |action| OpenError::io(action, dir.clone());
@@ -120,7 +124,7 @@ impl Log {
             return Err(OpenError::Missing { group, reason: "it has no vote record" });
         }
         let noted = env.votes.delete_now(group);
-        noted.map_err(OpenError::failed("delete vote record of", dir.clone()))?;
+        noted.map_err(OpenError::failed("delete the vote record of", dir.clone()))?;
         for dir in [dir.clone(), beside(env, group, "new"), beside(env, group, "old")] {
             disk::remove_tree(&*env.disk, &dir).map_err(io("remove"))?;
         }
@@ -133,7 +137,7 @@ fn beside(env: &Env, group: GroupId, extension: &str) -> PathBuf {
     env.data.join(format!("{group}.{extension}"))
 }
 
-/// Builds an empty log in `<group>.new`, durably. The segment's path is the one it will have.
+/// Durably builds an empty log in `<group>.new`. The returned segment already has its final path.
 pub(super) fn build(env: &Env, head: Head, start: &StartPoint) -> Result<Segment, Failure> {
     let segment = build_with(env, head, Some(start), |segment| {
         segment.writer()?.sync_all()?;
@@ -143,8 +147,9 @@ pub(super) fn build(env: &Env, head: Head, start: &StartPoint) -> Result<Segment
     Ok(segment)
 }
 
-/// Makes `<group>.new` with one segment, which `fill` syncs. Then all in the directory is durable, but not its own name.
-/// On a full disk nothing of it stays.
+/// Creates `<group>.new` with one segment, which `fill` must sync. The directory's contents are
+/// then durable, but the caller must still sync its parent. If the disk is full, the directory is
+/// removed.
 fn build_with<T>(
     env: &Env,
     head: Head,
@@ -153,7 +158,7 @@ fn build_with<T>(
 ) -> Result<T, Failure> {
     let dir = beside(env, head.group, "new");
     let built = lay_out(env, &dir, head, start).and_then(|segment| {
-        // Nothing of the file is kept, so also a sync that found no room can be tried again.
+        // The file is deleted on ENOSPC, so even a failed fsync is safe to retry.
         let filled = fill(segment).map_err(Failure::of_write)?;
         env.disk.sync_dir(&dir)?;
         Ok(filled)
@@ -187,9 +192,10 @@ fn lay_out(
     Ok(segment)
 }
 
-/// Puts `<group>.new` in the place of the log.
+/// Replaces the log's directory with `<group>.new`.
 ///
-/// Between the two renames the log is not there; recovery then goes on with the second.
+/// Between the two renames the log has no directory. After a crash there, recovery does the second
+/// rename.
 pub(super) fn switch(env: &Env, group: GroupId) -> io::Result<()> {
     let (dir, old) = (directory(&env.data, group), beside(env, group, "old"));
     disk::remove_tree(&*env.disk, &old)?;
@@ -200,7 +206,8 @@ pub(super) fn switch(env: &Env, group: GroupId) -> io::Result<()> {
     disk::remove_tree(&*env.disk, &old)
 }
 
-/// After a crash: finishes or undoes what was being switched. `false` when there is no log.
+/// Finishes or rolls back a [`switch`] that a crash interrupted. Returns `false` if there is no
+/// log.
 pub(super) fn finish_switch(env: &Env, group: GroupId) -> io::Result<bool> {
     let dir = directory(&env.data, group);
     let new = beside(env, group, "new");
@@ -210,7 +217,7 @@ pub(super) fn finish_switch(env: &Env, group: GroupId) -> io::Result<bool> {
         }
         env.disk.rename(&new, &dir)?;
     }
-    // Also when nothing was renamed now: a process that was killed may have renamed without syncing.
+    // Sync even if we renamed nothing: the previous process may have died between rename and sync.
     env.disk.sync_dir(&env.data)?;
     disk::remove_tree(&*env.disk, &new)?;
     disk::remove_tree(&*env.disk, &beside(env, group, "old"))?;

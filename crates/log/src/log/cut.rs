@@ -1,4 +1,4 @@
-//! Taking entries away: truncate at the end, purge at the beginning, reset altogether.
+//! Removing entries: truncating the end of the log, purging its start, and resetting it.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::room::Failure;
 use crate::segment::{Head, Index, Segment};
 use crate::start::StartPoint;
 
-/// Where a log is cut: what stays of the segment that becomes the last.
+/// A planned truncation: the segment that becomes active, and its new end.
 struct Cut {
     end: LogIndex,
     segment: Arc<Segment>,
@@ -27,15 +27,15 @@ struct Cut {
 }
 
 impl Log {
-    /// Removes all entries behind `last`, or all with `None`, durably. Blocks.
+    /// Durably removes all entries after `last`, or all entries if it is `None`. Blocks.
     ///
-    /// Flushes what is pending first, so that every completion is called. The durable mark is
-    /// lowered before anything is cut: a crash in between leaves a shorter log, never one that looks
-    /// damaged.
+    /// Pending entries are flushed first, so that their callbacks are called. The durable mark is
+    /// lowered before the files are truncated, so that a crash in between cannot make the log look
+    /// corrupt.
     ///
     /// # Errors
-    /// [`Error::Full`] when something is pending for which there is no room; [`Error::Refused`]; damage;
-    /// the disk.
+    /// [`Error::Full`] if pending entries cannot be written, [`Error::Refused`] if `last` was
+    /// purged, corruption, or an I/O error.
     pub fn truncate_after(&self, last: Option<LogIndex>) -> Result<(), Error> {
         let _upkeep = lock(&self.upkeep);
         let _turn = lock(&self.turn);
@@ -54,7 +54,7 @@ impl Log {
             let cut = self.plan_cut(end)?;
             let lowered = self.env.votes.try_lower_mark(self.group, cut.end);
             lowered.map_err(|err| self.failed(err))?;
-            // Something may have been appended while the disk was asked; then again.
+            // Start over if entries were appended during the I/O above.
             if let Some(dropped) = self.cut_memory(&cut) {
                 break (cut, dropped);
             }
@@ -95,7 +95,8 @@ impl Log {
         Ok(Cut { end, segment, position, frontier, index })
     }
 
-    /// Cuts the log in memory; the segments that go. `None` when something is pending again.
+    /// Truncates the in-memory state and returns the segments to delete, or `None` if new entries
+    /// are pending.
     fn cut_memory(&self, cut: &Cut) -> Option<Vec<Arc<Segment>>> {
         let (freed, dropped) = {
             let mut state = self.state();
@@ -112,7 +113,8 @@ impl Log {
             state.written = cut.frontier;
             state.synced_end = state.synced_end.min(cut.end);
             state.fill = cut.position;
-            // The last segment takes entries again. A compaction on its way would pass over it, and say that it was done.
+            // A closed segment may be active again. A running compaction would skip it, so keep
+            // that pass from saving its progress.
             state.uncompactions += 1;
             (state.cut_tail(cut.end), dropped)
         };
@@ -122,8 +124,9 @@ impl Log {
 
     fn cut_disk(&self, cut: &Cut, dropped: &[Arc<Segment>]) -> io::Result<()> {
         let disk = &*self.env.disk;
-        // Newest first and one by one, so that no crash leaves a hole between segments; the start
-        // point goes before its segment, so that one without the other is never a crash's doing.
+        // Delete segments newest first and sync each time, so that a crash cannot leave a gap.
+        // Delete the checkpoint first: recovery treats a checkpoint without its segment as
+        // corruption.
         for segment in dropped.iter().rev() {
             if disk::remove_if_there(disk, &segment.beside("start"))? {
                 disk.sync_dir(&self.dir)?;
@@ -140,8 +143,8 @@ impl Log {
         file.sync_all()
     }
 
-    /// Deletes the segments whose entries are all at or below `upto` and whose successor has its
-    /// start point on disk. Keeps the last segment. Blocks.
+    /// Deletes the oldest segments whose entries are all at or below `upto`. The new first segment
+    /// must have its checkpoint on disk, and the active segment is always kept. Blocks.
     pub fn purge(&self, upto: LogIndex) -> Result<(), Error> {
         let _upkeep = lock(&self.upkeep);
         self.alive()?;
@@ -152,7 +155,8 @@ impl Log {
             let one_more =
                 usize::from(canary!(PurgePassesStart) && first + 1 < state.segments.len());
             let purged: Vec<_> = state.segments.drain(..first + one_more).collect();
-            // Under the lock: who misses them in the log must see them dead.
+            // Do this under the lock, so a reader that no longer finds a segment also sees it as
+            // dead.
             purged.iter().for_each(|segment| segment.kill());
             let end = state.first_index();
             (state.evict(end), purged)
@@ -161,8 +165,8 @@ impl Log {
         self.remove_oldest(&purged).map_err(|err| self.poisoned_by(err))
     }
 
-    /// Oldest first and one by one: what a crash leaves has no hole. The segment goes before its
-    /// start point, so a first segment without one is never a crash's doing.
+    /// Deletes segments oldest first, so that a crash cannot leave a gap. Each is deleted before
+    /// its checkpoint, because recovery treats a first segment without a checkpoint as corruption.
     fn remove_oldest(&self, purged: &[Arc<Segment>]) -> io::Result<()> {
         let disk = &*self.env.disk;
         for segment in purged {
@@ -174,16 +178,23 @@ impl Log {
         Ok(())
     }
 
-    /// Empties the log, which then begins at `start`, after a snapshot was installed. Blocks.
+    /// Replaces the log with an empty one that starts at the checkpoint `start`, to install a
+    /// snapshot. Blocks.
     ///
-    /// The new log is built beside the old one and takes its place by renaming: after a crash it is
-    /// either the old log or the new one.
+    /// The new log is built in another directory and renamed into place, so a crash leaves either
+    /// the old log or the new one.
     ///
     /// # Errors
-    /// [`Error::Full`] when there is no room for it, or for what is pending; [`Error::Refused`]; the disk.
+    /// [`Error::Full`] if the new log or pending entries cannot be written, [`Error::Refused`] if
+    /// the checkpoint is invalid, or an I/O error.
     pub fn reset(&self, start: StartPoint) -> Result<(), Error> {
         if start.frontier.next_index() != start.index || start.index == LogIndex::ZERO {
-            return Err(Error::Refused { reason: format!("no log begins at {}", start.index) });
+            return Err(Error::Refused {
+                reason: format!(
+                    "cannot reset the log: invalid checkpoint at index {}",
+                    start.index
+                ),
+            });
         }
         let _upkeep = lock(&self.upkeep);
         let _turn = lock(&self.turn);
@@ -213,12 +224,13 @@ impl Log {
     }
 
     fn reset_disk(&self, start: &StartPoint) -> Result<Segment, Failure> {
-        // The new log ends at its beginning: a mark above it would make it look damaged.
+        // The new log is empty. A durable mark beyond its end would make recovery report
+        // corruption.
         self.env.votes.try_lower_mark(self.group, start.index)?;
         let generation = (self.env.generations)();
         let head = Head { group: self.group, generation, frontier: start.frontier };
         let segment = build(&self.env, head, start)?;
-        // From here on a path of the old log may name a file of the new one.
+        // After the switch, an old segment's path may refer to a file of the new log.
         self.state().segments.iter().for_each(|segment| segment.kill());
         switch(&self.env, self.group)?;
         Ok(segment)

@@ -1,4 +1,4 @@
-//! What the segments are, and which of them retention may take.
+//! Describing a log's segments, and deciding which of them retention may delete.
 
 use std::time::Duration;
 
@@ -8,9 +8,10 @@ use super::Log;
 use super::env::SegmentInfo;
 
 impl Log {
-    /// The offset up to which whole closed segments may be trimmed at `now`: those whose newest
-    /// append time is older than `retention`, and the oldest ones while the others hold `bytes` or more, as in Kafka:
-    /// so much is kept at least.
+    /// Returns the offset up to which retention may delete closed segments at `now`.
+    ///
+    /// As in Kafka, a segment may be deleted if its newest append time is older than `retention`,
+    /// or if the remaining segments would still hold at least `bytes`.
     #[must_use]
     pub fn retention(
         &self,
@@ -33,7 +34,7 @@ impl Log {
         trimmed.last().map(|segment| segment.end_offset)
     }
 
-    /// Whether there is a segment that takes no entries any more: nothing else can be deleted.
+    /// Whether the log has a closed segment. Only closed segments can be deleted.
     #[must_use]
     pub fn has_closed(&self) -> bool {
         self.state().segments.len() > 1
@@ -60,7 +61,7 @@ impl Log {
             .collect()
     }
 
-    /// The bytes of all segment files.
+    /// The total size of all segments.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.state().segments.iter().map(|segment| segment.end()).sum()

@@ -1,4 +1,4 @@
-//! What a log is given, and what it gives back.
+//! The dependencies, configuration and result types of a log.
 
 use std::fmt;
 use std::io;
@@ -14,30 +14,31 @@ use crate::flusher::Flusher;
 use crate::log::Log;
 use crate::votes::VotesLog;
 
-/// Told once that what it stands for is on stable storage, or never will be.
+/// A completion callback. It is called once, when the write is durable or has failed.
 ///
-/// It runs on a flusher thread, or on the caller's, under the log's flush lock: it may append and
-/// look things up, but must neither block nor truncate, purge or reset.
+/// It runs on a flusher thread or on the caller's thread, under the log's flush lock. It may append
+/// and look up entries, but must not block, truncate, purge or reset.
 pub type Done = Box<dyn FnOnce(Result<(), Arc<io::Error>>) + Send>;
 
-/// Told after each flush. The rules of [`Done`] hold.
+/// A callback that runs after each flush. It has the same restrictions as [`Done`].
 pub type Listener = Arc<dyn Fn() + Send + Sync>;
 
-/// Where generations of segment files come from: random numbers in the product, a seed in tests.
+/// The source of segment generations, the numbers that seed each file's CRCs. It is random in
+/// production and seeded in tests.
 pub type Generations = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// What a log needs from its node.
+/// The broker-wide resources that a log uses.
 #[derive(Clone)]
 pub struct Env {
-    /// The disk.
+    /// The file system.
     pub disk: Arc<dyn Disk>,
-    /// The data directory, which exists.
+    /// The data directory, which must exist.
     pub data: PathBuf,
-    /// The node's votes, with the durable marks.
+    /// The broker's votes file, which also holds the durable marks.
     pub votes: Arc<VotesLog>,
-    /// Who runs the flush jobs.
+    /// The executor for flush jobs.
     pub flusher: Arc<dyn Flusher>,
-    /// Where generations of segment files come from.
+    /// The source of segment generations.
     pub generations: Generations,
 }
 
@@ -47,23 +48,23 @@ impl fmt::Debug for Env {
     }
 }
 
-/// How a log is kept.
+/// The configuration of a log.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// A segment is closed before it grows over this. Default 64 MiB. Smaller: more files and
-    /// start points; larger: retention is coarser and a restart reads more.
+    /// A segment is rolled before it exceeds this size. Default 64 MiB. Smaller: more files and
+    /// checkpoints. Larger: retention is coarser and recovery reads more.
     pub segment_bytes: u64,
-    /// An index point every so many bytes. Default 4 KiB. Smaller: larger index files; larger:
-    /// each cold look-up reads more.
+    /// The distance in bytes between index points. Default 4 KiB. Smaller: larger index files.
+    /// Larger: each lookup on disk reads more.
     pub index_every_bytes: u64,
-    /// The largest body of an entry. Default 16 MiB.
+    /// The maximum size of an entry's body. Default 16 MiB.
     pub entry_bytes_max: u32,
-    /// The node's budget for tails in memory.
+    /// The broker's memory budget for cached entries.
     pub cache: Arc<CacheBudget>,
 }
 
 impl Config {
-    /// The defaults, over a node's cache budget.
+    /// The default configuration, with the given cache budget.
     #[must_use]
     pub const fn new(cache: Arc<CacheBudget>) -> Self {
         Self {
@@ -75,50 +76,52 @@ impl Config {
     }
 }
 
-/// A log that was opened, and what its recovery met.
+/// An opened log, and the problems that recovery found in it.
 #[derive(Debug)]
 pub struct Opened {
-    /// The log.
+    /// The recovered log.
     pub log: Arc<Log>,
     /// Bytes of a torn tail that were discarded; see [`Log::has_torn_marker`]. In a recycled file
-    /// this includes everything behind the tail.
+    /// this includes everything after the tail.
     pub torn_bytes: u64,
-    /// Start points that were damaged, and are removed: their segments count as such without one.
+    /// The indexes of corrupt checkpoints, which were removed. Their segments now have no
+    /// checkpoint.
     pub damaged_starts: Vec<LogIndex>,
 }
 
-/// What [`Log::read`] found.
+/// The result of [`Log::read`].
 #[derive(Clone, Debug)]
 pub struct Read {
-    /// Whole batches, stamped, in order, without a hole between them.
+    /// Consecutive whole batches, with their base offset and leader epoch set.
     pub batches: Vec<Bytes>,
-    /// The offset to go on from.
+    /// The offset at which the next read should start.
     pub next: Offset,
 }
 
 impl Read {
-    /// The bytes of all batches.
+    /// The total size of the batches.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.batches.iter().map(Bytes::len).sum()
     }
 }
 
-/// A segment, for describing.
+/// A description of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// Its first index.
+    /// The index of the segment's first entry.
     pub first_index: LogIndex,
-    /// The index after its last entry.
+    /// The index after the segment's last entry.
     pub end_index: LogIndex,
-    /// Its first offset.
+    /// The offset of the segment's first record.
     pub base_offset: Offset,
-    /// The offset after its last record.
+    /// The offset after the segment's last record.
     pub end_offset: Offset,
-    /// The length of its file.
+    /// The size of the segment, excluding preallocated space.
     pub bytes: u64,
-    /// The newest append time in it or before it.
+    /// The log's latest append time as of the end of this segment.
     pub append_time: Timestamp,
-    /// Whether its start point is on disk; the segment at index 0 needs none.
+    /// Whether the segment's checkpoint is on disk. True for the segment at index 0, which needs
+    /// none.
     pub started: bool,
 }

@@ -1,4 +1,4 @@
-//! Bringing entries to stable storage.
+//! Flushing: writing pending entries to the active segment and syncing them.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -19,16 +19,17 @@ use crate::flusher::FlushJob;
 use crate::room::Failure;
 use crate::segment::{Head, Segment};
 
-/// The most slices in one vectored write.
+/// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 1024;
 
 impl FlushJob for Log {
     fn flush(&self) {
         let _turn = lock(&self.turn);
-        // Before anything is taken: what is appended from now on submits again. Not before the turn: as long as a
-        // file hangs, one more thread waits for it, and the others are there for other files.
+        // Mark the flush as running before taking the pending entries, so that later appends submit
+        // a new job. Do it only once we hold the flush lock: a hung file then blocks at most one
+        // more flusher thread, and the others stay free for other logs.
         let _running = self.submitted.begin(self.env.votes.underway());
-        // What needs the room most comes first, and what is behind it does not take it away.
+        // On a nearly full disk, entries get the space first, then checkpoints, then indexes.
         let flushed = self.flush_pending().and_then(|()| self.write_starts());
         match flushed {
             Ok(()) => {
@@ -43,12 +44,12 @@ impl FlushJob for Log {
     }
 }
 
-/// There is no room on the disk: what could not be written is pending still.
+/// The disk is full. The data that could not be written is still pending.
 pub(super) struct NoRoom;
 
 impl Log {
-    /// Writes and syncs all that is pending, then completes it; where acks run ahead it is synced later.
-    /// Under the flush lock.
+    /// Writes all pending entries, syncs them unless the sync is deferred, and calls their
+    /// callbacks. The caller holds the flush lock.
     pub(super) fn flush_pending(&self) -> Result<(), NoRoom> {
         let (pending, done, segment, syncs, before) = {
             let mut state = self.state();
@@ -82,7 +83,8 @@ impl Log {
         wrote
     }
 
-    /// Writes the first entry of a log that nobody else has yet, and syncs it together with the head before it.
+    /// Writes the first entry of a log that is still being built. One fsync covers the entry and
+    /// the segment header.
     pub(super) fn write_first(&self, entry: NewEntry) -> io::Result<()> {
         self.try_append(vec![entry], &mut None).map_err(io::Error::other)?;
         let (pending, segment) = {
@@ -97,8 +99,8 @@ impl Log {
         Ok(())
     }
 
-    /// Keeps completions that must wait for room, before those that came meanwhile; or calls them, if
-    /// nobody is to wait any more.
+    /// Handles a full disk by requeueing the callbacks ahead of any newer ones. If the log must not
+    /// wait for space, it is poisoned instead, which fails the callbacks.
     fn put_back(&self, mut done: Vec<Done>, syncs: bool, err: io::Error) -> Result<(), NoRoom> {
         let mut state = self.state();
         state.syncs |= syncs;
@@ -112,9 +114,11 @@ impl Log {
         Ok(())
     }
 
-    /// Whether a full disk is waited out, as it is unless something else is said. If not, it ends the log
-    /// like any other failure, at once where something waits: for a log that is to be closed, or not
-    /// shown to anybody yet, whose completions somebody waits for.
+    /// Sets whether writes wait for free space when the disk is full, which is the default.
+    ///
+    /// If not, a full disk poisons the log like any other failure, and writes that are already
+    /// waiting are retried one last time. Use this when a caller is blocked on the callbacks of a
+    /// log that is closing or not yet in service.
     pub fn be_patient(&self, patient: bool) {
         self.state().ends = !patient;
         if !patient {
@@ -122,13 +126,13 @@ impl Log {
         }
     }
 
-    /// Whether something pending has found no room on the disk.
+    /// Whether pending writes are waiting for free disk space.
     #[must_use]
     pub fn waits_for_room(&self) -> bool {
         self.state().waits
     }
 
-    /// How many entries are not on stable storage.
+    /// The number of entries that are not yet synced.
     #[must_use]
     pub fn unsynced(&self) -> u64 {
         let state = self.state();
@@ -144,8 +148,8 @@ impl Log {
         self.me.clone()
     }
 
-    /// What comes after the completions, which should not wait for it, if the ends of what is written and
-    /// of what is synced are not where they were `before`.
+    /// Notifies listeners, raises the durable mark and updates the cache, if the written or synced
+    /// end has moved from `before`. This runs after the callbacks, so it adds no latency to them.
     fn flushed(&self, before: (LogIndex, LogIndex)) {
         let (written_end, synced_end, listeners, last) = {
             let state = self.state();
@@ -165,32 +169,32 @@ impl Log {
         self.config.cache.flushed(self.me.clone(), written_end);
     }
 
-    /// Writes the index points of segments that were closed. Under the flush lock. Those that find no room
-    /// are tried again with the next flush, and nobody waits for them: they are a short cut.
+    /// Writes the index files of newly closed segments. The caller holds the flush lock. On a full
+    /// disk, the next flush retries. Nothing waits for an index, because it can be rebuilt.
     fn write_indexes(&self) {
         loop {
-            // A statement of its own: the lock must not be held while the file is written.
+            // Keep this a separate statement, so the state lock is released before the write.
             let next = self.state().next_unindexed();
             let Some(segment) = next else { return };
-            // Purged, compacted or cut meanwhile, and taking entries again.
+            // Skip a segment that was purged or rewritten, or that a truncation made active again.
             if !self.holds(&segment) || self.state().is_last(&segment) {
                 continue;
             }
             match segment.write_index() {
-                // Who follows reads from memory; whoever comes later loads it again.
+                // Unload the index: tailing readers use the cache, and others reload it.
                 Ok(()) => segment.release(),
                 Err(Failure::Full(_)) => {
                     self.state().unindexed.push_front(segment);
                     return;
                 }
-                // The entries are safe, and the index can be derived from them.
+                // The entries are durable, and the index can be rebuilt from them.
                 Err(Failure::Final(_)) => segment.release(),
             }
         }
     }
 
-    /// Writes entries, segment by segment: each is synced before the next one is begun, so that
-    /// nothing in a new segment is ever completed before all of the old one is safe.
+    /// Writes entries one segment at a time. Each segment is synced before the next is created, so
+    /// recovery can rely on all closed segments being durable.
     fn write(
         &self,
         mut pending: &[Held],
@@ -198,7 +202,7 @@ impl Log {
         syncs: bool,
     ) -> Result<(), Failure> {
         while let Some(first) = pending.first() {
-            // Its file may be there already, from a try that found no room for what is in it.
+            // The new segment already exists if an earlier attempt created it and then hit ENOSPC.
             if first.begins && segment.first_index() != first.header.position.index {
                 if segment.give_back_room()? {
                     self.sync_segment(&segment)?;
@@ -218,7 +222,7 @@ impl Log {
         if syncs { Ok(self.catch_up_with_writes()?) } else { Ok(()) }
     }
 
-    /// Makes the file of the next planned segment.
+    /// Creates the file of the next planned segment and makes it the active one.
     fn roll(&self) -> Result<Arc<Segment>, Failure> {
         let frontier =
             *self.state().planned.front().expect("an entry that begins a segment planned it");
@@ -235,7 +239,7 @@ impl Log {
         Ok(segment)
     }
 
-    /// Writes entries of one segment, and syncs them if it `syncs`.
+    /// Writes a run of entries to one segment, and syncs them if `syncs` is set.
     fn write_run(&self, run: &[Held], segment: &Segment, syncs: bool) -> Result<(), Failure> {
         let file = segment.writer()?;
         let (start, synced_end) = (segment.end(), self.state().synced_end);
@@ -244,7 +248,7 @@ impl Log {
         match encoded.write(&*file, start).map_err(Failure::of_write) {
             Err(Failure::Full(_)) if canary!(FullDiskAcked) => {}
             Err(full @ Failure::Full(_)) => {
-                // What got in takes room that something else may need more.
+                // On ENOSPC, truncate the partial write: votes and metadata need the space more.
                 segment.cut_file(&*file, start)?;
                 return Err(full);
             }
@@ -272,12 +276,13 @@ impl Log {
     }
 }
 
-/// Entries as slices to write: our own bytes in one arena, bodies where they lie.
+/// Entries encoded for a vectored write. Envelopes and padding share one buffer, and bodies are
+/// referenced without copying.
 pub(super) struct Encoded {
     arena: Vec<u8>,
     pieces: Vec<Piece>,
     bytes: u64,
-    /// What goes with them behind the last one, and is not among `bytes`.
+    /// The end marker that follows the last entry in a recycled file. `bytes` does not include it.
     end_mark: Vec<u8>,
 }
 

@@ -1,4 +1,4 @@
-//! Looking entries up, by index.
+//! Looking up entries by Raft index.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,76 +12,77 @@ use crate::error::Error;
 use crate::frontier::Frontier;
 use crate::segment::{CHUNK_BYTES, Scanned, Scanner, Segment, SegmentSlice};
 
-/// The most that one chunk of a scan takes, however much the caller wants.
+/// The maximum size of one read during a scan, however much the caller asks for.
 pub(super) const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// How often a look-up begins again when a segment was purged or cut under it. Those are rare, so a
-/// second attempt settles it.
+/// How many times a lookup is attempted if its segment is purged or truncated concurrently. That is
+/// rare, so the second attempt usually succeeds.
 const GONE_ATTEMPTS_MAX: usize = 3;
 
 impl Log {
-    /// What the whole log determines, unflushed entries included.
+    /// The state at the end of the log, including unflushed entries.
     #[must_use]
     pub fn frontier(&self) -> Frontier {
         self.state().frontier
     }
 
-    /// Whether the log has had every entry up to `index`; index 0 stands for none at all.
+    /// Whether the log has reached `index`. Always true for index 0, which callers use to mean
+    /// "none".
     #[must_use]
     pub fn has_reached(&self, index: LogIndex) -> bool {
         index == LogIndex::ZERO || self.frontier().last.is_some_and(|last| last.index >= index)
     }
 
-    /// The index of the first entry that is retained, or that the empty log will hold.
+    /// The index of the first retained entry. For an empty log, it is the index of the next entry.
     #[must_use]
     pub fn first_index(&self) -> LogIndex {
         self.state().first_index()
     }
 
-    /// The last entry, or the one before the empty log.
+    /// The position of the last entry. For an empty log, it is that of the last purged entry.
     #[must_use]
     pub fn last(&self) -> Option<LogPosition> {
         self.frontier().last
     }
 
-    /// The entry right before the first one that is retained; `None` at index 0.
+    /// The position of the last purged entry, or `None` if the log starts at index 0.
     #[must_use]
     pub fn purged(&self) -> Option<LogPosition> {
         self.state().first().head.frontier.last
     }
 
-    /// The first offset that is retained.
+    /// The log start offset: the first offset that is retained.
     #[must_use]
     pub fn log_start(&self) -> Offset {
         self.state().first().base_offset()
     }
 
-    /// The first offset that is in no file.
+    /// The first offset that has not been written to a segment file.
     #[must_use]
     pub fn written_end(&self) -> Offset {
         self.state().written.next_offset
     }
 
-    /// The first index that is not on stable storage.
+    /// The first index that has not been synced.
     #[must_use]
     pub fn synced_end(&self) -> LogIndex {
         self.state().synced_end
     }
 
-    /// Has `listener` called after each flush that wrote something.
+    /// Registers `listener` to be called after each flush that made progress.
     pub fn on_written(&self, listener: Listener) {
         self.state().listeners.push(listener);
     }
 
-    /// The term and index of an entry, or of the one before the first; `None` when the log does
-    /// not hold it. May block.
+    /// The term and index of a retained entry or of the last purged entry. Returns `None` for any
+    /// other index. May block.
     pub fn position_of(&self, index: LogIndex) -> Result<Option<LogPosition>, Error> {
         {
             let state = self.state();
             if let Some(at) = state.in_tail(index) {
                 return Ok(Some(state.tail[at].header.position));
             }
-            // The head of a segment knows the entry before it.
+            // A segment's header stores the position of the entry before it.
             if let Some(at) = state.segment_of(index.next())
                 && let Some(before) = state.segments[at].head.frontier.last
                 && before.index == index
@@ -96,7 +97,7 @@ impl Log {
         Ok(Some(entry.envelope.header.position))
     }
 
-    /// An entry on disk, and its segment. Blocks.
+    /// Reads an entry from disk, and returns it with its segment. Blocks.
     pub(super) fn find(&self, index: LogIndex) -> Result<(Arc<Segment>, Scanned), Error> {
         let segment = {
             let state = self.state();
@@ -113,8 +114,8 @@ impl Log {
         }
     }
 
-    /// Entries from memory; never blocks. At least one, then up to `bytes_max` bytes of bodies.
-    /// `None` when the first is not in memory.
+    /// Returns cached entries without blocking: at least one, and up to `bytes_max` bytes of
+    /// bodies. Returns `None` if the first entry is not cached.
     #[must_use]
     pub fn in_memory(&self, range: Range<LogIndex>, bytes_max: usize) -> Option<Vec<Entry>> {
         let state = self.state();
@@ -132,20 +133,22 @@ impl Log {
         Some(wanted.map(|(_, held)| held.entry()).collect())
     }
 
-    /// Entries from memory, or from disk, checked, with the bodies of records left there. May block.
+    /// Returns entries from the cache or from disk. Record bodies on disk are verified, but are
+    /// returned as references to load later. May block.
     ///
-    /// At least one if the range holds any, then up to `bytes_max` bytes of bodies.
+    /// Returns at least one entry if the range has any, and up to `bytes_max` bytes of bodies.
     pub fn entries(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<Entry>, Error> {
         self.collect(range, bytes_max, |segment, entry| match entry.envelope.header.kind {
             Kind::Records => Body::Slice(SegmentSlice::new(segment, entry)),
-            // Small, wanted at once, and read already.
+            // Other bodies are small, needed immediately, and already read.
             _ => Body::Memory(entry.parts.clone()),
         })
     }
 
-    /// [`Log::entries`] with all bodies in memory, in one pass over the disk. May block.
+    /// Like [`Log::entries`], but returns all bodies in memory after one pass over the disk. May
+    /// block.
     ///
-    /// The bodies of one call share the chunks that were read.
+    /// The returned bodies share the buffers that they were read into.
     pub fn load(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<Entry>, Error> {
         self.collect(range, bytes_max, |_, entry| Body::Memory(entry.parts.clone()))
     }
@@ -159,7 +162,7 @@ impl Log {
         self.retry_gone(|| self.try_collect(range.clone(), bytes_max, &body))
     }
 
-    /// Does something again that met a segment which was purged or cut at that moment.
+    /// Retries `attempt` if it fails because a segment was purged or truncated concurrently.
     pub(super) fn retry_gone<T>(
         &self,
         mut attempt: impl FnMut() -> Result<T, Error>,
@@ -205,7 +208,7 @@ impl Log {
             if !room.take(entry.envelope.table.body_bytes() as usize) && !entries.is_empty() {
                 return false;
             }
-            // On disk the heads are stamped, and the envelope's CRC covers the stamps.
+            // Batches on disk have their base offsets, and the envelope's CRC covers those.
             let body = body(segment, &entry);
             let original = entry.envelope.table.original;
             entries.push(Entry { header, batches: entry.batches, body, original });
@@ -217,8 +220,9 @@ impl Log {
         Ok(entries)
     }
 
-    /// Walks over the entries of a scan of `segment`, and over those of the segments behind it, until
-    /// `each` says no. Checks that each follows the one before, across segments too.
+    /// Calls `each` for the entries from the scanner's position on, continuing into later segments,
+    /// until it returns `false`. Verifies that each entry follows the previous one, also across
+    /// segments.
     pub(super) fn walk(
         &self,
         mut segment: Arc<Segment>,
@@ -244,7 +248,7 @@ impl Log {
                     break;
                 }
                 next = self.segment_after(&segment);
-                // With a next one it is closed, but it may have grown since the scan began.
+                // The segment may have grown since the scan began. Read the rest before moving on.
                 scanner.extend(segment.end());
                 if next.is_none() {
                     return Ok(());
@@ -272,11 +276,11 @@ impl Log {
     }
 }
 
-/// What is left of a limit in bytes.
+/// The remaining bytes of a read's size limit.
 pub(super) struct Room(pub(super) usize);
 
 impl Room {
-    /// Takes `bytes` if they fit.
+    /// Subtracts `bytes` and returns whether they fit. If they don't, the budget is exhausted.
     pub(super) fn take(&mut self, bytes: usize) -> bool {
         match self.0.checked_sub(bytes) {
             Some(left) => {

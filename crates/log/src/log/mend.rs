@@ -1,15 +1,15 @@
-//! Making a closed segment whole again whose bytes have rotted.
+//! Repairs a corrupt closed segment while its Raft group keeps running.
 //!
-//! The entries that are whole are kept; the damaged ones come from another replica. The chain
-//! vouches for them: the head of the next segment holds the chain value that they must end with, so
-//! whoever sent them, what takes the damaged file's place are the entries that were here. That makes it
-//! safe while the group goes on: to Raft nothing has happened.
+//! Intact entries are copied, and corrupt ones are fetched from another replica. The next segment's
+//! header stores the chain checksum that this segment must end with. So whichever replica sends the
+//! entries, the repaired segment provably holds the same ones as before, and Raft sees no change.
 //!
-//! Nothing else may be asked for: a leader's newest entries are nowhere else,
-//! and may get nowhere before its followers can be sent what is damaged.
+//! A repair must not require anything more from the other replica, such as being up to date. If
+//! this replica is the leader, its followers may be unable to catch up until the corrupt entries
+//! can be sent.
 //!
-//! The other replica may have compacted them less, or further. From then on the segment counts as not
-//! compacted, so that the next compaction takes out again what was superseded.
+//! The other replica may have compacted the entries more or less than this one. The segment is
+//! therefore marked as uncompacted, and the next compaction processes it again.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -28,33 +28,34 @@ use crate::segment::{Scanned, Scanner};
 /// How much is read at a time.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
-/// What a disk fails to read at least.
+/// The smallest unit in which disk reads fail.
 const SECTOR_BYTES: usize = 4096;
 
-/// What the bytes of a damaged file are kept under, for people.
+/// The extension under which a copy of a corrupt segment is kept for diagnosis.
 pub(super) const ROTTEN: &str = "rotten";
 
-/// A closed segment that is being made whole.
+/// The repair of one closed segment, in progress.
 #[derive(Debug)]
 pub struct Mending {
     log: Arc<Log>,
     rewrite: Rewrite,
-    /// Over the damaged file.
+    /// Scans the corrupt file.
     scanner: Scanner,
-    /// Its first whole entry that is not copied yet; `None` when all the rest must come from others.
+    /// The next intact entry that has not been copied yet. `None` means that all remaining entries
+    /// must be fetched.
     whole: Option<NewEntry>,
 }
 
 impl Log {
-    /// Begins to mend the closed segment that begins at `first`: copies what is whole before the
-    /// damage. Blocks.
+    /// Starts repairing the closed segment whose first index is `first`, and copies the intact
+    /// entries before the corruption. Blocks.
     ///
     /// # Errors
-    /// [`Error::Gone`] when the segment was purged or cut meanwhile; [`Error::Refused`] when it still
-    /// takes entries; the disk.
+    /// [`Error::Gone`] if the segment was purged or truncated, [`Error::Refused`] if it is the
+    /// active segment, or an I/O error.
     pub fn mend(self: &Arc<Self>, first: LogIndex) -> Result<Mending, Error> {
         let closed = self.closed_segment(first)?;
-        // Before anything is fetched: from then on nobody may be told that it is compacted.
+        // Reset the compaction progress before fetching: the fetched entries may be less compacted.
         self.uncompact(closed.segment.base_offset())?;
         let mut scanner = closed.segment.scan_apart(CHUNK_BYTES)?;
         let rewrite = Rewrite::begin(self, closed)?;
@@ -64,17 +65,20 @@ impl Log {
         Ok(mending)
     }
 
-    /// Takes the damaged start point of a segment away that is not the first: the segment then counts
-    /// as one without. Blocks.
+    /// Removes the corrupt checkpoint of a segment other than the first. The segment then has no
+    /// checkpoint. Blocks.
     ///
     /// # Errors
-    /// [`Error::Refused`] for the first segment, which needs its own; the disk.
+    /// [`Error::Refused`] for the first segment, which cannot do without its checkpoint, or an I/O
+    /// error.
     pub fn forget_start(&self, first: LogIndex) -> Result<(), Error> {
         let _upkeep = lock(&self.upkeep);
         let segment = {
             let state = self.state();
             if state.first_index() == first {
-                return Err(Error::Refused { reason: format!("the log begins at {first}") });
+                return Err(Error::Refused {
+                    reason: format!("cannot remove checkpoint {first}: the log begins there"),
+                });
             }
             let at = state.segment_of(first).ok_or(Error::Gone { index: first })?;
             Arc::clone(&state.segments[at])
@@ -84,58 +88,60 @@ impl Log {
         let removed = self.env.disk.remove_file(&path);
         removed
             .and_then(|()| self.env.disk.sync_dir(&self.dir))
-            .map_err(Error::io("remove start point", path))
+            .map_err(Error::io("remove checkpoint", path))
     }
 }
 
 impl Mending {
-    /// The offset behind the last record of the segment.
+    /// The offset after the segment's last record.
     #[must_use]
     pub fn end_offset(&self) -> Offset {
         self.rewrite.end_offset()
     }
 
-    /// Which entries are wanted next; empty when there is nothing to fetch any more.
+    /// The entries to fetch next. The range is empty when there is nothing left to fetch.
     #[must_use]
     pub fn wanted(&self) -> Range<LogIndex> {
         let Range { start, end } = self.rewrite.missing();
         start..self.whole.as_ref().map_or(end, |whole| whole.position.index.min(end))
     }
 
-    /// Takes the next of the wanted entries, as another replica has them, and what is whole behind them. Blocks.
+    /// Writes the next wanted entries, fetched from another replica, and copies the intact entries
+    /// that follow them. Blocks.
     ///
     /// # Errors
-    /// [`Error::ChainMismatch`] and the like when they are not what was here; the disk.
+    /// [`Error::ChainMismatch`] or a similar error if the entries differ from the original ones, or
+    /// an I/O error.
     pub fn push(&mut self, entries: &[NewEntry]) -> Result<(), Error> {
         self.rewrite.push(entries.to_vec())?;
         self.copy_whole()
     }
 
-    /// Puts the whole segment in the place of the damaged one, whose bytes are kept aside; says
-    /// where. Blocks.
+    /// Replaces the corrupt segment with the repaired one. Returns the path of a copy of the
+    /// corrupt file. Blocks.
     ///
     /// # Errors
-    /// [`Error::Gone`] when the segment was purged or cut meanwhile; [`Error::Refused`] when entries
-    /// are missing, or are not those that were here; the disk.
+    /// [`Error::Gone`] if the segment was purged or truncated, [`Error::Refused`] if entries are
+    /// missing or differ from the original ones, or an I/O error.
     pub fn finish(self) -> Result<PathBuf, Error> {
         let Self { log, rewrite, .. } = self;
         let segment = Arc::clone(rewrite.segment());
         let aside = segment.beside(ROTTEN);
         let disk = &*log.env.disk;
-        // Not with the rest, which keeps the log from being cut: where sectors cannot be read this takes long.
+        // Copy before taking the lock that blocks truncation: bad sectors can make this very slow.
         let kept = keep_aside(disk, &segment.path, &aside);
-        let finished = kept.map_err(Error::io("keep the bytes of", &segment.path)).and_then(|()| {
-            // Again: a compaction that began meanwhile has seen the damaged segment.
+        let finished = kept.map_err(Error::io("save a copy of", &segment.path)).and_then(|()| {
+            // Reset the progress again: a compaction may have started since the repair began.
             rewrite.finish(|| log.uncompact_within(segment.base_offset()))
         });
         if finished.is_err() && !log.holds(&segment) {
-            // Nobody else would take it away.
+            // The segment is gone, so no purge would ever delete the copy.
             disk::remove_if_there(disk, &aside).map_err(Error::io("remove", &aside))?;
         }
         finished.map(|()| aside)
     }
 
-    /// Copies entries of the damaged file up to the next that is not whole.
+    /// Copies entries from the corrupt file until it reaches one that is not intact.
     fn copy_whole(&mut self) -> Result<(), Error> {
         while let Some(entry) =
             self.whole.take_if(|it| it.position.index <= self.rewrite.missing().start)
@@ -143,7 +149,8 @@ impl Mending {
             match self.rewrite.push(vec![entry]) {
                 Ok(()) => self.whole = self.scanner.next_whole().map(as_new),
                 Err(err @ Error::Io { .. }) => return Err(err),
-                // Damage that its CRC does not show, such as an entry of another place.
+                // The CRC is valid but the entry does not belong here, as after a misdirected
+                // write.
                 Err(_) => break,
             }
         }
@@ -151,7 +158,7 @@ impl Mending {
     }
 }
 
-/// A scanned entry, as one to write.
+/// Converts a scanned entry into one that can be written again.
 fn as_new(entry: Scanned) -> NewEntry {
     let header = entry.envelope.header;
     NewEntry {
@@ -165,12 +172,12 @@ fn as_new(entry: Scanned) -> NewEntry {
     }
 }
 
-/// Copies the bytes of a damaged file, as far as the disk gives them.
+/// Copies the readable bytes of a corrupt file to `aside`, for diagnosis.
 pub(super) fn keep_aside(disk: &dyn Disk, path: &Path, aside: &Path) -> io::Result<()> {
     disk::remove_if_there(disk, aside)?;
     let kept = disk.open(aside, Open::Create)?;
     let bytes = disk::open_to_read(disk, path)?.len()?;
-    // What the disk refuses ends what can be kept, not the repair.
+    // The copy is best effort. An error here must not stop the repair.
     let _ = copy(disk, path, &*kept, 0..bytes);
     kept.sync_all()
 }
@@ -187,7 +194,7 @@ fn copy(disk: &dyn Disk, from: &Path, to: &dyn File, range: Range<u64>) -> io::R
                 to.write_at(&[IoSlice::new(&chunk[..read])], position)?;
                 position += read as u64;
             }
-            // From here on piece by piece: what cannot be read is left out, and nothing behind it.
+            // Continue one sector at a time, so that only the unreadable sectors are skipped.
             Err(err) if disk::is_unreadable(&err) && chunk.len() > SECTOR_BYTES => {
                 chunk.truncate(SECTOR_BYTES);
             }
@@ -209,7 +216,7 @@ mod tests {
         let (from, aside) = (Path::new("/damaged"), Path::new("/kept"));
         let bytes: Vec<u8> = (0..SECTOR_BYTES * 3).map(|n| (n / SECTOR_BYTES) as u8 + 1).collect();
         disk.open(from, Open::Create).unwrap().write_at(&[IoSlice::new(&bytes)], 0).unwrap();
-        // All at once, and then the first sector, each twice.
+        // Fail the read of the whole file and the read of the first sector, each with its retry.
         disk.fail(Fault { action: Action::Read, path: "damaged".into(), after: 0, times: 4 });
         keep_aside(&disk, from, aside).unwrap();
         let kept = disk::read_all(&disk, aside).unwrap();

@@ -1,4 +1,6 @@
-//! One group's log.
+//! The log of one Raft group. Each submodule implements one group of operations on [`Log`].
+//!
+//! Lock order: the maintenance lock, the flush lock, the sync lock, then the state lock.
 
 mod ahead;
 mod append;
@@ -47,34 +49,35 @@ use crate::flusher::Submitted;
 use crate::room::Failure;
 use crate::segment::Segment;
 
-/// One group's log on disk: `<data>/<group>/<first index>.log | .idx | .start`.
+/// The log of one Raft group, stored as `<data>/<group>/<first index>.log | .idx | .start`.
 ///
 /// Invariants:
-/// - The segments follow one another without a hole; there is at least one, and only the last one
-///   is written to.
-/// - The first segment begins at index 0 or has its start point on disk.
-/// - Everything that is in no file is in memory.
-/// - What was completed without an error is on stable storage; where acks run ahead of the disk it is with the
-///   operating system, and synced later.
+/// - There is at least one segment, the segments are contiguous, and only the last (active) one is
+///   appended to.
+/// - The first segment starts at index 0 or has its checkpoint on disk.
+/// - Every entry that has not been written to a file is cached in memory.
+/// - An append that completed successfully is synced. With deferred sync, it is at least in the
+///   page cache.
 pub struct Log {
     me: Weak<Self>,
     group: GroupId,
     dir: PathBuf,
     env: Env,
     config: Config,
-    /// The size at which a segment is closed, as of now.
+    /// The current size limit of a segment.
     segment_bytes: AtomicU64,
-    /// What is written is going to be read soon.
+    /// Whether new entries are likely to be read soon, and should stay in the page cache.
     expects_readers: AtomicBool,
     state: Mutex<State>,
-    /// The flush lock: held by whoever writes to the last segment.
+    /// The flush lock, held while writing to the active segment.
     turn: Mutex<()>,
-    /// Serialises truncate, purge, reset and what is synced later.
+    /// The maintenance lock. It serializes truncations, purges, resets and deferred syncs.
     upkeep: Mutex<()>,
-    /// One sync at a time: the system tells of a failure once, and whoever comes second is not to miss it.
+    /// The sync lock. The kernel reports a writeback error only once, so a concurrent second fsync
+    /// could falsely succeed.
     syncing: Mutex<()>,
     ahead: Ahead,
-    /// A flush job was submitted and has not begun.
+    /// Tracks the queued and the running flush job.
     submitted: Submitted,
 }
 
@@ -105,7 +108,7 @@ impl Log {
         })
     }
 
-    /// The group.
+    /// The Raft group that this log belongs to.
     #[must_use]
     pub const fn group(&self) -> GroupId {
         self.group
@@ -115,12 +118,12 @@ impl Log {
         lock(&self.state)
     }
 
-    /// Has a flush job run, if none waits already.
+    /// Submits a flush job, unless one is already queued.
     fn submit(&self) {
         self.submitted.submit(&self.me, &*self.env.flusher, self.env.votes.underway());
     }
 
-    /// Stops the log for good: every pending and later completion gets this error.
+    /// Fails the log permanently. All pending and future callbacks get the first such error.
     fn poison(&self, err: io::Error) -> Arc<io::Error> {
         let (poison, done) = {
             let mut state = self.state();
@@ -157,31 +160,31 @@ impl Log {
         }
     }
 
-    /// Ends all work on the files: they may be another log's from now on, opened anew. What is read
-    /// goes on as long as it finds them. Blocks.
+    /// Closes the log: it will not modify its files again, so they can be reopened as a new `Log`.
+    /// Reads keep working as long as the files exist. Blocks.
     pub fn retire(&self) {
         let _upkeep = lock(&self.upkeep);
         let _turn = lock(&self.turn);
         self.poison(io::Error::other("the log was closed"));
     }
 
-    /// Lets entries below `end` leave the memory, as far as they are flushed.
+    /// Evicts the flushed entries below `end` from the cache.
     pub(crate) fn evict(&self, end: LogIndex) {
         let freed = self.state().evict(end);
         self.config.cache.give_back(freed);
     }
 
-    /// Whether entries below `end` are in memory.
+    /// Whether any entry below `end` is cached.
     pub(crate) fn holds_below(&self, end: LogIndex) -> bool {
         self.state().tail.front().is_some_and(|first| first.header.position.index < end)
     }
 
-    /// Notes that a segment is read.
+    /// Marks a segment as recently read.
     fn touch(&self, segment: &Arc<Segment>) {
         self.config.cache.touch(&self.me, segment);
     }
 
-    /// Whether it is the segment that is written to.
+    /// Whether `segment` is the active segment.
     pub(crate) fn takes_entries(&self, segment: &Arc<Segment>) -> bool {
         self.state().is_last(segment)
     }
@@ -195,7 +198,7 @@ impl Drop for Log {
     }
 }
 
-/// The directory of a group.
+/// The directory of a Raft group's log.
 fn directory(data: &Path, group: GroupId) -> PathBuf {
     data.join(group.to_string())
 }
@@ -206,5 +209,5 @@ fn file_name(first_index: LogIndex, extension: &str) -> String {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("a panic under a lock of the log leaves nothing to go on with")
+    mutex.lock().expect("another thread panicked while holding a lock of the log")
 }

@@ -15,7 +15,7 @@ use super::state::State;
 use crate::error::Error;
 use crate::segment::{CHUNK_BYTES, Segment, newest_in_batch};
 
-/// A batch in memory, as it was appended: not stamped.
+/// A cached batch whose bytes may not have the base offset and leader epoch yet.
 struct Unstamped {
     term: Term,
     info: Info,
@@ -23,15 +23,16 @@ struct Unstamped {
 }
 
 impl Log {
-    /// Whole batches from `from`, below `until` and [`Log::written_end`]. May block.
+    /// Reads whole batches from offset `from` up to `until` or [`Log::written_end`]. May block.
     ///
-    /// At least one if there is any, then up to `bytes_max` bytes. The first may begin below `from`.
+    /// Returns at least one batch if there is any, and up to `bytes_max` bytes. The first batch may
+    /// start before `from`.
     pub fn read(&self, from: Offset, until: Offset, bytes_max: usize) -> Result<Read, Error> {
         self.retry_gone(|| self.try_read(from, until, bytes_max))
     }
 
-    /// As [`Log::read`], as far as that is in memory: `None` when the disk must be read, or nothing is there. Copies, and
-    /// never blocks.
+    /// Like [`Log::read`], but only copies from the cache and never blocks. Returns `None` if
+    /// `from` is not cached or there is nothing to read.
     #[must_use]
     pub fn read_in_memory(&self, from: Offset, until: Offset, bytes_max: usize) -> Option<Read> {
         let batches = {
@@ -40,7 +41,7 @@ impl Log {
             let end = Some(readable.end).filter(|_| readable.contains(&from))?;
             state.batches_from(from, end, bytes_max)?
         };
-        // Stamping copies, so it is done without the lock.
+        // Setting the base offsets copies the batches, so do it after releasing the lock.
         Some(stamp_all(batches, from))
     }
 
@@ -79,7 +80,7 @@ impl Log {
     ) -> Result<Read, Error> {
         let chunk = bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX);
         let scanner = segment.seek(chunk, |points| points.by_offset(from))?;
-        // The entry itself begins somewhat behind the point of the index.
+        // The first wanted entry starts a little after the index point, so read some extra.
         let scanner = scanner.at_once(chunk + CHUNK_BYTES);
         let mut room = Room(bytes_max);
         let mut last_bytes = 0;
@@ -100,14 +101,14 @@ impl Log {
                 read.next = info.next_offset();
                 last_bytes = bytes.len();
             }
-            // Another one would hardly fit, and would be read for nothing.
+            // Stop if a batch of the same size would not fit: reading it would be wasted I/O.
             read.next < end && room.0 >= last_bytes
         })?;
         Ok(read)
     }
 
-    /// When the leader appended the record at `offset`; `None` when it lies at or above `until` or
-    /// [`Log::written_end`]. May block.
+    /// The time at which the leader appended the record at `offset`. Returns `None` if the offset
+    /// is at or above `until` or [`Log::written_end`]. May block.
     pub fn append_time_at(
         &self,
         offset: Offset,
@@ -144,8 +145,9 @@ impl Log {
         Ok(found)
     }
 
-    /// The first record of `within` with a timestamp at or after `timestamp`, and its timestamp. Of a batch that
-    /// inflates to more than 16 MiB it is the first offset and the newest timestamp. Blocks.
+    /// Finds the first record in `within` whose timestamp is at least `timestamp`, and returns its
+    /// offset and timestamp. For a batch that decompresses to more than 16 MiB, it returns the
+    /// batch's first offset and max timestamp. Blocks.
     pub fn offset_at(
         &self,
         timestamp: Timestamp,
@@ -194,11 +196,12 @@ impl Log {
     }
 }
 
-/// What a batch may inflate to that is searched for a time.
+/// The maximum decompressed size of a batch that is searched record by record.
 const INFLATE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The first record of a batch from `start` on that is of a time or later; the batch itself where it inflates to too
-/// much, or to no records. `None` when there is none, or compaction has taken all of those out.
+/// Finds the first record of a batch at or after both `start` and `timestamp`. Falls back to the
+/// batch's first offset if the batch is too large or malformed. Returns `None` if no record
+/// matches, which compaction can cause.
 fn record_at(
     info: &Info,
     bytes: &Bytes,
@@ -217,14 +220,14 @@ fn record_at(
 }
 
 impl State {
-    /// The place in the tail of the entry with the record at `offset`.
+    /// The position in the cache of the entry that holds `offset`.
     fn held_at(&self, offset: Offset) -> Option<usize> {
         let at = self.tail.partition_point(|held| held.header.next_offset() <= offset);
-        // Entries without offsets in front of it do not make the record a cached one.
+        // If the first cached entry starts after `offset`, the record has been evicted.
         self.tail.get(at).filter(|held| held.header.base_offset <= offset).map(|_| at)
     }
 
-    /// Batches in memory from `from`, below `end`; `None` when the first is not there.
+    /// The cached batches from offset `from` up to `end`, or `None` if `from` is not cached.
     fn batches_from(&self, from: Offset, end: Offset, bytes_max: usize) -> Option<Vec<Unstamped>> {
         let at = self.held_at(from)?;
         let mut room = Room(bytes_max);
@@ -245,7 +248,8 @@ impl State {
         Some(batches)
     }
 
-    /// The segment that holds `from`. Of several that begin at one offset it is the last.
+    /// The segment that holds offset `from`. Segments without records share their base offset with
+    /// the next one, so this picks the last match.
     fn segment_from(&self, from: Offset) -> Arc<Segment> {
         let behind = self.segments.partition_point(|s| s.base_offset() <= from);
         Arc::clone(&self.segments[behind.saturating_sub(1)])
@@ -262,7 +266,7 @@ impl Unstamped {
     fn stamp(self) -> Bytes {
         let head = batch::stamp(&self.bytes, self.info.base_offset, self.term.to_leader_epoch());
         if self.bytes[..STAMP_BYTES] == head {
-            return self.bytes; // From a leader that read it from its disk.
+            return self.bytes; // The leader read it from disk, so it is already stamped.
         }
         let mut stamped = BytesMut::with_capacity(self.bytes.len());
         stamped.extend_from_slice(&head);

@@ -1,19 +1,20 @@
-//! Opening a log after a restart: telling torn from corrupt.
+//! Crash recovery: opens a log, and distinguishes a torn tail from corruption.
 //!
-//! The entries from the newest start point on are read and checked. One that is bad is either *torn*
-//! (it was being written when the power went; nobody was told that it is safe; it is cut) or
-//! *corrupt* (it was safe and is not any more: the replica must be quarantined, never truncated).
-//! An entry at index `i` is corrupt
-//! - in a segment that is not the last: the next one was begun after all of it was synced;
-//! - if `i` lies below the durable mark in the votes;
-//! - if behind it lies an entry of this file (same generation, higher index) that says that
-//!   everything up to and with `i` was synced when it was written.
+//! Recovery verifies all entries from the newest checkpoint on. An invalid entry is either *torn*
+//! or *corrupt*. A torn entry was being written during the crash and was never acknowledged, so it
+//! is truncated. A corrupt entry was durable and may be committed, so the replica must be
+//! quarantined instead. An invalid entry at index `i` is corrupt if any of these holds:
+//! - It is in a closed segment, which was fully synced before the next segment was created.
+//! - `i` is below the durable mark in the votes file.
+//! - A later entry in the same file (same generation, higher index) records that `i` was already
+//!   synced when that entry was written.
 //!
-//! Otherwise it is torn. That valid entries merely *lie* behind it proves nothing: one flush writes
-//! many entries with one fsync, and a power cut may keep the last sectors and lose the first.
-//! Damage to what the very last flush wrote, before the mark was raised over it, is taken for torn:
-//! nothing on this disk can tell the two apart. So recovery leaves a marker (see [`super::torn`]),
-//! and the replica asks the other replicas before it votes.
+//! Otherwise it is torn. Valid entries after it prove nothing by themselves: one fsync covers many
+//! entries, and a power loss can keep the last sectors of a write while losing the first.
+//!
+//! Corruption in the very last flush, before the durable mark covers it, cannot be distinguished
+//! locally from a torn write. Recovery therefore leaves a marker (see [`super::torn`]), and the
+//! replica compares its log with the other replicas before it votes.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -42,21 +43,21 @@ use crate::start::{MalformedStart, StartPoint};
 const CHUNK_BYTES: usize = 1024 * 1024;
 
 impl Log {
-    /// Opens the log of a group after a restart: recovers it, cuts a torn tail. Blocks.
+    /// Opens and recovers a log after a restart, truncating a torn tail. Blocks.
     ///
-    /// What it finds is on stable storage when it returns, even if the process before us was killed
+    /// All recovered entries are synced when this returns, even if the previous process was killed
     /// between a write and its fsync.
     pub fn open(env: Env, group: GroupId, config: Config) -> Result<Opened, OpenError> {
         let unfinished = directory(&env.data, group).join(UNFINISHED);
         let is_unfinished = env.disk.exists(&unfinished);
-        if is_unfinished.map_err(OpenError::io("look for", unfinished))? {
+        if is_unfinished.map_err(OpenError::io("check for", unfinished))? {
             return Err(OpenError::Unfinished { group });
         }
         let mark = env.votes.get(group).map_or(LogIndex::ZERO, |record| record.mark);
         Self::recover(env, group, config, mark, Purpose::Open)
     }
 
-    /// Opens the log; entries below `mark` were on stable storage.
+    /// Recovers the log, given that the entries below `mark` were synced.
     pub(super) fn recover(
         env: Env,
         group: GroupId,
@@ -68,9 +69,9 @@ impl Log {
         if env.votes.get(group).is_none_or(|record| record.deleted) {
             return Err(OpenError::Missing { group, reason: "it has no vote record" });
         }
-        // A creation that found no room for its vote record must not be finished without it.
+        // If creating the log hit a full disk, its vote record must be written before the rename.
         let noted = env.votes.settle_pending(group);
-        noted.map_err(OpenError::failed("write vote record of", dir.clone()))?;
+        noted.map_err(OpenError::failed("write the vote record of", dir.clone()))?;
         if !finish_switch(&env, group).map_err(OpenError::io("open", dir.clone()))? {
             return Err(OpenError::Missing { group, reason: "it has no directory" });
         }
@@ -94,9 +95,9 @@ impl Log {
 /// Why a log is recovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// The replica rejoins its Raft group with what is left.
+    /// The replica rejoins its Raft group with the recovered entries.
     Open,
-    /// The replica first fetches what it lacks, so a torn tail needs no marker.
+    /// The replica refetches missing entries before it rejoins, so a torn tail needs no marker.
     Salvage,
 }
 
@@ -128,7 +129,8 @@ impl Recovery<'_> {
         let synced = self.scan(&segments, base)?;
         if synced.next_index() < self.mark && !canary!(CorruptTakenForTorn) {
             let last = &segments[segments.len() - 1];
-            let reason = format!("ends, but entries below {} were on stable storage", self.mark);
+            let reason =
+                format!("the log ends here, but entries below {} were already synced", self.mark);
             return Err(self.corrupt(last, last.end(), Some(synced.next_index()), reason));
         }
         self.env.disk.sync_dir(&self.dir).map_err(self.io("sync directory", &self.dir))?;
@@ -163,32 +165,33 @@ impl Recovery<'_> {
         Ok(names)
     }
 
-    /// Opens the segments, oldest first. The last may be one whose making was cut short.
+    /// Opens the segments, oldest first. Removes the last one if a crash interrupted its creation.
     fn segments(&self, names: &mut Names) -> Result<VecDeque<Arc<Segment>>, OpenError> {
         let mut segments = VecDeque::with_capacity(names.logs.len());
         for index in names.logs.clone() {
             let is_last = names.logs.last() == Some(&index);
             match self.segment(index, is_last)? {
                 Some(segment) => segments.push_back(Arc::new(segment)),
-                // Its head is written and synced before any entry, so none was in it.
+                // The header is synced before any entry is written, so this file had no entries.
                 None if is_last && names.logs.len() > 1 && index >= self.mark => {
                     let path = self.dir.join(file_name(index, "log"));
                     self.env.disk.remove_file(&path).map_err(self.io("remove", &path))?;
                     names.logs.remove(&index);
                 }
-                None => return Err(self.bad_head(index, "no whole segment head".to_owned())),
+                None => return Err(self.bad_head(index, "segment header is incomplete".to_owned())),
             }
         }
         if segments.is_empty() {
             return Err(OpenError::Missing { group: self.group, reason: "it has no segment" });
         }
-        // One may have been removed: then the one before takes entries again.
+        // If the last segment was removed above, its predecessor is active again and must be
+        // writable.
         let last = &segments[segments.len() - 1];
         last.writer().map_err(self.io("open", &last.path))?;
         Ok(segments)
     }
 
-    /// Opens one segment; `None` when not even a whole head was ever written.
+    /// Opens one segment. Returns `None` if its header was never completely written.
     fn segment(&self, index: LogIndex, is_last: bool) -> Result<Option<Segment>, OpenError> {
         let disk = &self.env.disk;
         let path = self.dir.join(file_name(index, "log"));
@@ -209,17 +212,23 @@ impl Recovery<'_> {
             Err(HeadError::Bad(reason)) => return Err(self.bad_head(index, reason.to_owned())),
         };
         if head.group != self.group {
-            return Err(self.bad_head(index, format!("belongs to group {}", head.group)));
+            return Err(
+                self.bad_head(index, format!("segment belongs to Raft group {}", head.group))
+            );
         }
         if head.frontier.next_index() != index {
             let first = head.frontier.next_index();
-            return Err(self.bad_head(index, format!("begins at {first}")));
+            return Err(self.bad_head(
+                index,
+                format!("segment starts at index {first}, which does not match its name"),
+            ));
         }
         let writer = is_last.then_some(file);
         Ok(Some(Segment::new(Arc::clone(disk), path, head, writer, bytes)))
     }
 
-    /// Removes what a purge left behind; refuses start points without their segment.
+    /// Removes the leftovers of an interrupted purge. Any other checkpoint without a segment means
+    /// that a segment was lost.
     fn sweep(&self, names: &Names, first: LogIndex) -> Result<(), OpenError> {
         let remove = |index: LogIndex, extension| {
             let path = self.dir.join(file_name(index, extension));
@@ -231,7 +240,7 @@ impl Recovery<'_> {
         for index in names.starts.difference(&names.logs) {
             if *index > first {
                 return Err(
-                    self.bad_head(*index, "segment is missing, its start point is there".into())
+                    self.bad_head(*index, "segment is missing, but its checkpoint exists".into())
                 );
             }
             remove(*index, "start")?;
@@ -239,7 +248,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Reads all start points; the place of the newest one in `segments`.
+    /// Verifies all checkpoints. Returns the position in `segments` of the newest valid one.
     fn load_starts(
         &mut self,
         names: &Names,
@@ -260,7 +269,8 @@ impl Recovery<'_> {
                         base = n;
                         continue;
                     }
-                    // Another one does as well; apply derives this one again if it comes by.
+                    // Only the first checkpoint is essential. Replay recreates this one if it
+                    // passes it.
                     Err(_) if n > 0 => {
                         self.env.disk.remove_file(&path).map_err(self.io("remove", &path))?;
                         self.damaged_starts.push(index);
@@ -271,7 +281,7 @@ impl Recovery<'_> {
                     }
                 }
             } else if n == 0 {
-                let reason = "the log's first start point is missing".to_owned();
+                let reason = "the first segment's checkpoint is missing".to_owned();
                 return Err(self.corrupt(segment, 0, Some(index), reason));
             }
         }
@@ -287,7 +297,7 @@ impl Recovery<'_> {
         };
         Ok(match StartPoint::decode(&Bytes::from(bytes)) {
             Ok(start) if start.frontier == segment.head.frontier => Ok(()),
-            Ok(_) => Err("start point of another log".to_owned()),
+            Ok(_) => Err("checkpoint does not match its segment".to_owned()),
             Err(MalformedStart::NewerFormat(format)) => {
                 let supported = StartPoint::FORMAT;
                 return Err(OpenError::NewerFormat { path, format, supported });
@@ -296,7 +306,8 @@ impl Recovery<'_> {
         })
     }
 
-    /// Checks everything from segment `base` on and cuts a torn tail; the frontier of what is left.
+    /// Verifies the segments from `base` on and truncates a torn tail. Returns the resulting log
+    /// tail.
     fn scan(
         &mut self,
         segments: &VecDeque<Arc<Segment>>,
@@ -308,11 +319,14 @@ impl Recovery<'_> {
             frontier = self.scan_segment(segment, next.is_none())?;
             let Some(next) = next else { break };
             if frontier != next.head.frontier {
-                let reason = format!("ends before {}", next.first_index());
+                let reason = format!(
+                    "segment does not connect to the next one at index {}",
+                    next.first_index()
+                );
                 let index = Some(frontier.next_index());
                 return Err(self.corrupt(segment, segment.end(), index, reason));
             }
-            // It is a short cut, and there is a longer way: a log whose disk takes no more can be read.
+            // The index can be rebuilt, so ignore errors: a log on a full disk must still open.
             let _ = segment.write_index();
             segment.release();
         }
@@ -348,8 +362,9 @@ impl Recovery<'_> {
                     }
                     continue;
                 }
-                Ok(Some(_)) => "does not follow the entry before it".to_owned(),
-                // Whether anybody was told that it is safe, nobody can see then.
+                Ok(Some(_)) => "entry does not follow the previous one".to_owned(),
+                // We cannot tell whether an unreadable entry was acknowledged, so never truncate
+                // it.
                 Err(ScanError::Io(err)) => {
                     let bad = Some(frontier.next_index());
                     return Err(self.unread(&segment.path, position, bad, err));
@@ -366,14 +381,15 @@ impl Recovery<'_> {
                 return Err(self.corrupt(segment, position, Some(bad), flaw));
             }
             if bad < self.mark && !canary!(CorruptTakenForTorn) {
-                let reason = format!("{flaw}, though entries below {} were safe", self.mark);
+                let reason = format!("{flaw}, and entries below {} were already synced", self.mark);
                 return Err(self.corrupt(segment, position, Some(bad), reason));
             }
             let unread = |err| self.unread(&segment.path, position, Some(bad), err);
             let witness = segment::find_behind(&*file, generation, position, end, bad);
             let witness = witness.map_err(unread)?;
             if let Some(witness) = witness.filter(|_| !canary!(CorruptTakenForTorn)) {
-                let reason = format!("{flaw}, though entry {witness} says it was safe");
+                let reason =
+                    format!("{flaw}, and entry {witness} shows that it was already synced");
                 return Err(self.corrupt(segment, position, Some(bad), reason));
             }
             let bytes = segment::torn_bytes(&*file, generation, position, end).map_err(unread)?;
@@ -387,10 +403,11 @@ impl Recovery<'_> {
         }
         segment.set_index(index);
         if is_last {
-            // Also where it seems to end there: the sync of an earlier cut may have failed.
-            file.set_len(position).map_err(self.io("cut", &segment.path))?;
-            // What a killed process wrote may be in the page cache only. If it died of a failed sync
-            // the system takes those pages for clean, and only a new write makes them dirty.
+            // Truncate even if the length looks right: an earlier truncation may not be durable.
+            file.set_len(position).map_err(self.io("truncate", &segment.path))?;
+            // The previous process's last writes may be only in the page cache. After a failed
+            // fsync the kernel marks those pages clean, so rewrite them to make our fsync cover
+            // them.
             disk::rewrite(&*file, safe_end..position).map_err(self.io("rewrite", &segment.path))?;
             file.sync_all().map_err(self.io("sync", &segment.path))?;
         }
@@ -412,7 +429,8 @@ impl Recovery<'_> {
         OpenError::Corrupt { path: segment.path.clone(), position, index, reason }
     }
 
-    /// What is unreadable is damage, as everywhere.
+    /// Converts a read error. EIO counts as corruption, so that the data is repaired from a
+    /// replica.
     fn unread(
         &self,
         path: &Path,

@@ -1,7 +1,8 @@
-//! Keeping the files of deleted segments for those that are begun next (decision record 0030).
+//! Segment recycling: keeps the files of deleted segments and reuses them for new segments.
 //!
-//! A log keeps no more of them than it has begun segments of late, so one that is not busy keeps none. And it keeps them
-//! for a few rounds only: what was deleted is to leave the disk.
+//! The broker advances a log's *round* periodically. A log keeps at most as many files as it
+//! created segments in recent rounds, so an idle log keeps none. Files expire after a few rounds,
+//! because deleted records must eventually leave the disk.
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,21 +15,22 @@ use crate::error::Error;
 use crate::room::Failure;
 use crate::segment::{Head, SPARE, Segment};
 
-/// Rounds after which nothing of a deleted segment is left. Fewer: only the busiest logs recycle. More: deleted records
-/// stay longer.
+/// The number of rounds after which a deleted segment's data is gone from disk. Fewer: only the
+/// busiest logs recycle segments. More: deleted records stay on disk longer.
 pub const SPARE_ROUNDS: usize = 6;
 
-/// The files that a log keeps to write over.
+/// The files that a log keeps for recycling.
 #[derive(Debug, Default)]
 pub(super) struct Spares {
-    /// How many may be kept.
+    /// The maximum number of files to keep.
     max: usize,
     round: usize,
-    /// Segments that were begun in the last rounds, by round modulo their number.
+    /// The number of segments created in each recent round, as a ring buffer.
     begun: [usize; SPARE_ROUNDS],
-    /// Oldest first.
+    /// The files available for reuse, oldest first.
     kept: VecDeque<Spare>,
-    /// The round in which the file of the last segment became a spare, if it was one and may hold some of that time.
+    /// If the active segment is a recycled file that may still hold old data: the round in which
+    /// that data was deleted.
     taken: Option<usize>,
 }
 
@@ -39,7 +41,7 @@ struct Spare {
 }
 
 impl Spares {
-    /// Forgets all files: their directory is gone.
+    /// Forgets all files, after their directory was replaced.
     pub(super) fn clear(&mut self) {
         self.kept.clear();
         self.taken = None;
@@ -64,11 +66,12 @@ impl Spares {
 }
 
 impl Log {
-    /// Begins another round, in which up to `max` files of deleted segments are kept for new ones; before the first
-    /// round none is. Whether [`Log::drop_spares`] has something to do. Memory only.
+    /// Starts the next recycling round, in which up to `max` deleted segment files are kept. Before
+    /// the first call, none are kept. Returns whether [`Log::drop_spares`] has work to do. Does no
+    /// I/O.
     pub fn age_spares(&self, max: usize) -> bool {
         let mut state = self.state();
-        // Nothing more is done to its files: they wait for whoever opens it next.
+        // A poisoned log must not touch its files. The next recovery removes them.
         if state.poison.is_some() {
             return false;
         }
@@ -80,11 +83,11 @@ impl Log {
         oldest.is_some_and(|oldest| spares.is_overdue(oldest.round)) || spares.is_taken_overdue()
     }
 
-    /// Takes off the disk what is left of segments that were deleted [`SPARE_ROUNDS`] ago, or of all if none may be
-    /// kept. Blocks.
+    /// Removes the remaining data of segments that were deleted [`SPARE_ROUNDS`] rounds ago, or of
+    /// all deleted segments if recycling is off. Blocks.
     ///
     /// # Errors
-    /// The disk.
+    /// An I/O error, which poisons the log.
     pub fn drop_spares(&self) -> Result<(), Error> {
         let _upkeep = lock(&self.upkeep);
         self.alive()?;
@@ -95,10 +98,10 @@ impl Log {
         })
     }
 
-    /// Not synced: a start removes all spares.
+    /// Deletes the expired files. No sync is needed, because recovery deletes all recycled files.
     fn remove_overdue(&self) -> io::Result<()> {
         loop {
-            // A statement of its own: the lock must not be held while the file is removed.
+            // Keep this a separate statement, so the state lock is released before the removal.
             let next = self.state().spares.next_overdue();
             let Some(spare) = next else { return Ok(()) };
             disk::remove_if_there(&*self.env.disk, &spare.path)?;
@@ -115,18 +118,19 @@ impl Log {
             state.spares.taken = None;
             Arc::clone(state.last())
         };
-        // Synced now: whoever closes the segment finds nothing to cut, and takes its length for durable.
+        // Sync now. A later roll finds nothing to truncate, and assumes that the length is durable.
         if last.holds_leftovers() && last.give_back_room()? {
             self.sync_segment(&last)?;
         }
         Ok(())
     }
 
-    /// Takes the file of a segment that was purged out of the log, durably. Under the upkeep lock.
+    /// Durably deletes a purged segment's file, or keeps it for recycling. The caller holds the
+    /// maintenance lock.
     pub(super) fn discard(&self, segment: &Arc<Segment>) -> io::Result<()> {
         let (disk, path) = (&*self.env.disk, segment.beside(SPARE));
         self.config.cache.forget_segment(segment);
-        // Whoever still holds it may be reading, and is not to see its bytes change.
+        // Don't recycle a file that a reader still holds: its bytes would change during the read.
         let is_fit = Arc::strong_count(segment) == 1 && !segment.has_shown_damage();
         let is_wanted = is_fit && self.state().spares.wants_one();
         let is_kept = is_wanted
@@ -138,7 +142,7 @@ impl Log {
         if !is_kept {
             disk.remove_file(&segment.path)?;
         }
-        // Before it is written over: no crash may bring it back under its old name.
+        // Sync before the file is overwritten, so that a crash cannot bring back its old name.
         disk.sync_dir(&self.dir)?;
         if is_kept {
             let spares = &mut self.state().spares;
@@ -147,9 +151,10 @@ impl Log {
         Ok(())
     }
 
-    /// Makes the file of the next segment, of a spare if there is one. Under the flush lock.
+    /// Creates the next segment, recycling a file if one is available. The caller holds the flush
+    /// lock.
     pub(super) fn next_file(&self, path: PathBuf, head: Head) -> Result<Segment, Failure> {
-        // The newest, so that those that are too many come of age.
+        // Reuse the newest file, so that surplus files grow old and expire.
         let spare = self.state().spares.kept.pop_back();
         let recycled = match &spare {
             Some(spare) => Segment::recycle(&self.env.disk, &spare.path, path.clone(), head)?,

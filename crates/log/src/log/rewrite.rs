@@ -1,8 +1,8 @@
-//! Writing a closed segment anew, beside the one that it will replace.
+//! Rewrites a closed segment into a new file that then replaces it. Compaction and repair use this.
 //!
-//! The new file has a generation of its own, so that nothing that was derived from the old one, such
-//! as its index, can pass for the new one's. It holds the same entries: the chain, from the frontier
-//! before the segment to the one that the next segment begins with, proves it.
+//! The new file has a new generation, so the old file's index cannot be mistaken for its own. It
+//! must hold the same entries: its final chain checksum has to match the header of the next
+//! segment.
 
 use std::io;
 use std::ops::Range;
@@ -20,23 +20,23 @@ use crate::error::Error;
 use crate::frontier::{Frontier, Inspected, Placed};
 use crate::segment::{Head, Index, Segment};
 
-/// What a segment is called while it is written anew, behind its first index and the generation of the
-/// new file: two may be at work on one segment, and only one of them takes its place.
+/// The extension of the temporary file, `<first index>.<generation>.rewritten`. The generation
+/// keeps concurrent rewrites of one segment apart. Only one of them can finish.
 pub(super) const REWRITTEN: &str = "rewritten";
 
-/// A closed segment that is written anew.
+/// The rewrite of one closed segment, in progress.
 #[derive(Debug)]
 pub(super) struct Rewrite {
     log: Arc<Log>,
-    /// The one that is to be replaced.
+    /// The segment being replaced.
     old: Closed,
     head: Head,
-    /// What the new one ends with so far.
+    /// The log tail after the entries written so far.
     frontier: Frontier,
     file: Arc<dyn File>,
     position: u64,
     index: Index,
-    /// The file has another name, and is not to be removed.
+    /// Whether the temporary file has been renamed into place, so that `drop` must not remove it.
     is_in_place: bool,
 }
 
@@ -44,13 +44,16 @@ impl Log {
     /// The closed segment that begins at `first`.
     ///
     /// # Errors
-    /// [`Error::Gone`] when none begins there; [`Error::Refused`] when it still takes entries.
+    /// [`Error::Gone`] if no segment starts there, or [`Error::Refused`] if it is the active
+    /// segment.
     pub(super) fn closed_segment(&self, first: LogIndex) -> Result<Closed, Error> {
         let state = self.state();
         let at = state.segment_of(first).filter(|at| state.segments[*at].first_index() == first);
         let at = at.ok_or(Error::Gone { index: first })?;
         let Some(next) = state.segments.get(at + 1) else {
-            return Err(Error::Refused { reason: format!("segment {first} takes entries") });
+            return Err(Error::Refused {
+                reason: format!("cannot rewrite segment {first}: it is still active"),
+            });
         };
         let segment = &state.segments[at];
         let (segment, cuts) = (Arc::clone(segment), segment.cuts());
@@ -58,20 +61,21 @@ impl Log {
     }
 }
 
-/// A segment as it was when another followed it. It may have been cut since, and take entries again.
+/// A segment that was closed when it was looked up. A truncation may have made it active again
+/// since.
 #[derive(Clone, Debug)]
 pub(super) struct Closed {
     pub(super) segment: Arc<Segment>,
-    /// What it ends with.
+    /// The log tail after the segment's last entry.
     pub(super) end: Frontier,
-    /// How often it had been cut.
+    /// The segment's truncation count at the time of the lookup.
     cuts: usize,
 }
 
 impl Rewrite {
-    /// Begins to write a segment anew. Blocks.
+    /// Starts rewriting a segment by creating the temporary file. Blocks.
     pub(super) fn begin(log: &Arc<Log>, old: Closed) -> Result<Self, Error> {
-        // A log that was retired meanwhile has no business in the directory.
+        // A closed log must not create files: another `Log` may own the directory by now.
         let _upkeep = lock(&log.upkeep);
         log.alive()?;
         let head = Head { generation: (log.env.generations)(), ..old.segment.head };
@@ -91,21 +95,25 @@ impl Rewrite {
         })
     }
 
-    /// Which entries are missing; empty when there is nothing to push any more.
+    /// The entries that have not been written yet. The range is empty when the rewrite is complete.
     pub(super) fn missing(&self) -> Range<LogIndex> {
         self.frontier.next_index()..self.old.end.next_index()
     }
 
-    /// Takes the next of the missing entries. Blocks.
+    /// Writes the next entries to the new file. Blocks.
     ///
     /// # Errors
-    /// [`Error::ChainMismatch`] and the like when they are not those of the segment; the disk.
+    /// [`Error::ChainMismatch`] or a similar error if the entries differ from the segment's, or an
+    /// I/O error.
     pub(super) fn push(&mut self, entries: Vec<NewEntry>) -> Result<(), Error> {
         let (start, mut position) = (self.position, self.position);
         let mut run = Vec::with_capacity(entries.len());
         for entry in entries {
             if !self.missing().contains(&entry.position.index) {
-                let reason = format!("entry {} is not wanted", entry.position.index);
+                let reason = format!(
+                    "entry {} is already written or outside the segment",
+                    entry.position.index
+                );
                 return Err(Error::Refused { reason });
             }
             let body = Inspected::of(&entry)?;
@@ -119,7 +127,7 @@ impl Rewrite {
             position += bytes;
             run.push(held);
         }
-        // All before it is on stable storage, as it was when the entries were first written.
+        // Record all earlier entries as synced. The whole file is synced before it is used.
         let Some(first) = run.first() else { return Ok(()) };
         let synced_end = first.header.position.index;
         let encoded = Encoded::of(&run, start, self.head.generation, synced_end);
@@ -130,31 +138,31 @@ impl Rewrite {
         Ok(())
     }
 
-    /// The offset that the segment ends with.
+    /// The offset after the segment's last record.
     pub(super) const fn end_offset(&self) -> Offset {
         self.old.end.next_offset
     }
 
-    /// The bytes of the file so far.
+    /// The current size of the new file.
     pub(super) const fn bytes(&self) -> u64 {
         self.position
     }
 
-    /// The segment that it replaces.
+    /// The segment being replaced.
     pub(super) const fn segment(&self) -> &Arc<Segment> {
         &self.old.segment
     }
 
-    /// Puts the new segment in the place of the old one, once `prepare` has done what it must before.
+    /// Calls `prepare` under the maintenance lock, then replaces the old segment with the new one.
     /// Blocks.
     ///
     /// # Errors
-    /// [`Error::Gone`] when the segment was purged or cut meanwhile; [`Error::Refused`] when entries
-    /// are missing, or are not those that were here; the disk.
+    /// [`Error::Gone`] if the segment was purged or truncated, [`Error::Refused`] if entries are
+    /// missing or differ from the original ones, or an I/O error.
     pub(super) fn finish(mut self, prepare: impl FnOnce() -> io::Result<()>) -> Result<(), Error> {
         let (log, Closed { segment, end, cuts }) = (Arc::clone(&self.log), self.old.clone());
         let failed = Error::io("replace segment", &segment.path);
-        // Not under the lock: it takes long, and nobody but us knows the file.
+        // Sync before taking the lock: it is slow, and no other thread uses this file yet.
         self.file.sync_all().map_err(failed)?;
         let _upkeep = lock(&log.upkeep);
         log.alive()?;
@@ -164,15 +172,18 @@ impl Rewrite {
             return Err(Error::Gone { index: first });
         }
         if self.frontier != end {
-            let reason = format!("segment {first} is not what it was: another history was fetched");
+            let reason = format!(
+                "cannot replace segment {first}: the new entries differ from the original ones"
+            );
             return Err(Error::Refused { reason });
         }
         prepare().map_err(Error::io("replace segment", &segment.path))?;
         self.switch().map_err(|err| log.poisoned_by(err))
     }
 
-    /// Readers are given the new segment first, through the file that is open: the path names the old
-    /// file until the rename, and at no moment names none. A crash in between leaves the old one.
+    /// Switches readers to the new segment through its open file, then renames it over the old
+    /// file. The path always names a complete segment, and a crash before the rename leaves the old
+    /// one.
     fn switch(&mut self) -> io::Result<()> {
         let (log, old) = (&self.log, &self.old.segment);
         let disk = &log.env.disk;
@@ -187,9 +198,10 @@ impl Rewrite {
             }
             let at = state.segment_of(old.first_index()).expect("the log holds the segment");
             state.segments[at] = Arc::clone(&new);
-            // Under the lock: who misses it in the log must see it dead.
+            // Do this under the lock, so a reader that no longer finds the segment also sees it as
+            // dead.
             old.kill();
-            // What is in memory is as it was appended.
+            // Evict the cached entries, which still hold the uncompacted records.
             state.evict(self.old.end.next_index())
         };
         log.config.cache.give_back(freed);
@@ -197,7 +209,7 @@ impl Rewrite {
         self.is_in_place = true;
         disk.sync_dir(&log.dir)?;
         new.close();
-        // A flush job writes its index points, when there is room.
+        // A flush job writes the new index file once there is disk space.
         log.state().unindexed.push_back(new);
         log.submit();
         Ok(())
@@ -208,7 +220,7 @@ impl Drop for Rewrite {
     fn drop(&mut self) {
         if !self.is_in_place {
             let path = path(&self.old.segment, self.head.generation);
-            // What stays is removed when the log is opened again.
+            // If this fails, the next recovery removes the file.
             let _ = self.log.env.disk.remove_file(&path);
         }
     }

@@ -1,4 +1,4 @@
-//! Closing the segment that takes entries before it is full.
+//! Rolling the active segment before it is full. A requested roll happens at the next append.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,13 +12,14 @@ use crate::error::Error;
 use crate::segment::Head;
 
 impl Log {
-    /// Has segments closed at this size from the next entry on, the one that takes entries now among them.
+    /// Sets the segment size limit. It applies from the next append, including to the active
+    /// segment.
     pub fn set_segment_bytes(&self, bytes: u64) {
         self.segment_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Has the next entry begin a segment if `met` says that the last one is unreadable: once it takes no more entries, it
-    /// can be mended.
+    /// Requests a roll if the error `met` shows that the active segment is unreadable. Only a
+    /// closed segment can be repaired.
     pub fn close_unreadable(&self, met: &Error) {
         let Error::Io { path, source, .. } = met else { return };
         let is_last = *path == self.state().last().path;
@@ -27,14 +28,14 @@ impl Log {
         }
     }
 
-    /// Has the next entry begin a segment, if the last one holds any.
+    /// Requests a roll, unless the active segment is empty.
     pub fn close_last(&self) {
         let mut state = self.state();
         state.rolls |= state.may_roll();
     }
 
-    /// Whether [`Log::roll_after`] might do something. Memory only: an entry is not older than the one
-    /// before it.
+    /// Whether [`Log::roll_after`] might request a roll. It avoids I/O by using the append time in
+    /// the segment header, which is a lower bound for the first entry's.
     #[must_use]
     pub fn may_roll_after(&self, age: Duration, now: Timestamp) -> bool {
         let state = self.state();
@@ -42,11 +43,11 @@ impl Log {
         state.may_roll() && before <= oldest(age, now)
     }
 
-    /// Has the next entry begin a segment if the first one of the last segment is older than `age`
-    /// at `now`. May block.
+    /// Requests a roll if the active segment's first entry is older than `age` at `now` (Kafka's
+    /// `segment.ms`). May block.
     ///
     /// # Errors
-    /// The disk, or damage to that entry.
+    /// That entry is corrupt or cannot be read.
     pub fn roll_after(&self, age: Duration, now: Timestamp) -> Result<(), Error> {
         if !self.may_roll_after(age, now) {
             return Ok(());
@@ -56,15 +57,18 @@ impl Log {
             return Ok(());
         }
         let mut state = self.state();
-        // Rolled or cut meanwhile: then the next look decides.
+        // If the log was rolled or truncated in the meantime, leave the decision to the next call.
         if state.last().first_index() == first && state.may_roll() {
             state.rolls = true;
         }
         Ok(())
     }
 
-    /// Has the next entry begin a segment if the last segment holds records and all of them are older than `age` at
-    /// `now`. Whether that was so before: then every replica knows by now, and only an entry is missing. Memory only.
+    /// Requests a roll if the active segment has records and all of them are older than `age` at
+    /// `now`. Does no I/O.
+    ///
+    /// Returns whether the roll had already been requested. By then every replica has requested it
+    /// too, and the leader only needs to append an entry.
     pub fn roll_expired(&self, age: Duration, now: Timestamp) -> bool {
         let mut state = self.state();
         let holds_records = state.last().base_offset() < state.written.next_offset;
@@ -75,8 +79,8 @@ impl Log {
         std::mem::replace(&mut state.rolls, true)
     }
 
-    /// Has the next entry begin a segment if the last segment begins below `to`: what lies below is to
-    /// be compacted.
+    /// Requests a roll if the active segment starts below offset `to`, so that compaction can reach
+    /// those records.
     pub fn roll_below(&self, to: Offset) {
         let mut state = self.state();
         if state.last().base_offset() < to && state.may_roll() {
@@ -97,7 +101,7 @@ impl Log {
 }
 
 impl State {
-    /// Whether the last segment holds something and nothing has decided yet that it is closed.
+    /// Whether the active segment has entries and no roll is pending yet.
     fn may_roll(&self) -> bool {
         !self.rolls && self.planned.is_empty() && self.last().end() > Head::BYTES as u64
     }

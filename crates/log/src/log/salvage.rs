@@ -1,10 +1,13 @@
-//! What is left of a log that recovery refuses, so that the rest can be fetched from its leader.
+//! Salvages the intact prefix of a log that recovery rejected, so the rest can be fetched from the
+//! leader.
 //!
-//! Damage in a segment that is closed while the group goes on is mended in place ([`Log::mend`]).
-//! Here the replica is out of its group. What lies before the damage is kept, the rest goes aside, and
-//! the entries from there on are taken from the leader, just as if it had appended them. Until all
-//! that the leader holds is here, the replica must not vote: it may have acked what it has lost. A
-//! file in the log's directory says so, and [`Log::open`] refuses as long as it is there.
+//! Unlike a segment repair ([`Log::mend`]), this happens while the replica is quarantined. The
+//! entries before the corruption are kept, the remaining files are set aside, and the leader's
+//! entries are appended from there on.
+//!
+//! The replica may have acknowledged the entries that it lost, so it must not vote until it has
+//! everything that the leader has. A marker file in the log's directory records this, and
+//! [`Log::open`] fails while it exists.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,70 +29,74 @@ use crate::room::Failure;
 use crate::segment::{Head, Segment};
 use crate::start::StartPoint;
 
-/// The file that says that a log lacks what it once held.
+/// The marker file of a log that may have lost entries and must catch up.
 pub(super) const UNFINISHED: &str = "unfinished";
 
-/// What it says of a log that lacks nothing but an end that it may have acked.
+/// The marker's contents if the log is not corrupt, and may only have lost its unsynced end.
 const BEHIND: &[u8] = b"behind";
 
-/// What whole segments behind the damage are kept under until the log is whole again.
+/// The extension of intact segments after the corruption. They are kept until the salvage finishes.
 const ASIDE: &str = "aside";
 
-/// What was left of a log.
+/// The part of a log that could be salvaged.
 #[derive(Debug)]
 pub enum Salvaged {
-    /// The log up to the damage.
+    /// The log up to the first corrupt entry.
     Prefix(Arc<Log>),
-    /// Nothing: see [`Log::begin_again`].
+    /// Nothing could be salvaged. Continue with [`Log::begin_again`].
     Nothing,
 }
 
 impl Log {
-    /// From now on the log does not open before it was salvaged and filled up again. Blocks.
+    /// Marks a log as corrupt, so that it cannot be opened until it is salvaged and has caught up.
+    /// Blocks.
     ///
     /// # Errors
-    /// The disk.
+    /// The marker cannot be written.
     pub fn mark_damaged(env: &Env, group: GroupId) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
-        mark_unfinished(env, &dir).map_err(OpenError::io("mark as damaged", dir))
+        mark_unfinished(env, &dir).map_err(OpenError::io("write the corruption marker in", dir))
     }
 
-    /// The machine has lost power while acks of the log ran ahead of its disk: from now on it does not open
-    /// before it has caught up with its group. Blocks.
+    /// Marks a log as behind, because it may have lost acknowledged but unsynced entries in a power
+    /// loss. It cannot be opened until it has caught up with its Raft group. Blocks.
     ///
     /// # Errors
-    /// The disk.
+    /// The marker cannot be written.
     pub fn mark_behind(env: &Env, group: GroupId) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
         let path = dir.join(UNFINISHED);
         let mark = || {
-            // One without a directory says so when it is opened; one that is marked may lack more.
+            // `Log::open` reports a missing directory. Keep an existing marker: it may mean
+            // corruption.
             let is_there = env.disk.exists(&dir)? && !env.disk.exists(&path)?;
             if is_there { disk::replace(&*env.disk, &path, BEHIND) } else { Ok(()) }
         };
-        mark().map_err(OpenError::io("mark as behind", dir))
+        mark().map_err(OpenError::io("write the catch-up marker in", dir))
     }
 
-    /// Whether the log lacks nothing but an end that it may have acked. Blocks.
+    /// Whether the log is marked as behind, as opposed to corrupt or unmarked. Blocks.
     ///
     /// # Errors
-    /// The disk.
+    /// The marker cannot be read.
     pub fn is_behind(env: &Env, group: GroupId) -> Result<bool, OpenError> {
         let dir = directory(&env.data, group);
-        is_marked_behind(env, &dir).map_err(OpenError::io("look at", dir))
+        is_marked_behind(env, &dir).map_err(OpenError::io("read the catch-up marker in", dir))
     }
 
-    /// Keeps what is whole of a damaged log, up to the first damage. Blocks.
+    /// Recovers a corrupt log up to its first corrupt entry. Blocks.
     ///
-    /// What it gives must not take part in its group before [`Log::finish_salvage`]. Calling it again
-    /// after a crash goes on where it was.
+    /// The replica must not take part in its Raft group until [`Log::finish_salvage`]. After a
+    /// crash, call this again to resume.
     ///
     /// # Errors
-    /// What [`Log::open`] answers, but for damage.
+    /// The same as for [`Log::open`], except for corruption.
     pub fn salvage(env: &Env, group: GroupId, config: &Config) -> Result<Salvaged, OpenError> {
         let dir = directory(&env.data, group);
-        let mark_damaged =
-            || mark_unfinished(env, &dir).map_err(OpenError::io("mark as unfinished", &dir));
+        let mark_damaged = || {
+            mark_unfinished(env, &dir)
+                .map_err(OpenError::io("write the corruption marker in", &dir))
+        };
         if !Self::is_behind(env, group)? {
             mark_damaged()?;
         }
@@ -108,16 +115,16 @@ impl Log {
             mark_damaged()?;
             let cut = cut_at(env, &dir, &path, position);
             if !cut.map_err(OpenError::io("set aside", path))? {
-                // All that is left is whole; that it once went on is what the leader is for.
+                // The log is intact but ends below its durable mark. The leader supplies the rest.
                 mark = LogIndex::ZERO;
             }
         }
     }
 
-    /// Sets all of a log aside that was salvaged: nothing is left of it then. Blocks.
+    /// Sets aside all segments of a salvaged log, which leaves it without entries. Blocks.
     ///
     /// # Errors
-    /// The disk.
+    /// A file cannot be renamed or removed.
     pub fn set_aside(env: &Env, group: GroupId) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
         let io = |err| OpenError::io("set aside", dir.clone())(err);
@@ -125,10 +132,11 @@ impl Log {
         move_aside(env, &dir, LogIndex::ZERO, None).map(drop).map_err(io)
     }
 
-    /// Begins a salvaged log again, with nothing of what was left; with `start`, there. Blocks.
+    /// Discards a salvaged log's entries and restarts it empty, at the checkpoint `start` or else
+    /// at index 0. Blocks.
     ///
     /// # Errors
-    /// The disk.
+    /// The disk is full or has failed.
     pub fn begin_again(
         env: &Env,
         group: GroupId,
@@ -150,23 +158,25 @@ impl Log {
             let head = Head { group, generation: (env.generations)(), frontier };
             Segment::create(&env.disk, dir.join(file_name(first, "log")), head)
         };
-        let segment = begin().map_err(OpenError::failed("begin", dir.clone()))?;
+        let segment = begin().map_err(OpenError::failed("recreate the log in", dir.clone()))?;
         segment.set_started();
         let state = State::new([Arc::new(segment)].into(), frontier);
         Ok(Self::new(env.clone(), group, config.clone(), state))
     }
 
-    /// The salvaged log holds everything again that its leader holds: from now on it opens. Blocks.
+    /// Removes the marker once the salvaged log has caught up with the leader, so that it can be
+    /// opened again. Blocks.
     ///
     /// # Errors
-    /// The disk.
+    /// The disk is full or has failed.
     pub fn finish_salvage(&self) -> Result<(), Error> {
         let _upkeep = lock(&self.upkeep);
         let _turn = lock(&self.turn);
         self.settle()?;
         let end = self.synced_end();
         let finish = || {
-            // A leader that holds less than was here holds all that was ever committed.
+            // The log may be shorter than before. That is safe: the leader has every committed
+            // entry.
             self.env.votes.lower_mark(self.group, end)?;
             self.env.votes.raise_mark(self.group, end);
             let disk = &*self.env.disk;
@@ -178,13 +188,13 @@ impl Log {
             disk.remove_file(&self.dir.join(UNFINISHED))?;
             disk.sync_dir(&self.dir)
         };
-        finish().map_err(Error::io("finish", &self.dir))
+        finish().map_err(Error::io("finish salvaging", &self.dir))
     }
 }
 
 fn mark_unfinished(env: &Env, dir: &Path) -> io::Result<()> {
     let path = dir.join(UNFINISHED);
-    // What comes from the leader may be compacted less.
+    // Entries fetched from the leader may be less compacted than ours were.
     Compacted::forget(&*env.disk, dir)?;
     if is_marked_behind(env, dir)? {
         return disk::replace(&*env.disk, &path, b"");
@@ -203,18 +213,19 @@ fn is_marked_behind(env: &Env, dir: &Path) -> io::Result<bool> {
     }
 }
 
-/// Whether a log has no segment left, for its segments were set aside.
+/// Whether all of a log's segments have been set aside.
 fn is_emptied(env: &Env, dir: &Path) -> io::Result<bool> {
     let names = env.disk.list(dir)?;
     let set_aside = |name: &String| name.ends_with(ROTTEN) || name.ends_with(ASIDE);
     Ok(!names.iter().any(|name| name.ends_with(".log")) && names.iter().any(set_aside))
 }
 
-/// Ends the log before the damage at `position` of the file at `path`, which is kept. `false` when it
-/// ended there anyway.
+/// Truncates the log before the corruption at `position` in `path`, keeping a copy of that file.
+/// Returns `false` if the log already ended there.
 fn cut_at(env: &Env, dir: &Path, path: &Path, position: u64) -> io::Result<bool> {
     let disk = &*env.disk;
-    let damaged = index_of(path).ok_or_else(|| io::Error::other("a file of no segment"))?;
+    let damaged =
+        index_of(path).ok_or_else(|| io::Error::other("the file does not belong to a segment"))?;
     let whole_entries = position > 0;
     let mut cut = if whole_entries {
         move_aside(env, dir, damaged.next(), None)?
@@ -234,8 +245,8 @@ fn cut_at(env: &Env, dir: &Path, path: &Path, position: u64) -> io::Result<bool>
     Ok(cut)
 }
 
-/// Takes the segments away that begin at `from` or later; of the one at `rotten` the bytes are kept for
-/// good, of the others until the log is whole. Whether there were any.
+/// Sets aside the segments that start at or after `from`, and returns whether there were any. The
+/// `corrupt` one is kept for diagnosis, and the others only until the salvage finishes.
 fn move_aside(env: &Env, dir: &Path, from: LogIndex, rotten: Option<LogIndex>) -> io::Result<bool> {
     let disk = &*env.disk;
     let names = disk.list(dir)?;
@@ -243,7 +254,7 @@ fn move_aside(env: &Env, dir: &Path, from: LogIndex, rotten: Option<LogIndex>) -
         names.iter().filter(|name| name.ends_with(".log") || name.ends_with(".start"));
     let indexes = of_segments.filter_map(|name| index_of(Path::new(name)));
     let indexes: BTreeSet<LogIndex> = indexes.filter(|index| *index >= from).collect();
-    // Newest first, so that no crash leaves a hole.
+    // Go newest first, so that a crash cannot leave a gap between segments.
     for index in indexes.iter().rev() {
         for extension in ["start", "idx"] {
             disk::remove_if_there(disk, &dir.join(file_name(*index, extension)))?;

@@ -1,4 +1,4 @@
-//! Reading every byte again, to find what has rotted while nobody looked.
+//! Scrubbing: rereads and verifies a whole log to find silent corruption.
 
 use std::error::Error as _;
 use std::ops::Range;
@@ -11,50 +11,50 @@ use crate::error::Error;
 use crate::frontier::Frontier;
 use crate::segment::{Head, Scanner, Segment};
 
-/// Damage that was found in one segment.
+/// Corruption that a scrub found in one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The first index of the segment.
     pub segment: LogIndex,
-    /// Which of its files.
+    /// Which of the segment's files is corrupt.
     pub place: DamagedFile,
-    /// Whether the segment still takes entries: then only a restart of the replica can mend it.
+    /// Whether this is the active segment, which cannot be repaired in place while it is active.
     pub is_last: bool,
-    /// What is wrong, and where.
+    /// A description of the problem and its location.
     pub reason: String,
 }
 
-/// Which file of a segment is damaged.
+/// Which file of a segment is corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamagedFile {
-    /// The entries, or the head of their file: see [`Log::mend`].
+    /// The segment file itself. Repair it with [`Log::mend`].
     Entries,
-    /// The start point of a segment that is not the first: see [`Log::forget_start`].
+    /// The checkpoint of a segment other than the first. Remove it with [`Log::forget_start`].
     Start,
-    /// The start point of the first segment: nothing here can replace it.
+    /// The checkpoint of the first segment, which cannot be recreated locally.
     FirstStart,
 }
 
-/// What one step of a pass did.
+/// The result of one step of a scrub.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scrubbed {
-    /// So many bytes were read, and hold.
+    /// This many bytes were read and are valid.
     Clean(u64),
-    /// Damage; the pass goes on behind the segment.
+    /// Corruption was found. The scrub can continue.
     Damaged(Damage),
-    /// Damage to bytes that only fill a gap, in one line: they are blank again.
+    /// Corrupt padding was found and zeroed again. The text describes it in one line.
     Blanked(String),
-    /// Everything was read.
+    /// The scrub has finished.
     Over,
 }
 
-/// One pass over the bytes of a log that are on stable storage.
+/// One scrub pass over the data that a log has on disk.
 #[derive(Debug)]
 pub struct Scrub {
     log: Arc<Log>,
-    /// The next segment begins here or later.
+    /// The next segment to scrub starts at or after this index.
     from: LogIndex,
-    /// No segment is read that begins here or later.
+    /// Segments that start at or after this index are not scrubbed.
     to: LogIndex,
     scan: Option<Scan>,
 }
@@ -64,20 +64,20 @@ struct Scan {
     segment: Arc<Segment>,
     scanner: Scanner,
     frontier: Frontier,
-    /// What the segment must end with, if it is closed.
+    /// The log tail that the segment must end with, if it is closed.
     end: Option<Frontier>,
-    /// Where padding lies that is not blank.
+    /// The byte ranges of padding that is not zero.
     stains: Vec<Range<u64>>,
 }
 
 impl Scrub {
-    /// A pass from the first entry on.
+    /// Starts a scrub of the whole log.
     #[must_use]
     pub const fn new(log: Arc<Log>) -> Self {
         Self { log, from: LogIndex::ZERO, to: LogIndex(u64::MAX), scan: None }
     }
 
-    /// A pass over the segment alone that begins at `first`.
+    /// Starts a scrub of only the segment whose first index is `first`.
     #[must_use]
     pub fn of_segment(log: Arc<Log>, first: LogIndex) -> Self {
         Self { log, from: first, to: first.next(), scan: None }
@@ -86,13 +86,13 @@ impl Scrub {
     /// Checks about `bytes` more bytes. Blocks.
     ///
     /// # Errors
-    /// The disk refuses to read, or the log is closed.
+    /// An I/O error that is not corruption, or the log is closed.
     pub fn step(&mut self, bytes: usize) -> Result<Scrubbed, Error> {
-        // Its files may be another log's, which nobody is to be told of.
+        // A closed log's files may belong to a new `Log` by now, so don't report on them.
         self.log.alive()?;
         let Some(mut scan) = self.scan.take() else { return self.begin(bytes) };
         let found = scan.read(bytes as u64);
-        // What was cut or purged while it was read proves nothing: what is left of it is read again.
+        // A concurrent truncation or purge invalidates the result. Rescan what remains.
         if scan.segment.unmoved(&scan.scanner).is_err() {
             self.from = scan.segment.first_index();
             return Ok(Scrubbed::Clean(0));
@@ -115,7 +115,7 @@ impl Scrub {
         }
     }
 
-    /// Begins with the next segment: its start point, and the head of its entries.
+    /// Starts on the next segment by verifying its header and its checkpoint.
     fn begin(&mut self, chunk: usize) -> Result<Scrubbed, Error> {
         let next = self.log.segment_at_or_after(self.from);
         let Some((segment, end)) = next.filter(|(next, _)| next.first_index() < self.to) else {
@@ -133,7 +133,7 @@ impl Scrub {
             },
         };
         let head_holds = match segment.head_holds() {
-            // Purged, cut or written anew meanwhile: looked at below.
+            // The segment was purged, truncated or rewritten concurrently. That is handled below.
             Err(_) if !self.log.holds(&segment) => false,
             Err(err) if err.is_damage() => false,
             held => held?,
@@ -144,14 +144,18 @@ impl Scrub {
         }
         let path = segment.path.display();
         if !head_holds {
-            return Ok(self.damaged(&segment, DamagedFile::Entries, format!("{path}: bad head")));
+            return Ok(self.damaged(
+                &segment,
+                DamagedFile::Entries,
+                format!("{path}: segment header is corrupt"),
+            ));
         }
-        // Whatever its start point is like, its entries are still to be looked at.
+        // Scan the entries even if the checkpoint is corrupt.
         self.scan = Some(scan);
         if !start_holds {
             let is_first = self.log.first_index() == segment.first_index();
             let place = if is_first { DamagedFile::FirstStart } else { DamagedFile::Start };
-            return Ok(self.damaged(&segment, place, format!("{path}: bad start point")));
+            return Ok(self.damaged(&segment, place, format!("{path}: checkpoint is corrupt")));
         }
         Ok(Scrubbed::Clean(Head::BYTES as u64))
     }
@@ -179,13 +183,13 @@ fn with_source(err: &Error) -> String {
 }
 
 impl Scan {
-    /// Reads about `bytes` bytes; how many, and whether the segment is over.
+    /// Verifies about `bytes` bytes. Returns the number read, and whether the segment is finished.
     fn read(&mut self, bytes: u64) -> Result<(u64, bool), Error> {
         let mut read = 0;
         while read < bytes {
             let Some(entry) = self.segment.next(&mut self.scanner)? else {
                 if self.end.is_some_and(|end| end != self.frontier) {
-                    let reason = "ends before the next segment begins".to_owned();
+                    let reason = "segment does not connect to the next one".to_owned();
                     return Err(self.segment.corrupt(self.segment.end(), reason));
                 }
                 return Ok((read, true));
@@ -202,7 +206,7 @@ impl Scan {
 }
 
 impl Log {
-    /// The first segment that begins at `from` or later, and what it ends with when it is closed.
+    /// The first segment that starts at or after `from`, with its final log tail if it is closed.
     fn segment_at_or_after(&self, from: LogIndex) -> Option<(Arc<Segment>, Option<Frontier>)> {
         let state = self.state();
         let at = state.segments.partition_point(|segment| segment.first_index() < from);
@@ -211,28 +215,32 @@ impl Log {
         Some((Arc::clone(segment), end))
     }
 
-    /// Blanks padding that a scan found not to be; what was done, in one line.
+    /// Zeroes the corrupt padding that a scan found. Returns a one-line description, if there was
+    /// any.
     fn blank(&self, scan: &Scan, stains: &[Range<u64>]) -> Result<Option<String>, Error> {
         let Some(first) = stains.first() else { return Ok(None) };
         let segment = &scan.segment;
         let _upkeep = lock(&self.upkeep);
         self.alive()?;
-        // Purged, cut or written anew meanwhile: other bytes may lie there.
+        // After a concurrent purge, truncation or rewrite, these ranges may hold other data.
         if segment.unmoved(&scan.scanner).is_err() {
             return Ok(None);
         }
-        segment.blank(stains).map_err(Error::io("blank padding in", &segment.path))?;
+        segment.blank(stains).map_err(Error::io("zero the padding in", &segment.path))?;
         let (path, places) = (segment.path.display(), stains.len());
-        Ok(Some(format!("{path}: bad padding in {places} places, first at byte {}", first.start)))
+        Ok(Some(format!(
+            "{path}: corrupt padding in {places} places, first at byte {}",
+            first.start
+        )))
     }
 
-    /// Has the index file of a closed segment written anew if it is not whole: it says nothing that the entries do not
-    /// say, but without it each reader has to go through them first.
+    /// Schedules a rewrite of a closed segment's index file if it is missing or corrupt. Without
+    /// the file, readers must scan the segment to rebuild the index.
     fn keep_indexed(&self, segment: &Arc<Segment>) {
         if self.state().awaits_index(segment) {
             return;
         }
-        // What keeps it from being read keeps no entry from it: whoever needs the index is told.
+        // Ignore read errors: they affect no entry, and a reader that needs the index reports them.
         let is_whole = segment.stored_index().map_or(true, |stored| stored.is_some());
         if !is_whole && segment.with_index(|_| ()).is_ok() {
             self.state().unindexed.push_back(Arc::clone(segment));
@@ -240,7 +248,7 @@ impl Log {
         }
     }
 
-    /// Whether the segment was neither purged nor cut away.
+    /// Whether the segment is still part of the log.
     pub(super) fn holds(&self, segment: &Arc<Segment>) -> bool {
         self.state().segments.iter().any(|held| Arc::ptr_eq(held, segment))
     }

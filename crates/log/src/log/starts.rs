@@ -1,4 +1,4 @@
-//! Start points of segments: taken from apply, written by the flush.
+//! Writing and reading checkpoints. The state machine supplies them, and the flush job writes them.
 
 use std::io;
 
@@ -15,8 +15,8 @@ use crate::room::Failure;
 use crate::start::StartPoint;
 
 impl Log {
-    /// Whether `index` begins a segment that needs a start point and has none: apply hands one
-    /// over with [`Log::put_start`] *before* it applies this entry.
+    /// Whether `index` starts a segment that has no checkpoint yet. If so, the state machine calls
+    /// [`Log::put_start`] *before* it applies that entry.
     #[must_use]
     pub fn starts_at(&self, index: LogIndex) -> bool {
         let state = self.state();
@@ -24,10 +24,11 @@ impl Log {
             && state.boundary(index).is_some_and(|boundary| !boundary.started)
     }
 
-    /// Takes the start point of a segment. A flush job writes it, once the segment is on disk and
-    /// everything before it is on stable storage.
+    /// Queues a segment's checkpoint. A flush job writes it once the segment exists and all earlier
+    /// entries are synced.
     ///
-    /// Errors: no segment begins there, or the log before it is another one.
+    /// # Errors
+    /// No segment starts at the checkpoint's index, or the checkpoint does not match the log.
     pub fn put_start(&self, start: StartPoint) -> Result<(), Error> {
         let refused = |reason| Err(Error::Refused { reason });
         {
@@ -36,9 +37,14 @@ impl Log {
                 Some(boundary) if boundary.started => return Ok(()),
                 Some(boundary) if boundary.frontier == start.frontier => {}
                 Some(_) => {
-                    return refused(format!("start point {} is of another log", start.index));
+                    return refused(format!("checkpoint {} does not match the log", start.index));
                 }
-                None => return refused(format!("no segment begins at {}", start.index)),
+                None => {
+                    return refused(format!(
+                        "cannot save checkpoint {}: no segment begins there",
+                        start.index
+                    ));
+                }
             }
             state.starts.insert(start.index, start);
         }
@@ -46,10 +52,10 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the start points whose segments are on stable storage. Under the flush lock.
+    /// Writes the queued checkpoints whose segments exist on disk. The caller holds the flush lock.
     pub(super) fn write_starts(&self) -> Result<(), NoRoom> {
         loop {
-            // A statement of its own: the lock must not be held while the file is written.
+            // Keep this a separate statement, so the state lock is released before the write.
             let next = self.state().next_start();
             let Some(start) = next else { return Ok(()) };
             let path = self.dir.join(file_name(start.index, "start"));
@@ -63,27 +69,27 @@ impl Log {
             }
             let mut state = self.state();
             state.starts.remove(&start.index);
-            // It may have been purged meanwhile; then the file is swept away at the next start.
+            // If the segment was purged in the meantime, the next recovery removes the file.
             if let Some(segment) = state.segments.iter().find(|s| s.first_index() == start.index) {
                 segment.set_started();
             }
         }
     }
 
-    /// The newest start point on disk. Blocks.
+    /// Reads the newest checkpoint on disk. Blocks.
     pub fn newest_start(&self) -> Result<Option<StartPoint>, Error> {
         let newest = self.newest_start_position().map(|last| last.index.next());
         newest.map(|index| self.start_at(index)).transpose()
     }
 
-    /// The start point of the first segment that is retained; `None` at index 0. Blocks.
+    /// Reads the first segment's checkpoint. Returns `None` if the log starts at index 0. Blocks.
     pub fn oldest_start(&self) -> Result<Option<StartPoint>, Error> {
         let oldest = self.purged().map(|last| last.index.next());
         oldest.map(|index| self.start_at(index)).transpose()
     }
 
-    /// The entry before the newest start point on disk: everything up to it was applied, so it was
-    /// committed. Memory only.
+    /// The position of the entry just before the newest checkpoint. That entry was applied, so it
+    /// is known to be committed. Does no I/O.
     #[must_use]
     pub fn newest_start_position(&self) -> Option<LogPosition> {
         let state = self.state();
@@ -91,9 +97,10 @@ impl Log {
         newest.head.frontier.last
     }
 
-    /// The start point of the segment that begins at `index`. Blocks.
+    /// Reads the checkpoint of the segment that starts at `index`. Blocks.
     ///
-    /// Errors: [`Error::Gone`] when the segment was purged, or its start point forgotten; [`Error::Corrupt`],
+    /// # Errors
+    /// [`Error::Gone`] if the segment was purged or its checkpoint removed, [`Error::Corrupt`] or
     /// [`Error::Io`].
     pub fn start_at(&self, index: LogIndex) -> Result<StartPoint, Error> {
         let path = self.dir.join(file_name(index, "start"));
@@ -109,17 +116,21 @@ impl Log {
                 let reason = format!("cannot be read: {err}");
                 return Err(Error::Corrupt { path, position: 0, reason });
             }
-            Err(err) => return Err(Error::io("read start point", path)(err)),
+            Err(err) => return Err(Error::io("read checkpoint", path)(err)),
         };
         match StartPoint::decode(&bytes) {
             Ok(start) if start.index == index => Ok(start),
-            Ok(_) => Err(Error::Corrupt { path, position: 0, reason: "of another index".into() }),
+            Ok(_) => Err(Error::Corrupt {
+                path,
+                position: 0,
+                reason: "checkpoint has the wrong index".into(),
+            }),
             Err(err) => Err(Error::Corrupt { path, position: 0, reason: err.to_string() }),
         }
     }
 }
 
-/// Where a segment begins, whether its file exists or is only planned.
+/// The start of a segment that either exists or is planned.
 struct Boundary {
     frontier: Frontier,
     started: bool,
@@ -136,8 +147,8 @@ impl State {
             .then(|| Boundary { frontier: segment.head.frontier, started: segment.started() })
     }
 
-    /// The first start point that may be written: its segment exists and was written to, so all
-    /// before it is on stable storage.
+    /// The first queued checkpoint, if it can be written. Its segment must have a written entry,
+    /// which implies that all earlier segments are synced.
     fn next_start(&mut self) -> Option<StartPoint> {
         if self.poison.is_some() {
             return None;

@@ -1,4 +1,4 @@
-//! What a log holds in memory.
+//! The in-memory state of a log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -18,22 +18,22 @@ use crate::frontier::Frontier;
 use crate::segment::{Head, Segment, newest_in_batch};
 use crate::start::StartPoint;
 
-/// A queue as short as this keeps its room.
+/// A queue is never shrunk below this capacity.
 const QUEUE_ROOM_MIN: usize = 16;
 
-/// What an entry in memory costs beside its body: itself, and the rest of what it keeps alive.
+/// The estimated memory overhead of a cached entry, in addition to its body.
 const HELD_BYTES: u64 = 256;
 
-/// An entry in memory.
+/// An entry in the log's cache.
 #[derive(Clone, Debug)]
 pub(super) struct Held {
     pub(super) header: Header,
     pub(super) batches: SmallVec<[Info; 1]>,
     pub(super) table: Table,
     pub(super) body: SmallVec<[Bytes; 1]>,
-    /// Its place in its segment.
+    /// The entry's byte position in its segment.
     pub(super) position: u64,
-    /// It begins a segment.
+    /// Whether this is the first entry of a new segment.
     pub(super) begins: bool,
 }
 
@@ -42,7 +42,7 @@ impl Held {
         HELD_BYTES + u64::from(self.table.body_bytes())
     }
 
-    /// The newest record timestamp in it.
+    /// The newest record timestamp in the entry.
     pub(super) fn max_timestamp(&self) -> Option<Timestamp> {
         if self.header.void {
             return None;
@@ -60,49 +60,50 @@ impl Held {
     }
 }
 
-/// Everything that changes, under one short lock.
+/// The mutable state of a log. Its lock is only held briefly, and never during I/O.
 ///
-/// Invariants: `tail` ends at `frontier` and holds at least everything from `written` on; `planned`
-/// are the segments that pending entries begin and that have no file yet; `written` lies in the last of
-/// `segments`, and so does `synced_end`, or at its beginning.
+/// Invariants:
+/// - `cached` holds consecutive entries up to `log_tail`, including all entries after `written`.
+/// - `synced_end <= written <= log_tail`, and the first two are both within the active segment.
+/// - `planned` lists the segments that pending entries start and that have no file yet.
 pub(super) struct State {
-    /// Of the whole log.
+    /// The end of the whole log, including unwritten entries.
     pub(super) frontier: Frontier,
-    /// Of what is in the files.
+    /// The end of the entries that have been written to files.
     pub(super) written: Frontier,
-    /// The first index that is not on stable storage: that of `written`, but where syncs come later.
+    /// The first index that is not synced. It trails `written` when the sync is deferred.
     pub(super) synced_end: LogIndex,
-    /// What is written next is synced before it is completed, whatever the log does otherwise.
+    /// Forces the next flush to sync, even if syncs are normally deferred.
     pub(super) syncs: bool,
-    /// Oldest first, never empty.
+    /// The segments, oldest first. There is always at least one.
     pub(super) segments: VecDeque<Arc<Segment>>,
-    /// The frontiers before segments whose files do not exist yet.
+    /// The log tail before each segment whose file does not exist yet.
     pub(super) planned: VecDeque<Frontier>,
-    /// The length of the newest segment, planned ones included, once all is written.
+    /// The size that the newest segment, planned or not, will have once all entries are written.
     pub(super) fill: u64,
     pub(super) tail: VecDeque<Held>,
     pub(super) done: Vec<Done>,
-    /// Closed segments whose index points are to be written.
+    /// Closed segments whose index files still have to be written.
     pub(super) unindexed: VecDeque<Arc<Segment>>,
-    /// Start points to write.
+    /// Checkpoints that still have to be written.
     pub(super) starts: BTreeMap<LogIndex, StartPoint>,
     pub(super) poison: Option<Arc<io::Error>>,
-    /// A full disk is not waited out.
+    /// Whether a full disk poisons the log instead of making it wait.
     pub(super) ends: bool,
-    /// Something pending found no room on the disk.
+    /// Whether pending writes are waiting for free disk space.
     pub(super) waits: bool,
     pub(super) listeners: Vec<Listener>,
     /// How far the closed segments are compacted.
     pub(super) compacted: Compacted,
-    /// How often that was made less.
+    /// How many times `compacted` has been invalidated.
     pub(super) uncompactions: u64,
-    /// The next entry begins a segment, however short the last one is.
+    /// Whether the next entry starts a new segment, even if the active one is not full.
     pub(super) rolls: bool,
     pub(super) spares: Spares,
 }
 
 impl State {
-    /// The state of a log whose entries are all on stable storage, up to `written`.
+    /// The state of a log that ends at `written` and is fully synced.
     pub(super) fn new(segments: VecDeque<Arc<Segment>>, written: Frontier) -> Self {
         let fill = segments.back().map_or(Head::BYTES as u64, |last| last.end());
         Self {
@@ -144,13 +145,13 @@ impl State {
         self.first().first_index()
     }
 
-    /// The next closed segment whose index points are to be written.
+    /// Takes the next closed segment whose index file has to be written.
     pub(super) fn next_unindexed(&mut self) -> Option<Arc<Segment>> {
-        // Whoever has poisoned the log may have given its directory to another.
+        // A poisoned log must not write: another `Log` may own the directory by now.
         if self.poison.is_some() { None } else { self.unindexed.pop_front() }
     }
 
-    /// Whether the index points of a segment are still to come.
+    /// Whether the segment's index file is not expected to exist yet.
     pub(super) fn awaits_index(&self, segment: &Arc<Segment>) -> bool {
         self.is_last(segment) || self.unindexed.iter().any(|one| Arc::ptr_eq(one, segment))
     }
@@ -159,14 +160,14 @@ impl State {
         self.frontier.last != self.written.last || !self.done.is_empty()
     }
 
-    /// The place of an index in the tail.
+    /// The position of the entry `index` in the cache, if it is cached.
     pub(super) fn in_tail(&self, index: LogIndex) -> Option<usize> {
         let first = self.tail.front()?.header.position.index;
         let at = usize::try_from(index.0.checked_sub(first.0)?).ok()?;
         (at < self.tail.len()).then_some(at)
     }
 
-    /// Entries that are in no file.
+    /// The entries that have not been written to a file.
     pub(super) fn pending(&self) -> Vec<Held> {
         match self.in_tail(self.written.next_index()) {
             Some(at) => self.tail.range(at..).cloned().collect(),
@@ -174,12 +175,12 @@ impl State {
         }
     }
 
-    /// The segment that holds an index, planned ones not counted.
+    /// The position in `segments` of the segment that holds `index`, ignoring planned segments.
     pub(super) fn segment_of(&self, index: LogIndex) -> Option<usize> {
         self.segments.partition_point(|s| s.first_index() <= index).checked_sub(1)
     }
 
-    /// Drops written entries below `end`; returns what they cost.
+    /// Evicts the written entries below `end`, and returns the bytes freed.
     pub(super) fn evict(&mut self, end: LogIndex) -> u64 {
         let end = end.min(self.written.next_index());
         let mut freed = 0;
@@ -193,7 +194,7 @@ impl State {
         freed
     }
 
-    /// Drops the entries from `end` on; returns what they cost.
+    /// Removes the entries from `end` on from the cache, and returns the bytes freed.
     pub(super) fn cut_tail(&mut self, end: LogIndex) -> u64 {
         let mut freed = 0;
         while let Some(held) = self.tail.back()
@@ -211,7 +212,8 @@ impl State {
     }
 }
 
-/// Frees most of the room of what has left a queue: a node has thousands of logs, and each has its busy hour.
+/// Releases a queue's excess capacity. A broker has thousands of logs, and they must not all keep
+/// their peak allocation.
 fn give_room_back<T>(queue: &mut VecDeque<T>) {
     let wanted = (queue.len() * 2).max(QUEUE_ROOM_MIN);
     if queue.capacity() > wanted * 2 {

@@ -3,7 +3,8 @@
 //! Recovery cannot tell a write that a crash interrupted from an acked write that was corrupted
 //! afterwards, so the replica may have discarded entries that it acked. It must be careful in
 //! elections until it has compared its log with the other replicas. An empty file in the log's
-//! directory carries that duty across restarts. Versions that don't know the file ignore it.
+//! directory preserves that restriction across restarts. Versions that don't know the file ignore
+//! it.
 
 use std::io;
 use std::path::Path;

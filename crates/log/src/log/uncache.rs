@@ -1,4 +1,4 @@
-//! Keeping out of the system's cache what nobody is going to read (decision record 0031).
+//! Keeps data that will not be read soon, such as a follower's, out of the page cache.
 
 use std::sync::atomic::Ordering;
 
@@ -6,13 +6,14 @@ use super::Log;
 use crate::segment::Segment;
 
 impl Log {
-    /// Whether what is written from now on is going to be read soon, as it is unless something else is said. If not, the
-    /// system is told to let go of it once it is synced: a hint, which changes nothing of what can be read.
+    /// Sets whether new entries are likely to be read soon, which is the default. If not, the
+    /// kernel is advised to drop their pages once they are synced. The entries remain readable
+    /// either way.
     pub fn expect_readers(&self, expected: bool) {
         self.expects_readers.store(expected, Ordering::Relaxed);
     }
 
-    /// Notes that a segment is on stable storage up to `end`.
+    /// Drops a segment's synced pages below `end` from the page cache, unless readers are expected.
     pub(super) fn uncache(&self, segment: &Segment, end: u64) {
         if !self.expects_readers.load(Ordering::Relaxed) {
             segment.uncache(end);

@@ -1,9 +1,9 @@
-//! Blank room behind the entries of a segment, so that they need not make its file longer.
+//! Preallocation: zeros after a segment's last entry, so that small appends don't grow the file.
 //!
-//! `fdatasync` writes a file's metadata, too, when the file has become longer: after a write of 1.2 KB it took
-//! 300 µs on one disk and 185 µs where room was there. So a small write leaves zeros behind itself, for those that
-//! follow; for a big one they would be one more thing to write. The room is given back when the segment takes no
-//! more entries, and recovery cuts it off: zeros are no entry.
+//! If a file has grown, `fdatasync` must also write its metadata. On one disk, syncing a 1.2 KB
+//! write took 300 µs when the file grew and 185 µs when it didn't. So a small write that grows the
+//! file also writes zeros after itself. A large write doesn't, because the zeros would double its
+//! I/O. The zeros are truncated when the segment is closed, and by recovery.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -15,21 +15,21 @@ use crate::disk::{self, File, Open};
 use crate::envelope::ALIGN;
 use crate::room::Failure;
 
-/// Zeros that are written at once, at most: those of a young segment are as many as it has bytes.
+/// The most space that is preallocated at once. A small segment preallocates only its current size.
 const BLANK_BYTES_MAX: u64 = 256 * 1024;
 
-/// A write of more bytes than this leaves no room behind itself.
+/// Writes larger than this don't preallocate.
 const SMALL_BYTES_MAX: u64 = 32 * 1024;
 
-/// What files grow by on most file systems.
+/// The allocation unit of most file systems.
 pub(super) const BLOCK_BYTES: u64 = 4096;
 
-/// How much is read at a time to see whether it is blank.
+/// The read size when checking whether the rest of a file is all zeros.
 const CHUNK_BYTES: u64 = 64 * 1024;
 
 impl Segment {
-    /// Leaves blank room behind entries that were written from `start` to `end`, if they had none and were few.
-    /// The flush lock is held.
+    /// Preallocates space after the entries written from `start` to `end`, if that write was small
+    /// and grew the file. The caller holds the flush lock.
     pub(crate) fn leave_room(&self, file: &dyn File, start: u64, end: u64) -> io::Result<()> {
         if end <= self.file_end.load(Ordering::Relaxed) {
             return Ok(());
@@ -45,14 +45,14 @@ impl Segment {
                 self.file_end.store(room_end, Ordering::Relaxed);
                 Ok(())
             }
-            // Entries may still find some.
+            // Preallocation is optional. Free the space, which may still be enough for entries.
             Err(Failure::Full(_)) => self.cut_file(file, end),
             Err(Failure::Final(err)) => Err(err),
         }
     }
 
-    /// Cuts the file where its entries end; whether there was anything behind them, so that it is to be synced. The
-    /// flush lock is held.
+    /// Truncates the file after its last entry. Returns whether anything was removed, in which case
+    /// the file must be synced. The caller holds the flush lock.
     pub(crate) fn give_back_room(&self) -> io::Result<bool> {
         let end = self.end();
         if self.file_end.load(Ordering::Relaxed) <= end {
@@ -62,7 +62,7 @@ impl Segment {
         Ok(true)
     }
 
-    /// Writes zeros, durably, where nothing but padding lies.
+    /// Durably overwrites the given ranges, which must be padding, with zeros.
     pub(crate) fn blank(&self, places: &[Range<u64>]) -> io::Result<()> {
         let file = self.disk.open(&self.path, Open::Write)?;
         for place in places {
@@ -72,22 +72,24 @@ impl Segment {
         file.sync_data()
     }
 
-    /// Has the file end at `end`, behind which there is no entry. The flush lock is held.
+    /// Truncates the file to `end`, which must not cut off any entry. The caller holds the flush
+    /// lock.
     pub(crate) fn cut_file(&self, file: &dyn File, end: u64) -> io::Result<()> {
         file.set_len(end)?;
         self.ends_at(end);
         Ok(())
     }
 
-    /// Notes that nothing lies in the file behind `end`.
+    /// Records that the file ends at `end`, with no preallocated or recycled space after it.
     pub(super) fn ends_at(&self, end: u64) {
         self.file_end.store(end, Ordering::Relaxed);
         self.recycled.store(false, Ordering::Relaxed);
     }
 }
 
-/// How many bytes behind the entries of a file, which end at `position`, are more than room for others; `end` is the
-/// file's. Of a recycled file that is none or, since nothing tells how far a write has come, all the rest.
+/// Counts the bytes of torn data between the last valid entry, which ends at `position`, and the
+/// file's `end`. Trailing zeros don't count. In a recycled file the result is either 0 or the whole
+/// rest, because torn data cannot be told from the file's old contents.
 pub(crate) fn torn_bytes(
     file: &dyn File,
     generation: u64,
@@ -100,8 +102,8 @@ pub(crate) fn torn_bytes(
     Ok(blank_from(file, position, end)? - position)
 }
 
-/// Where the blank rest of a file begins, from `position` on; `end` is the file's. Up to an alignment, for entries
-/// may end with a few zeros.
+/// Finds where the trailing zeros start between `position` and the file's `end`. The result is
+/// rounded up to the entry alignment, because an entry can itself end with zeros.
 fn blank_from(file: &dyn File, mut position: u64, end: u64) -> io::Result<u64> {
     let mut blank_from = position;
     let mut chunk = vec![0; end.saturating_sub(position).min(CHUNK_BYTES) as usize];

@@ -1,4 +1,4 @@
-//! The first bytes of a segment file.
+//! The header of a segment file.
 
 use std::io::{self, IoSlice};
 
@@ -8,7 +8,7 @@ use crate::disk::File;
 use crate::frontier::{FRONTIER_BYTES, Frontier};
 use crate::wire::Reader;
 
-/// What a segment file says of itself. Written once, before any entry.
+/// The header of a segment file. It is written once, before any entry.
 ///
 /// ```text
 ///   0  magic       8  "tidesegm"
@@ -17,7 +17,7 @@ use crate::wire::Reader;
 ///  16  group      20
 ///  36  zero        4
 ///  40  generation  8  random; every CRC in the file is seeded with it
-///  48  frontier   64  of the log that ends right before this segment
+///  48  log tail   64  the state of the log just before this segment
 /// 112  zero       12
 /// 124  crc32c      4  of the bytes before
 /// ```
@@ -30,7 +30,7 @@ pub(crate) struct Head {
 
 const MAGIC: &[u8; 8] = b"tidesegm";
 
-/// Why the first bytes of a file are no head.
+/// Why a segment header could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeadError {
     NewerFormat(u32),
@@ -54,7 +54,7 @@ impl Head {
         out
     }
 
-    /// Writes it into a new file, and does not sync that.
+    /// Writes the header to a new file, without syncing it.
     pub(crate) fn write(&self, file: &dyn File) -> io::Result<()> {
         file.write_at(&[IoSlice::new(&self.encode())], 0)
     }
@@ -62,7 +62,7 @@ impl Head {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, HeadError> {
         let mut reader = Reader::new(bytes);
         if &reader.array::<8>() != MAGIC {
-            return Err(HeadError::Bad("no segment head"));
+            return Err(HeadError::Bad("no segment header found"));
         }
         let format = reader.u32();
         let covered = bytes.get(..124);
@@ -74,14 +74,15 @@ impl Head {
             return Err(HeadError::NewerFormat(format));
         }
         if !intact || format != Self::FORMAT {
-            return Err(HeadError::Bad("segment head fails its CRC"));
+            return Err(HeadError::Bad("segment header fails its CRC"));
         }
         reader.u32();
         let group = GroupId::from_bytes(reader.array());
         reader.u32();
         let generation = reader.u64();
         let frontier = Frontier::decode(&mut reader);
-        let frontier = frontier.ok_or(HeadError::Bad("segment head beyond all there can be"))?;
+        let frontier =
+            frontier.ok_or(HeadError::Bad("segment header has an index or offset out of range"))?;
         Ok(Self { group, generation, frontier })
     }
 }

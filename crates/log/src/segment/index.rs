@@ -1,22 +1,23 @@
-//! The sparse index of a segment: a short cut, never the truth.
+//! The sparse index of a segment. It only speeds up lookups, and can always be rebuilt from the
+//! entries.
 
 use tidelog_types::{LogIndex, Offset, Timestamp};
 
 use crate::entry::Header;
 use crate::wire::Reader;
 
-/// How sparse a rebuilt index is.
+/// The distance in bytes between the points of a rebuilt index.
 pub(crate) const REBUILD_EVERY_BYTES: u64 = 4096;
 
-/// Where an entry begins.
+/// An index point: the location of one entry in the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Point {
     pub(crate) index: LogIndex,
-    /// Its base offset.
+    /// The entry's base offset.
     pub(crate) offset: Offset,
-    /// Its place in the file.
+    /// The entry's byte position in the file.
     pub(crate) position: u64,
-    /// The newest record timestamp before it in the segment.
+    /// The newest record timestamp among the segment's earlier entries.
     pub(crate) newest_before: Option<Timestamp>,
 }
 
@@ -44,10 +45,11 @@ const FORMAT: u32 = 1;
 const POINT_BYTES: usize = 32;
 
 impl Index {
-    /// The bytes before the points.
+    /// The size of the index file's header, which precedes the points.
     pub(crate) const HEAD_BYTES: usize = 48;
 
-    /// Notes an entry; makes a point of it when the last one is `every_bytes` behind.
+    /// Accounts for a new entry, and adds a point for it if the last point is at least
+    /// `every_bytes` back.
     pub(crate) fn note(
         &mut self,
         header: &Header,
@@ -71,18 +73,19 @@ impl Index {
         self.newest
     }
 
-    /// Where to begin looking for the entry with this index.
+    /// The point from which to scan for the entry with this index.
     pub(crate) fn by_index(&self, index: LogIndex) -> Option<Point> {
         self.last_where(|point| point.index <= index)
     }
 
-    /// Where to begin looking for the record with this offset: at the last point before it, for
-    /// entries that take no offset share the one of the entry behind them.
+    /// The point from which to scan for the record with this offset. It is the last point at or
+    /// below the offset, because entries without records share their base offset with the next
+    /// entry.
     pub(crate) fn by_offset(&self, offset: Offset) -> Option<Point> {
         self.last_where(|point| point.offset <= offset)
     }
 
-    /// Where to begin looking for the first batch that has a record at or after `timestamp`.
+    /// The point from which to scan for the first batch that has a record at or after `timestamp`.
     pub(crate) fn by_timestamp(&self, timestamp: Timestamp) -> Option<Point> {
         // Points built from unset headers say nothing about the records: search from the start.
         if self.newest == Some(super::timestamps::UNSET) {
@@ -96,8 +99,8 @@ impl Index {
         Some(self.points[count.checked_sub(1)?])
     }
 
-    /// Forgets the points of entries from `index` on. The newest timestamp may then be that of an
-    /// entry that is gone: a search begins too early in that case, never too late.
+    /// Removes the points from `index` on. The newest timestamp may then belong to a truncated
+    /// entry. That is safe: a search by time may start too early, but never too late.
     pub(crate) fn cut(&mut self, index: LogIndex) {
         let keep = self.points.partition_point(|point| point.index < index);
         self.points.truncate(keep);
@@ -128,7 +131,8 @@ impl Index {
         out
     }
 
-    /// Reads points; `None` unless they are whole and describe this very file at this length.
+    /// Decodes an index file. Returns `None` if it is corrupt, or was written for another
+    /// generation or length of the segment.
     pub(crate) fn decode(bytes: &[u8], generation: u64, end: u64) -> Option<Self> {
         let newest = Self::decode_newest(bytes, generation, end)?;
         let mut reader = Reader::new(&bytes[40..]);

@@ -1,4 +1,4 @@
-//! Segments: files of entries, in the order of the log.
+//! Segments: the files that hold a log's entries, in index order.
 
 mod blank;
 mod head;
@@ -29,43 +29,45 @@ use crate::entry::Header;
 use crate::error::Error;
 use crate::room::Failure;
 
-/// How much of a segment is read at a time where no caller says how much it wants.
+/// The default read size when scanning a segment.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
-/// A segment whose file exists and has its head, which is on stable storage once its log is in its place.
+/// A segment file with a valid header. The header is durable once the log has been installed.
 ///
-/// The file and the index points of a closed segment are loaded when they are needed and let go
-/// again, so that a long log costs neither handles nor memory.
+/// A closed segment's file and index are loaded on demand and released again, so that a long log
+/// does not use more file descriptors or memory.
 #[derive(Debug)]
 pub(crate) struct Segment {
     disk: Arc<dyn Disk>,
     /// The `.log` file.
     pub(crate) path: PathBuf,
-    /// What the file says of itself.
+    /// The segment's header.
     pub(crate) head: Head,
-    /// While the segment takes entries.
+    /// The writable file, present only while the segment is active.
     writer: Mutex<Option<Arc<dyn File>>>,
     file: Mutex<Option<Arc<dyn File>>>,
     index: Mutex<Option<Index>>,
     /// The newest record timestamp, once it was looked up in a closed segment.
     newest: Mutex<Option<Option<Timestamp>>>,
-    /// The same from a scan, once the index of a closed segment was found unreliable.
+    /// The newest record timestamp from a full scan, used if a closed segment's index is
+    /// unreliable.
     scanned_newest: Mutex<Option<Option<Timestamp>>>,
-    /// The bytes of the file that hold entries on stable storage.
+    /// The position in the file at which the written entries end.
     end: AtomicU64,
-    /// The bytes of the file of a segment that takes entries: behind them there may be blank room.
+    /// The length of an active segment's file. It exceeds `end` if space is preallocated.
     file_end: AtomicU64,
-    /// That room is not blank: it is what the file held as another segment.
+    /// Whether the space after `end` holds a recycled file's old data instead of zeros.
     recycled: AtomicBool,
-    /// The system was told that the bytes below are not needed soon.
+    /// The position below which the kernel was advised to drop the cached pages.
     uncached_end: AtomicU64,
-    /// Where the segment was cut, each time: a slice from before may hold other bytes now.
+    /// The position of each truncation so far. Readers use it to detect that their bytes were
+    /// replaced.
     cuts: Mutex<Vec<u64>>,
-    /// The file is gone, or is another log's now.
+    /// Whether the file was deleted or replaced.
     dead: AtomicBool,
-    /// A read has met damage.
+    /// Whether a read has found corruption.
     damaged: AtomicBool,
-    /// The start point is on disk, or none is needed.
+    /// Whether the segment's checkpoint is on disk, or the segment needs none.
     started: AtomicBool,
 }
 
@@ -98,8 +100,8 @@ impl Segment {
         }
     }
 
-    /// Makes the file of a new segment: nothing is written behind the head before file and name are
-    /// durable, so a file with entries and a bad head is damaged, never torn.
+    /// Creates a segment file. The header and the directory entry are synced before any entry is
+    /// written, so a file with entries and an invalid header is corrupt, never torn.
     pub(crate) fn create(disk: &Arc<dyn Disk>, path: PathBuf, head: Head) -> Result<Self, Failure> {
         let dir = path.parent().ok_or_else(|| io::Error::other("segment without a directory"))?;
         let file = disk::write_anew(&**disk, &path, |file| {
@@ -136,19 +138,19 @@ impl Segment {
         self.started.store(false, Ordering::Release);
     }
 
-    /// The file beside this one with another extension.
+    /// The path of this segment's file with another extension.
     pub(crate) fn beside(&self, extension: &str) -> PathBuf {
         self.path.with_extension(extension)
     }
 
-    /// The file, opened to read if need be. May block.
+    /// Returns the file, opening it read-only if necessary. May block.
     pub(crate) fn file(&self) -> Result<Arc<dyn File>, Error> {
         for held in [&self.writer, &self.file] {
             if let Some(file) = &*lock(held) {
                 return Ok(Arc::clone(file));
             }
         }
-        // Not under the lock: two readers may both open it, and one handle is dropped.
+        // Open without holding the lock. If two readers race, one handle is simply dropped.
         let opened = disk::open_to_read(&*self.disk, &self.path);
         self.alive()?;
         let file = opened.map_err(Error::io("open segment", &self.path))?;
@@ -156,7 +158,7 @@ impl Segment {
         Ok(file)
     }
 
-    /// The file, open to write. The flush lock is held.
+    /// Returns the file, opened for writing. The caller holds the flush lock.
     pub(crate) fn writer(&self) -> io::Result<Arc<dyn File>> {
         if let Some(file) = &*lock(&self.writer) {
             return Ok(Arc::clone(file));
@@ -166,13 +168,13 @@ impl Segment {
         Ok(file)
     }
 
-    /// The segment takes no more entries.
+    /// Marks the segment as closed, so that its file and index can be released.
     pub(crate) fn close(&self) {
         let file = lock(&self.writer).take();
         *lock(&self.file) = file;
     }
 
-    /// Lets go of file and index points, which are loaded again when needed.
+    /// Releases a closed segment's file and index. They are reloaded on demand.
     pub(crate) fn release(&self) {
         if lock(&self.writer).is_some() {
             return;
@@ -181,7 +183,7 @@ impl Segment {
         *lock(&self.index) = None;
     }
 
-    /// Looks something up in the index points, loading or rebuilding them first. May block.
+    /// Runs a lookup in the index, loading or rebuilding the index first if necessary. May block.
     pub(crate) fn with_index<T>(&self, look: impl FnOnce(&Index) -> T) -> Result<T, Error> {
         if let Some(index) = &*lock(&self.index) {
             return Ok(look(index));
@@ -190,19 +192,19 @@ impl Segment {
         let index = self.load_index()?;
         let found = look(&index);
         let mut held = lock(&self.index);
-        // Cut meanwhile, and holding the points of what is left: these are of before.
+        // Don't cache the loaded index if the segment was truncated meanwhile: it is stale.
         if held.is_none() && cuts == self.cuts() {
             *held = Some(index);
         }
         Ok(found)
     }
 
-    /// Changes the index points of the segment that takes entries.
+    /// Replaces the in-memory index.
     pub(crate) fn set_index(&self, index: Index) {
         *lock(&self.index) = Some(index);
     }
 
-    /// Notes entries that are on stable storage now.
+    /// Adds newly written entries to the index, and makes them visible to readers.
     pub(crate) fn extend<'a>(
         &self,
         entries: impl Iterator<Item = (&'a Header, Option<Timestamp>, u64)>,
@@ -217,7 +219,7 @@ impl Segment {
         self.end.store(end, Ordering::Release);
     }
 
-    /// The index points on disk; `None` when they are damaged, missing or of an earlier length. May block.
+    /// Reads the index file. Returns `None` if it is corrupt, missing or stale. May block.
     pub(crate) fn stored_index(&self) -> Result<Option<Index>, Error> {
         let path = self.beside("idx");
         match disk::read_all(&*self.disk, &path) {
@@ -232,7 +234,7 @@ impl Segment {
     fn load_index(&self) -> Result<Index, Error> {
         match self.stored_index()? {
             Some(index) => Ok(index),
-            // Only a short cut, so it is derived again.
+            // The index holds no information of its own, so rebuild it from the entries.
             None => self.rebuild_index(),
         }
     }
@@ -251,7 +253,7 @@ impl Segment {
         Ok(index)
     }
 
-    /// Writes the index points of a segment that was closed. Not synced: it can be rebuilt.
+    /// Writes a closed segment's index file. It is not synced, because it can be rebuilt.
     pub(crate) fn write_index(&self) -> Result<(), Failure> {
         let Some(bytes) =
             lock(&self.index).as_ref().map(|i| i.encode(self.head.generation, self.end()))
@@ -264,21 +266,21 @@ impl Segment {
             .map(drop)
     }
 
-    /// A scan that begins at the index point that `look` finds, or at the first entry; `chunk` bytes
-    /// are read at a time. May block.
+    /// Starts a scan at the index point that `lookup` returns, or else at the first entry. The scan
+    /// reads up to `chunk` bytes at a time. May block.
     pub(crate) fn seek(
         &self,
         chunk: usize,
         look: impl FnOnce(&Index) -> Option<Point>,
     ) -> Result<Scanner, Error> {
-        // Before anything is read: what a later cut takes away must not pass for what was read.
+        // Take the truncation count before reading, so that any later truncation is detected.
         let cuts = self.cuts();
         let point = self.with_index(look)?;
         let position = point.map_or(Head::BYTES as u64, |point| point.position);
         Ok(self.scanner(position, chunk)?.since(cuts))
     }
 
-    /// A scan from the first entry on. May block.
+    /// Starts a scan at the first entry. May block.
     pub(crate) fn scan(&self, chunk: usize) -> Result<Scanner, Error> {
         let cuts = self.cuts();
         Ok(self.scanner(Head::BYTES as u64, chunk)?.since(cuts))
@@ -288,8 +290,8 @@ impl Segment {
         Ok(Scanner::new(self.file()?, self.head.generation, position, self.end(), chunk))
     }
 
-    /// A scan from the first entry on, through a file handle of its own: it leaves what readers use
-    /// as it is. May block.
+    /// Starts a scan at the first entry with a separate file handle, which leaves the readers'
+    /// cached handle and index untouched. May block.
     pub(crate) fn scan_apart(&self, chunk: usize) -> Result<Scanner, Error> {
         let cuts = self.cuts();
         let file = disk::open_to_read(&*self.disk, &self.path);
@@ -298,7 +300,8 @@ impl Segment {
         Ok(Scanner::new(file, self.head.generation, start, end, chunk).since(cuts))
     }
 
-    /// Whether the head on disk is the one that was written, read through a file handle of its own. May block.
+    /// Whether the header on disk still matches the one in memory. It opens a separate file handle.
+    /// May block.
     pub(crate) fn head_holds(&self) -> Result<bool, Error> {
         let file = disk::open_to_read(&*self.disk, &self.path);
         let file = file.map_err(Error::io("open segment", &self.path))?;
@@ -312,7 +315,7 @@ impl Segment {
         scanner.next().map_err(|err| self.failed(scanner, err))
     }
 
-    /// Has a scan of this segment go on at the entry `index`, which lies ahead, whatever is damaged before it.
+    /// Advances a scan to the entry `index`, skipping any corruption before it.
     pub(crate) fn skip_to(&self, scanner: &mut Scanner, index: LogIndex) -> Result<(), Error> {
         scanner.skip_to(index).map_err(|err| self.failed(scanner, err))
     }
@@ -325,17 +328,17 @@ impl Segment {
         }
     }
 
-    /// What to say of an entry that does not follow the one before it: purged or cut while it was
-    /// read, then the two were never neighbours; or corrupt.
+    /// The error for an entry that does not follow the previous one: `Gone` if a concurrent purge
+    /// or truncation explains it, and `Corrupt` otherwise.
     pub(crate) fn broken(&self, scanner: &Scanner, position: u64) -> Error {
         match self.unmoved(scanner) {
-            Ok(()) => self.corrupt(position, "the chain is broken".to_owned()),
+            Ok(()) => self.corrupt(position, "entry does not follow the previous one".to_owned()),
             Err(gone) => gone,
         }
     }
 
-    /// What a read that failed says. What is unreadable is damage: other replicas have what stood there. Not in the
-    /// segment that takes entries, which cannot be mended while it does: see [`Log::close_unreadable`].
+    /// Converts a read error. In a closed segment, EIO counts as corruption, which another replica
+    /// can repair. The active segment must be rolled first: see [`Log::close_unreadable`].
     ///
     /// [`Log::close_unreadable`]: crate::Log::close_unreadable
     pub(crate) fn unread(&self, position: u64, err: io::Error) -> Error {
@@ -350,14 +353,14 @@ impl Segment {
         Error::Corrupt { path: self.path.clone(), position, reason }
     }
 
-    /// Declares the file gone: whoever still holds a slice of it is told so.
+    /// Marks the file as deleted or replaced. Readers that still hold a slice get [`Error::Gone`].
     pub(crate) fn kill(&self) {
         self.dead.store(true, Ordering::Release);
         self.close();
         self.release();
     }
 
-    /// Declares everything from `end` on gone, blank room as well.
+    /// Records a truncation at `end`, which also removes any preallocated space.
     pub(crate) fn cut(&self, end: u64) {
         lock(&self.cuts).push(end);
         self.end.store(end, Ordering::Release);
@@ -366,8 +369,8 @@ impl Segment {
         *lock(&self.scanned_newest) = None;
     }
 
-    /// The newest record timestamp according to the index; of a closed segment only the head of the
-    /// index file is read. May block.
+    /// The newest record timestamp according to the index. For a closed segment, only the index
+    /// file's header is read. May block.
     fn indexed_newest(&self) -> Result<Option<Timestamp>, Error> {
         if let Some(index) = &*lock(&self.index) {
             return Ok(index.newest());
@@ -398,7 +401,8 @@ impl Segment {
         }
     }
 
-    /// Whether the segment is as it was when a scan of it began; what the scan met counts only then.
+    /// Fails if the segment was deleted or truncated since the scan began, which invalidates the
+    /// scan's results.
     pub(crate) fn unmoved(&self, scanner: &Scanner) -> Result<(), Error> {
         self.alive()?;
         if scanner.cuts() != self.cuts() {
@@ -407,17 +411,17 @@ impl Segment {
         Ok(())
     }
 
-    /// Whether it was never cut since there were `cuts` cuts.
+    /// Whether the truncation count is still `truncations`.
     pub(crate) fn is_uncut_since(&self, cuts: usize) -> bool {
         self.cuts() == cuts
     }
 
-    /// How often it was cut.
+    /// How many times the segment has been truncated.
     pub(crate) fn cuts(&self) -> usize {
         lock(&self.cuts).len()
     }
 
-    /// Whether nothing below `end` was cut since there were `cuts` cuts.
+    /// Whether the bytes below `end` are unchanged since the truncation count was `truncations`.
     fn intact(&self, cuts: usize, end: u64) -> bool {
         !self.dead.load(Ordering::Acquire) && lock(&self.cuts)[cuts..].iter().all(|cut| *cut >= end)
     }

@@ -1,4 +1,4 @@
-//! Reading a segment's entries one after the other, in big chunks.
+//! Reading a segment's entries sequentially, in large chunks.
 
 use std::io;
 use std::ops::Range;
@@ -15,27 +15,27 @@ use crate::entry::Kind;
 use crate::envelope::{self, ALIGN, ENVELOPE_BYTES_MIN, Envelope, Extent, Flaw};
 use crate::frontier::Frontier;
 
-/// An entry as it lies in a segment, every CRC checked.
+/// An entry read from a segment, with all its CRCs verified.
 #[derive(Clone, Debug)]
 pub(crate) struct Scanned {
-    /// Where its envelope begins.
+    /// The byte position of the entry's envelope.
     pub(crate) position: u64,
-    /// Where the next one begins.
+    /// The byte position of the next entry.
     pub(crate) end: u64,
     pub(crate) envelope: Envelope,
-    /// Its body, sliced out of the chunk that was read.
+    /// The entry's body, as slices of the chunk that was read.
     pub(crate) parts: SmallVec<[Bytes; 1]>,
-    /// How often its segment had been cut before it was read.
+    /// The segment's truncation count when the scan began.
     pub(crate) cuts: usize,
-    /// The heads of its batches.
+    /// The headers of the entry's batches.
     pub(crate) batches: SmallVec<[Info; 1]>,
-    /// Where padding lies that is not blank. No checksum covers it, and nobody needs it: it keeps no entry from being
-    /// read, and a scrubber blanks it.
+    /// The byte range of the entry's padding, if it is not all zeros. No checksum covers padding,
+    /// so this does not invalidate the entry. A scrub zeroes it again.
     pub(crate) stain: Option<Range<u64>>,
 }
 
 impl Scanned {
-    /// Whether this is the entry that comes next: its place, and its chain over the one before.
+    /// Whether this entry directly follows the given log tail, by index, offset and chain checksum.
     pub(crate) fn follows(&self, frontier: &Frontier) -> bool {
         let header = &self.envelope.header;
         header.position.index == frontier.next_index()
@@ -43,7 +43,7 @@ impl Scanned {
             && header.chain == envelope::chain(frontier.chain, header, &self.envelope.table)
     }
 
-    /// The newest record timestamp in it.
+    /// The newest record timestamp in the entry.
     pub(crate) fn max_timestamp(&self) -> Option<Timestamp> {
         if self.envelope.header.void {
             return None;
@@ -55,20 +55,20 @@ impl Scanned {
 /// Why a scan stopped.
 #[derive(Debug)]
 pub(crate) enum ScanError {
-    /// What begins at this position is not an entry.
+    /// The bytes at this position are not a valid entry.
     Flaw(u64, Flaw),
-    /// The disk refused.
+    /// A read failed.
     Io(io::Error),
 }
 
-/// Walks over the entries of a segment file.
+/// Iterates over the entries of a segment file.
 #[derive(Debug)]
 pub(crate) struct Scanner {
     file: Arc<dyn File>,
     generation: u64,
     position: u64,
     end: u64,
-    /// How much is read next, and at most: whoever wants one entry does not pay for many.
+    /// The size of the next read. It doubles up to `chunk_bytes`, so that short scans stay cheap.
     next_bytes: usize,
     chunk_bytes: usize,
     chunk: Bytes,
@@ -100,19 +100,20 @@ impl Scanner {
         }
     }
 
-    /// Reads `bytes` at first, and little at a time behind them: for who knows how much it wants.
+    /// Makes the first read `bytes` long and later reads small, for callers that know how much they
+    /// need.
     pub(crate) const fn at_once(mut self, bytes: usize) -> Self {
         (self.next_bytes, self.chunk_bytes) = (bytes, super::CHUNK_BYTES);
         self
     }
 
-    /// Notes how often the segment was cut before this scan.
+    /// Records the segment's truncation count at the start of this scan.
     pub(crate) const fn since(mut self, cuts: usize) -> Self {
         self.cuts = cuts;
         self
     }
 
-    /// Goes on to here: the file grew.
+    /// Extends the scan to `end`, after the file has grown.
     pub(crate) const fn extend(&mut self, end: u64) {
         self.end = end;
     }
@@ -121,12 +122,13 @@ impl Scanner {
         self.cuts
     }
 
-    /// Where the next entry begins.
+    /// The byte position of the next entry.
     pub(crate) const fn position(&self) -> u64 {
         self.position
     }
 
-    /// Goes on at the entry `index`, which lies ahead. What lies in between may be damaged: nobody asks for it.
+    /// Advances to the entry `index`. Corruption in the skipped entries is ignored, because the
+    /// caller does not need them.
     pub(crate) fn skip_to(&mut self, index: LogIndex) -> Result<(), ScanError> {
         while self.position < self.end {
             match self.envelope() {
@@ -144,8 +146,8 @@ impl Scanner {
         Ok(())
     }
 
-    /// Goes on behind the damage at the position, at the first whole envelope that is `wanted`; where that is. Without
-    /// one it stays where it is.
+    /// Skips the corruption at the current position, up to the first valid envelope that is
+    /// `wanted`. Returns the new position, or `None` without moving if there is no such envelope.
     pub(crate) fn pass_damage(
         &mut self,
         wanted: impl Fn(&Envelope) -> bool,
@@ -160,13 +162,13 @@ impl Scanner {
         Ok((envelope.map_err(|flaw| ScanError::Flaw(self.position, flaw))?, extent))
     }
 
-    /// The bytes of the entry at the position, padding included; nothing of them is checked.
+    /// Reads the entry at the current position, including padding, without verifying it.
     fn entry(&mut self) -> Result<(Extent, Bytes), ScanError> {
         let flaw = |what| ScanError::Flaw(self.position, Flaw::Bad(what));
-        let (no_envelope, cut_short) = (flaw("no envelope"), flaw("entry cut short"));
+        let (no_envelope, cut_short) = (flaw("no entry header found"), flaw("entry is truncated"));
         let fixed = self.window(ENVELOPE_BYTES_MIN)?;
         let extent = Extent::peek(&fixed, self.generation).ok_or(no_envelope)?;
-        // Checked before it is read: a damaged length must not make us allocate.
+        // Check the length before reading, so that a corrupt one cannot cause a huge allocation.
         if extent.padded() > self.end - self.position {
             return Err(cut_short);
         }
@@ -200,7 +202,7 @@ impl Scanner {
         Ok(Some(Scanned { position, end, envelope, parts, cuts, batches, stain }))
     }
 
-    /// The next entry that is whole, behind whatever damage; `None` at the end, and where the disk refuses.
+    /// The next valid entry, skipping any corruption. Returns `None` at the end or on an I/O error.
     pub(crate) fn next_whole(&mut self) -> Option<Scanned> {
         loop {
             match self.next() {
@@ -210,7 +212,7 @@ impl Scanner {
         }
     }
 
-    /// The next `bytes` bytes at the position, fewer at the end of the file.
+    /// Returns `bytes` bytes at the current position, or fewer at the end of the file.
     fn window(&mut self, bytes: usize) -> Result<Bytes, ScanError> {
         let skip = usize::try_from(self.position - self.chunk_position).unwrap_or(usize::MAX);
         if self.chunk.len().saturating_sub(skip) >= bytes {
@@ -232,11 +234,12 @@ fn read(file: &dyn File, position: u64, bytes: usize) -> io::Result<Bytes> {
     Ok(chunk.freeze())
 }
 
-/// How much is searched at a time for an entry behind damage.
+/// The read size when searching for a valid entry after corruption.
 const SEARCH_BYTES: usize = 1024 * 1024;
 
-/// Looks behind damage for an entry that shows that `index` was on stable storage: one of this file
-/// (its CRC is seeded with the generation) with a higher index that says so. Answers with its index.
+/// Searches after an invalid entry for proof that `index` was synced: a later entry whose
+/// `synced_end` is above `index`. Returns that entry's index. Stale data from a recycled file
+/// cannot match, because CRCs are seeded with the generation.
 pub(crate) fn find_behind(
     file: &dyn File,
     generation: u64,
@@ -288,7 +291,7 @@ fn envelope_at(
 ) -> io::Result<Option<Envelope>> {
     let fixed = read(file, position, ENVELOPE_BYTES_MIN)?;
     let Some(extent) = Extent::peek(&fixed, generation) else { return Ok(None) };
-    // The heads of all batches are needed; the last one's body may be damaged, that is no matter.
+    // The envelope's CRC covers the start of every batch, so read the body too. It isn't verified.
     let left = usize::try_from(end - position).unwrap_or(usize::MAX);
     let bytes = read(file, position, extent.bytes().min(left))?;
     Ok(Envelope::decode(&bytes, generation).ok())

@@ -1,4 +1,4 @@
-//! A handle on the body of an entry that lies in a segment.
+//! A reference to an entry's body on disk.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::entry::Header;
 use crate::envelope::Envelope;
 use crate::error::Error;
 
-/// The body of an entry that lies in a segment.
+/// A reference to an entry's body in a segment file, which is read on demand.
 #[derive(Clone, Debug)]
 pub struct SegmentSlice {
     segment: Arc<Segment>,
@@ -35,7 +35,7 @@ impl SegmentSlice {
 
     pub(crate) fn load(&self) -> Result<SmallVec<[Bytes; 1]>, Error> {
         let loaded = self.read();
-        // Whatever was read, it counts only if nothing was cut meanwhile.
+        // Discard the result, even an error, if the entry was truncated during the read.
         if !self.segment.intact(self.cuts, self.position + self.bytes as u64) {
             return Err(Error::Gone { index: self.header.position.index });
         }
@@ -52,7 +52,7 @@ impl SegmentSlice {
         let envelope = Envelope::decode(&bytes, self.segment.head.generation)
             .map_err(|flaw| corrupt(flaw.to_string()))?;
         if envelope.header != self.header {
-            return Err(corrupt("another entry".to_owned()));
+            return Err(corrupt("found a different entry than expected".to_owned()));
         }
         let body = bytes.slice(envelope.table.envelope_bytes()..);
         envelope.check_body(&body).map_err(|flaw| corrupt(flaw.to_string()))

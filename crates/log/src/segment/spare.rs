@@ -1,12 +1,13 @@
-//! The file of a deleted segment, taken for a new one.
+//! Reusing a deleted segment's file for a new segment.
 //!
-//! Writing over blocks that a file has is cheaper than making it longer: nothing is allocated, and a sync writes no
-//! metadata. What the file held is not erased first, which would have everything written twice. It never passes for
-//! entries, for their tags and checksums are of another generation. So that it does not look like damage either, every
-//! write into it ends with a mark, which the next one writes over:
+//! Overwriting a file is cheaper than growing one: no blocks are allocated, and fdatasync writes no
+//! metadata. The old contents are not erased first, which would double the I/O. They cannot be
+//! mistaken for entries, because their tags and checksums belong to another generation. To keep
+//! them from looking like corruption, every write ends with a marker that the next write
+//! overwrites:
 //!
 //! ```text
-//! | head | entries | end mark: the generation, inverted, 8 bytes | zeros up to a block | what the file held |
+//! | header | entries | end marker: inverted generation, 8 bytes | zeros to block end | old data |
 //! ```
 
 use std::io::{self, IoSlice};
@@ -19,12 +20,13 @@ use super::{Head, Segment};
 use crate::disk::{self, Disk, File, Open};
 use crate::room::Failure;
 
-/// The extension of a file that waits to be taken.
+/// The extension of a file that is kept for recycling.
 pub(crate) const SPARE: &str = "spare";
 
 impl Segment {
-    /// As [`Segment::create`], but of the file at `spare`. It gets its name once it has its new head on stable storage.
-    /// `None` when it is of no use, and gone.
+    /// Like [`Segment::create`], but reuses the file at `source`. The file is renamed only after
+    /// its new header is synced. Returns `None` if the file cannot be reused, in which case it no
+    /// longer exists.
     pub(crate) fn recycle(
         disk: &Arc<dyn Disk>,
         spare: &Path,
@@ -32,11 +34,11 @@ impl Segment {
         head: Head,
     ) -> io::Result<Option<Self>> {
         let file = match disk.open(spare, Open::Write) {
-            // Somebody has made room.
+            // The file was deleted, for example by an operator freeing disk space.
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened?,
         };
-        // A backup by hard links would be written over.
+        // Don't overwrite a file that has other hard links: they may be a backup.
         if file.links()? > 1 {
             return disk.remove_file(spare).map(|()| None);
         }
@@ -58,8 +60,9 @@ impl Segment {
         Ok(Some(segment))
     }
 
-    /// What is to be written behind entries that end at `end`: nothing, unless what the file held before lies there.
-    /// The zeros spare the system reading the rest of the block. The flush lock is held.
+    /// The bytes to write after entries that end at `end`. It is empty unless old data follows. The
+    /// marker is padded to a block boundary, so the kernel need not read the rest of the block. The
+    /// caller holds the flush lock.
     pub(crate) fn end_mark(&self, end: u64) -> Vec<u8> {
         let Some(file_end) = self.leftovers_behind(end) else { return Vec::new() };
         let mut mark = end_mark(self.head.generation).to_vec();
@@ -68,24 +71,26 @@ impl Segment {
         mark
     }
 
-    /// Whether a read has met damage in the file: its blocks are not to be written to again.
+    /// Whether a read has found corruption in this file. Its blocks may be bad, so it is not
+    /// recycled.
     pub(crate) fn has_shown_damage(&self) -> bool {
         self.damaged.load(Ordering::Relaxed)
     }
 
-    /// Whether some of what the file held before is still in it. The flush lock is held.
+    /// Whether the file still holds data from before it was recycled. The caller holds the flush
+    /// lock.
     pub(crate) fn holds_leftovers(&self) -> bool {
         self.leftovers_behind(self.end()).is_some()
     }
 
-    /// Where the file ends, if some of what it held before lies behind `position`.
+    /// The file's length, if data from before it was recycled follows `position`.
     fn leftovers_behind(&self, position: u64) -> Option<u64> {
         let file_end = self.file_end.load(Ordering::Relaxed);
         (self.recycled.load(Ordering::Relaxed) && position < file_end).then_some(file_end)
     }
 }
 
-/// Whether the entries of a file are marked to end at `position`.
+/// Whether the file has an end marker at `position`.
 pub(super) fn is_end_marked(file: &dyn File, generation: u64, position: u64) -> io::Result<bool> {
     let mut found = [0; 8];
     let read = disk::read(file, &mut found, position)?;

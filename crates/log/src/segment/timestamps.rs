@@ -17,7 +17,8 @@ pub(super) const UNSET: Timestamp = Timestamp(-1);
 /// The most bytes that a batch may decompress to when its timestamps are read.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
-/// The newest record timestamp of a batch. Decompresses the batch only if its header cannot be right.
+/// The newest record timestamp of a batch. It decompresses the batch only if the header's max
+/// timestamp is below its base timestamp, and so must be wrong.
 pub(crate) fn newest_in_batch(info: &Info, batch: &Bytes) -> Timestamp {
     if info.codec == Codec::None || info.max_timestamp >= info.base_timestamp {
         return info.max_timestamp;

@@ -1,15 +1,16 @@
-//! Handing the pages of a segment back to the system.
+//! Dropping a segment's pages from the page cache.
 
 use std::sync::atomic::Ordering;
 
 use super::{Segment, lock};
 
-/// The system drops only folios that lie wholly in a range, and those of Linux are up to this large. So the block that the
-/// next write begins in stays, too.
+/// Pages are dropped in aligned steps of this size. Linux only drops folios that are entirely
+/// inside the range, and a folio can be this large. Rounding down also keeps the block that the
+/// next write starts in.
 const STEP_BYTES: u64 = 2 * 1024 * 1024;
 
 impl Segment {
-    /// Tells the system that what lies below `end` is not needed soon, in whole steps, each once.
+    /// Advises the kernel to drop the pages below `end`, in whole steps and each step only once.
     pub(crate) fn uncache(&self, end: u64) {
         let end = end / STEP_BYTES * STEP_BYTES;
         let start = self.uncached_end.swap(end, Ordering::Relaxed);

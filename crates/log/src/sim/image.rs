@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::timeline::Op;
 
-/// A file or directory, whatever its name.
+/// Identifies a file or directory, independently of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Inode(pub(super) u64);
 
@@ -28,7 +28,7 @@ impl Default for Image {
 }
 
 impl Image {
-    /// Follows a path from the root.
+    /// Resolves a path, starting at the root.
     pub(super) fn find(&self, path: &Path) -> io::Result<Inode> {
         let mut at = ROOT;
         for name in names(path)? {
@@ -37,7 +37,7 @@ impl Image {
         Ok(at)
     }
 
-    /// The directory that a path lies in, and its name there.
+    /// Returns a path's parent directory and its last component.
     pub(super) fn parent<'p>(&self, path: &'p Path) -> io::Result<(Inode, &'p str)> {
         let name = names(path)?.last().copied().ok_or(io::ErrorKind::InvalidInput)?;
         let dir = self.find(path.parent().ok_or(io::ErrorKind::InvalidInput)?)?;
@@ -61,14 +61,14 @@ impl Image {
         Arc::make_mut(self.files.entry(file).or_default())
     }
 
-    /// The bytes that a name leads to.
+    /// The total size of all files that still have a name.
     pub(super) fn used(&self) -> u64 {
         let named = |inode: &Inode| self.files.get(inode).map_or(0, |bytes| bytes.len() as u64);
         self.dirs.values().flat_map(BTreeMap::values).map(named).sum()
     }
 
-    /// Lets an operation take effect. What it needs and a crash has lost, it makes up for, as a
-    /// file system does: a hole is zeros, a renamed file has its new name.
+    /// Applies an operation, even if a crash lost earlier ones that it depends on. As in a real
+    /// file system, a gap in a file reads as zeros, and a renamed file gets its new name.
     pub(super) fn apply(&mut self, op: &Op) {
         match op {
             Op::Write { file, position, bytes } => {
@@ -105,13 +105,13 @@ impl Image {
         }
     }
 
-    /// Higher than any inode here.
+    /// An inode number above all those in use.
     pub(super) fn inodes_end(&self) -> u64 {
         let last = self.dirs.keys().chain(self.files.keys()).max();
         last.map_or(0, |inode| inode.0 + 1)
     }
 
-    /// Drops what no name leads to.
+    /// Removes the files and directories that have no name.
     pub(super) fn sweep(&mut self) {
         let named: BTreeSet<Inode> =
             self.dirs.values().flat_map(BTreeMap::values).copied().chain([ROOT]).collect();
@@ -123,7 +123,7 @@ impl Image {
         self.dirs.entry(dir).or_default().insert(name.to_owned(), inode);
     }
 
-    /// Makes sure that a file or directory is there, with no name of its own.
+    /// Creates the inode that `op` creates, without linking it into a directory.
     pub(super) fn ensure(&mut self, op: &Op) {
         match op {
             Op::CreateFile { file, .. } => {
@@ -136,21 +136,21 @@ impl Image {
         }
     }
 
-    /// The names in a directory, in their order; none when it is not there.
+    /// The names in a directory, sorted. It is empty if the directory does not exist.
     pub fn names(&self, dir: &Path) -> impl DoubleEndedIterator<Item = &str> {
         let dir = self.find(dir).ok().and_then(|dir| self.dirs.get(&dir));
         dir.into_iter().flat_map(BTreeMap::keys).map(String::as_str)
     }
 
-    /// The bytes of a file, if it is there.
+    /// The contents of a file, if it exists.
     #[must_use]
     pub fn bytes(&self, file: &Path) -> Option<&[u8]> {
         let file = self.find(file).ok()?;
         self.files.get(&file).map(|bytes| bytes.as_slice())
     }
 
-    /// A fingerprint of all that can be reached by name: equal for disks that no reader can tell
-    /// apart.
+    /// A hash of all names and file contents. Disks that look the same to a reader have the same
+    /// fingerprint.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
@@ -188,7 +188,7 @@ impl Image {
     }
 }
 
-/// The names on a path, from the root.
+/// Splits a path into its components.
 fn names(path: &Path) -> io::Result<Vec<&str>> {
     path.components()
         .filter_map(|component| match component {

@@ -1,8 +1,8 @@
-//! A disk in memory that loses power, tears writes, fails, fills up and rots on demand.
+//! An in-memory disk that can lose power, tear writes, fail, fill up and corrupt data on demand.
 //!
-//! It is strict where POSIX lets a file system be: nothing is durable before the sync of the very
-//! file or directory, unsynced operations survive a power cut in any combination, and after a failed
-//! sync the data is gone for good though the next sync succeeds.
+//! It behaves as badly as POSIX allows. A change is durable only after its own file or directory is
+//! synced. Unsynced operations survive a power loss in any combination. After a failed sync the
+//! data is lost, even though the next sync succeeds.
 
 mod image;
 mod timeline;
@@ -17,14 +17,14 @@ pub use timeline::{CrashPlan, Op, Timeline};
 
 use crate::disk::{Disk, File, Open};
 
-/// What can be made to fail.
+/// A kind of disk operation that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Opening or making a file.
+    /// Opening or creating a file.
     Open,
     /// Reading a file.
     Read,
-    /// Writing or cutting a file.
+    /// Writing or truncating a file.
     Write,
     /// Syncing a file.
     Sync,
@@ -34,16 +34,16 @@ pub enum Action {
     Rename,
 }
 
-/// Failures to come: some calls of an action on some paths answer EIO, or ENOSPC.
+/// An injected fault: some operations on matching paths fail with EIO or ENOSPC.
 #[derive(Clone, Debug)]
 pub struct Fault {
-    /// Which action.
+    /// The kind of operation that fails.
     pub action: Action,
-    /// Only on paths that contain this.
+    /// Only paths that contain this text are affected.
     pub path: String,
-    /// After this many calls that succeed.
+    /// The number of matching calls that succeed first.
     pub after: u64,
-    /// This many calls fail.
+    /// The number of matching calls that then fail.
     pub times: u64,
 }
 
@@ -51,7 +51,7 @@ pub struct Fault {
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
 
-/// A simulated disk. Clones are the same disk. Deterministic: the same calls, the same answers.
+/// A deterministic simulated disk. Clones share the same contents.
 #[derive(Clone, Debug, Default)]
 pub struct SimDisk {
     inner: Arc<Mutex<Inner>>,
@@ -59,15 +59,15 @@ pub struct SimDisk {
 
 #[derive(Debug)]
 struct Inner {
-    /// What a process sees: the page cache.
+    /// The contents as a process sees them, including the page cache.
     now: Image,
     timeline: Timeline,
     recorded: Option<Vec<Op>>,
-    /// With the error that each answers.
+    /// The injected faults, each with its errno.
     faults: Vec<(Fault, i32)>,
     capacity_bytes: u64,
     next_inode: u64,
-    /// Handles of before the last crash belong to a process that is no more.
+    /// Incremented on each crash, which invalidates the handles opened before it.
     epoch: u64,
     handles: usize,
     uncached_bytes: u64,
@@ -96,14 +96,14 @@ impl SimDisk {
         Self::default()
     }
 
-    /// A disk with these contents, all durable, as after a power cut.
+    /// Creates a disk with these contents, all durable, as after a power loss.
     #[must_use]
     pub fn of(image: Image) -> Self {
         Self::resume(Timeline::new(image))
     }
 
-    /// A disk in the middle of its life: a process sees everything, not all of it is durable. What a
-    /// process meets that starts after another was killed.
+    /// Creates a disk whose unsynced operations are visible but not durable. This is what a process
+    /// finds when it starts after its predecessor was killed.
     #[must_use]
     pub fn resume(timeline: Timeline) -> Self {
         let now = timeline.crash(CrashPlan::KeepAll);
@@ -112,7 +112,8 @@ impl SimDisk {
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
 
-    /// The power goes: what was not synced meets the plan, and every open handle is dead.
+    /// Simulates a power loss. `plan` decides which unsynced operations survive, and all open
+    /// handles become invalid.
     pub fn crash(&self, plan: CrashPlan) {
         let mut inner = self.lock();
         let mut image = inner.timeline.crash(plan);
@@ -122,12 +123,12 @@ impl SimDisk {
         inner.epoch += 1;
     }
 
-    /// The process is killed: nothing is lost, but every open handle is dead.
+    /// Simulates killing the process. No data is lost, but all open handles become invalid.
     pub fn kill(&self) {
         self.lock().epoch += 1;
     }
 
-    /// Everything is gone for good, as when a disk is replaced, and every open handle is dead.
+    /// Simulates replacing the disk. All data is lost, and all open handles become invalid.
     pub fn wipe(&self) {
         let mut inner = self.lock();
         inner.now = Image::default();
@@ -141,7 +142,7 @@ impl SimDisk {
         self.lock().now.clone()
     }
 
-    /// The durable contents, and what was done since.
+    /// The durable contents, and the operations that are not durable yet.
     #[must_use]
     pub fn timeline(&self) -> Timeline {
         self.lock().timeline.clone()
@@ -153,18 +154,18 @@ impl SimDisk {
         self.lock().handles
     }
 
-    /// How many bytes were said not to be read soon.
+    /// The number of bytes that callers asked to drop from the page cache.
     #[must_use]
     pub fn uncached_bytes(&self) -> u64 {
         self.lock().uncached_bytes
     }
 
-    /// Looks at what would be there after a power loss now, without copying it.
+    /// Calls `inspect` with the contents that would survive a power loss now, without copying them.
     pub fn look_at_durable<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
         look(self.lock().timeline.durable())
     }
 
-    /// From now on every operation is kept, for [`SimDisk::recorded`].
+    /// Starts recording all operations, for [`SimDisk::recorded`].
     pub fn record(&self) {
         self.lock().recorded.get_or_insert_default();
     }
@@ -175,33 +176,33 @@ impl SimDisk {
         self.lock().recorded.clone().unwrap_or_default()
     }
 
-    /// Puts a mark among the recorded operations.
+    /// Inserts a marker into the recorded operations.
     pub fn note(&self, note: u64) {
         self.lock().did(Op::Note(note));
     }
 
-    /// Makes calls fail.
+    /// Makes the matching calls fail with EIO.
     pub fn fail(&self, fault: Fault) {
         self.lock().faults.push((fault, EIO));
     }
 
-    /// Makes calls fail for want of room: also of those that a limit lets through, for it counts the bytes
-    /// of files alone.
+    /// Makes the matching calls fail with ENOSPC. Unlike [`SimDisk::limit`], this can also fail
+    /// calls that don't grow a file.
     pub fn refuse(&self, fault: Fault) {
         self.lock().faults.push((fault, ENOSPC));
     }
 
-    /// Ends all faults.
+    /// Removes all injected faults.
     pub fn heal(&self) {
         self.lock().faults.clear();
     }
 
-    /// Limits the disk; what would grow it over this is refused with ENOSPC.
+    /// Sets the disk's capacity. Writes that would exceed it fail with ENOSPC.
     pub fn limit(&self, capacity_bytes: u64) {
         self.lock().capacity_bytes = capacity_bytes;
     }
 
-    /// Flips a bit of a file, durably, as rot does.
+    /// Durably flips one bit of a file, to simulate bit rot.
     pub fn flip(&self, path: &Path, bit: u64) -> io::Result<()> {
         let mut inner = self.lock();
         let file = inner.now.find(path)?;
@@ -254,7 +255,7 @@ impl Inner {
 
     fn free_bytes(&self) -> u64 {
         match self.capacity_bytes {
-            // Counting them all for each write would slow long simulations down.
+            // Summing all file sizes on every write would slow down long simulations.
             u64::MAX => u64::MAX,
             capacity => capacity.saturating_sub(self.now.used()),
         }
@@ -372,7 +373,7 @@ impl Disk for SimDisk {
 struct SimFile {
     disk: SimDisk,
     file: Inode,
-    /// The name that it was opened by; where the handle lies tells faults apart.
+    /// The path that the file was opened with, which faults are matched against.
     path: PathBuf,
     epoch: u64,
     writes: bool,
@@ -433,7 +434,7 @@ impl File for SimFile {
         let free = inner.free_bytes();
         let full = growth > free;
         if full {
-            // What fits is written, as a system does.
+            // Write the part that fits, as a real file system does.
             bytes.truncate(bytes.len().saturating_sub((growth - free) as usize));
         }
         inner.did(Op::Write { file: self.file, position, bytes });
@@ -459,7 +460,7 @@ impl File for SimFile {
         Ok(inner.now.file(self.file)?.len() as u64)
     }
 
-    /// There are no hard links here.
+    /// The simulated disk has no hard links.
     fn links(&self) -> io::Result<u64> {
         Ok(1)
     }

@@ -1,70 +1,70 @@
-//! What was done to a disk, and what of it survives when the power goes.
+//! The operations on a simulated disk, and which of them survive a power loss.
 
 use super::image::{Image, Inode};
 
-/// An operation that changed a disk, or should have made a change durable.
+/// An operation that changed a disk or made changes durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
     /// Bytes were written.
     Write {
-        /// To this file.
+        /// The file that was written to.
         file: Inode,
-        /// From here on.
+        /// The byte position of the write.
         position: u64,
-        /// These.
+        /// The data that was written.
         bytes: Vec<u8>,
     },
-    /// A file was cut or extended.
+    /// A file was truncated or extended.
     SetLen {
-        /// This one.
+        /// The file that was resized.
         file: Inode,
-        /// To this length.
+        /// The new length.
         bytes: u64,
     },
-    /// A file was made.
+    /// A file was created.
     CreateFile {
-        /// In this directory.
+        /// The parent directory.
         dir: Inode,
-        /// Under this name.
+        /// The name of the new file.
         name: String,
-        /// The file.
+        /// The new file.
         file: Inode,
     },
-    /// A directory was made.
+    /// A directory was created.
     CreateDir {
-        /// In this directory.
+        /// The parent directory.
         dir: Inode,
-        /// Under this name.
+        /// The name of the new directory.
         name: String,
-        /// The directory.
+        /// The new directory.
         made: Inode,
     },
-    /// Something got another name.
+    /// A file or directory was renamed.
     Rename {
-        /// The directory that it was in.
+        /// The source directory.
         from: Inode,
-        /// Its name there.
+        /// The old name.
         from_name: String,
-        /// The directory that it is in.
+        /// The target directory.
         to: Inode,
-        /// Its name there.
+        /// The new name.
         to_name: String,
-        /// What it is.
+        /// The file or directory that was renamed.
         inode: Inode,
     },
     /// A name was removed.
     Unlink {
-        /// From this directory.
+        /// The parent directory.
         dir: Inode,
-        /// This name.
+        /// The name that was removed.
         name: String,
     },
     /// A file or directory was synced.
     Sync {
-        /// This one.
+        /// The file or directory that was synced.
         inode: Inode,
     },
-    /// Nothing happened to the disk: a mark of whoever records.
+    /// A marker that a test inserted into the recording. It does not change the disk.
     Note(u64),
 }
 
@@ -76,46 +76,46 @@ impl Op {
             Self::CreateFile { dir, .. }
             | Self::CreateDir { dir, .. }
             | Self::Unlink { dir, .. } => *dir == inode,
-            // Durable with the directory that it went to, the one that a caller syncs.
+            // A rename becomes durable when its target directory is synced.
             Self::Rename { to, .. } => *to == inode,
             Self::Sync { .. } | Self::Note(_) => false,
         }
     }
 }
 
-/// What a power cut does to the operations that were not synced.
+/// What a power loss does to the operations that were not synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashPlan {
-    /// All are lost.
+    /// All unsynced operations are lost.
     LoseAll,
-    /// None is lost.
+    /// All unsynced operations survive.
     KeepAll,
-    /// The n-th, oldest first, is lost.
+    /// Only the n-th unsynced operation, counted from the oldest, is lost.
     LoseOne(usize),
-    /// Only the n-th survives.
+    /// Only the n-th unsynced operation survives.
     KeepOne(usize),
-    /// The n-th, a write, keeps only its first bytes.
+    /// One write is torn: only its first bytes survive.
     Tear {
-        /// Which.
+        /// The position of the write among the unsynced operations.
         nth: usize,
-        /// How many bytes of it survive.
+        /// The number of bytes that survive.
         keep: usize,
     },
-    /// The n-th, a write, loses 512 bytes from `at` on: a file system writes sectors in any order.
+    /// One write loses 512 bytes in the middle, because a disk can write sectors in any order.
     Hole {
-        /// Which.
+        /// The position of the write among the unsynced operations.
         nth: usize,
-        /// Where the hole begins in it.
+        /// The position of the hole within the write.
         at: usize,
     },
-    /// Each is lost, torn or kept, as dice with this seed say.
+    /// Each operation is lost, torn or kept at random, using this seed.
     Random(u64),
 }
 
-/// The bytes of a sector: the least that a disk writes at once.
+/// The size of a sector, the smallest unit that a disk writes.
 const SECTOR_BYTES: usize = 512;
 
-/// A disk's durable contents, and the operations since that are not.
+/// A disk's durable contents, and the later operations that are not durable yet.
 #[derive(Clone, Debug, Default)]
 pub struct Timeline {
     durable: Image,
@@ -129,7 +129,7 @@ impl Timeline {
         Self { durable, unsynced: Vec::new() }
     }
 
-    /// Goes on by one operation.
+    /// Advances the timeline by one operation.
     pub fn step(&mut self, op: &Op) {
         match op {
             Op::Sync { inode } => {
@@ -144,16 +144,15 @@ impl Timeline {
             }
             Op::Note(_) => {}
             op => {
-                // The bytes of a file and the names in a directory can become durable before its
-                // own name does.
+                // The contents of a file or directory can become durable before its own name does.
                 self.durable.ensure(op);
                 self.unsynced.push(op.clone());
             }
         }
     }
 
-    /// A sync of `inode` that failed: what it should have made durable never will be, though the
-    /// page cache shows it and the next sync succeeds.
+    /// Simulates a failed sync of `inode`. Its unsynced operations never become durable, although
+    /// the page cache still shows them and the next sync succeeds.
     pub(super) fn forsake(&mut self, inode: Inode) {
         self.unsynced.retain(|op| !op.is_of(inode));
     }
@@ -164,17 +163,17 @@ impl Timeline {
         &self.unsynced
     }
 
-    /// What is durable.
+    /// The durable contents.
     pub(super) const fn durable(&self) -> &Image {
         &self.durable
     }
 
-    /// The durable contents, to damage them.
+    /// The durable contents, for injecting corruption.
     pub(super) const fn durable_mut(&mut self) -> &mut Image {
         &mut self.durable
     }
 
-    /// What the disk holds after a power cut.
+    /// The contents of the disk after a power loss.
     #[must_use]
     pub fn crash(&self, plan: CrashPlan) -> Image {
         let mut image = self.durable.clone();
@@ -228,7 +227,7 @@ fn hole(image: &mut Image, op: &Op, at: usize) {
     }
 }
 
-/// Dice that fall the same way for the same seed (splitmix64).
+/// A deterministic random number generator (SplitMix64).
 #[derive(Debug)]
 struct Dice(u64);
 

@@ -1,4 +1,4 @@
-//! The file of the votes: appended to, read back, compacted.
+//! The votes file on disk: appending, replaying and compacting it.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -16,18 +16,19 @@ use crate::wire::Reader;
 /// A file that is not longer than this is never compacted.
 const COMPACT_BYTES_MIN: u64 = 64 * 1024;
 
-/// A file is compacted when it has this many records for each group.
+/// The file is compacted when it has more than this many records per Raft group.
 const COMPACT_RATIO: u64 = 4;
 
-/// The first bytes of the file. The file appears under its name only when it is whole and synced.
+/// The header of the votes file. A new file is renamed into place only when it is complete and
+/// synced.
 ///
 /// ```text
 ///  0  magic       8  "tidevote"
 ///  8  format      4  1
 /// 12  zero        4
 /// 16  node        8
-/// 24  generation  8  one more with each compaction
-/// 32  records     8  how many the file began with, all synced before it got its name
+/// 24  generation  8  incremented by each compaction
+/// 32  records     8  the number of initial records, all synced before the rename
 /// 40  zero       20
 /// 60  crc32c      4  of the bytes before
 /// ```
@@ -65,7 +66,7 @@ impl Head {
         let head = bytes.get(..HEAD_BYTES).ok_or_else(|| corrupt("too short"))?;
         let mut reader = Reader::new(head);
         if &reader.array::<8>() != MAGIC {
-            return Err(corrupt("no votes"));
+            return Err(corrupt("not a votes file"));
         }
         let format = reader.u32();
         let intact = crc32c::crc32c(&head[..60]) == Reader::new(&head[60..]).u32();
@@ -77,7 +78,7 @@ impl Head {
             });
         }
         if !intact || format != FORMAT {
-            return Err(corrupt("head fails its CRC"));
+            return Err(corrupt("header fails its CRC"));
         }
         reader.u32();
         let node = NodeId::from_u64(reader.u64());
@@ -85,7 +86,7 @@ impl Head {
     }
 }
 
-/// The open file, behind the flush lock of the votes.
+/// The open votes file. The flush lock of the votes protects it.
 #[derive(Debug)]
 pub(super) struct VotesFile {
     disk: Arc<dyn Disk>,
@@ -93,9 +94,9 @@ pub(super) struct VotesFile {
     file: Arc<dyn File>,
     node: NodeId,
     generation: u64,
-    /// The sequence of the next record; everything before it is on stable storage.
+    /// The sequence number of the next record. All earlier records are synced.
     next: u64,
-    /// Nothing vouches for the last records yet.
+    /// Whether the last votes still lack a later record that proves they were synced.
     unsealed: bool,
 }
 
@@ -108,7 +109,7 @@ impl VotesFile {
         node: NodeId,
     ) -> Result<(Self, Groups), OpenError> {
         let io = |action| OpenError::io(action, path.clone());
-        if !disk.exists(&path).map_err(io("look for"))? {
+        if !disk.exists(&path).map_err(io("check for"))? {
             let head = Head { node, generation: 1, records: 0 };
             disk::replace(&*disk, &path, &head.encode()).map_err(io("create"))?;
         }
@@ -121,10 +122,11 @@ impl VotesFile {
 
         let (groups, next) = replay(&bytes, &head, &path)?;
         let end = position(next);
-        // Also where it seems to end there: the sync of an earlier cut may have failed.
-        file.set_len(end).map_err(io("cut"))?;
-        // What a killed process wrote, or renamed, may be in the page cache only. If it died of a
-        // failed sync the system takes those pages for clean, and only a new write makes them dirty.
+        // Truncate even if the length looks right: an earlier truncation may not be durable.
+        file.set_len(end).map_err(io("truncate"))?;
+        // The previous process's last writes or rename may be only in the page cache. After a
+        // failed fsync the kernel marks those pages clean, so rewrite them to make our fsync cover
+        // them.
         disk::rewrite(&*file, 0..end).map_err(io("rewrite"))?;
         file.sync_all().map_err(io("sync"))?;
         if let Some(dir) = path.parent() {
@@ -134,9 +136,10 @@ impl VotesFile {
         Ok((Self { disk, path, file, node, generation, next, unsealed: true }, groups))
     }
 
-    /// Reads everything again; what is damaged.
+    /// Rereads the whole file, and describes any corruption in it.
     ///
-    /// Errors: the file could not be read, for a reason that says nothing of its bytes.
+    /// # Errors
+    /// A read failed for a reason other than corruption.
     pub(super) fn damage(&self) -> io::Result<Option<String>> {
         let bytes = match disk::read_all(&*self.disk, &self.path) {
             Ok(bytes) => bytes,
@@ -148,9 +151,9 @@ impl VotesFile {
         let head = Head::decode(&bytes, &self.path);
         Ok(match head.and_then(|head| replay(&bytes, &head, &self.path)) {
             Ok((_, next)) if next == self.next => None,
-            // What a start would take for a torn write, and forget.
+            // Recovery would mistake this for a torn write and silently forget the record.
             Ok((_, next)) => Some(format!(
-                "{}: record {next} of {} at byte {} is damaged",
+                "{}: record {next} of {} at byte {} is corrupt",
                 self.path.display(),
                 self.next,
                 position(next)
@@ -159,14 +162,17 @@ impl VotesFile {
         })
     }
 
-    /// Whether to write all records anew instead of `more` at the end.
+    /// Whether to compact the file instead of appending `more` records.
     pub(super) fn wants_compaction(&self, more: usize, groups: usize) -> bool {
         let records = self.next + more as u64;
         position(records) > COMPACT_BYTES_MIN && records > COMPACT_RATIO * groups as u64
     }
 
-    /// Appends and syncs records; with `seal`, at least one that vouches for those before it, unless
-    /// that was done already. `urgent`: they hold more than the file has. Returns the bytes written.
+    /// Appends and syncs `records`, and returns the bytes written.
+    ///
+    /// With `seal` and no records, it appends an empty record if the last votes are not yet proven
+    /// to be synced. `urgent` means that the records hold new votes or other changes that must not
+    /// be lost.
     pub(super) fn append(
         &mut self,
         records: &[(GroupId, GroupRecord)],
@@ -188,19 +194,19 @@ impl VotesFile {
         let written = self.file.write_at(&[IoSlice::new(&bytes)], at);
         if let Err(failure) = written.map_err(Failure::of_write) {
             if matches!(failure, Failure::Full(_)) {
-                // What got in takes room that something else may need more.
+                // On ENOSPC, truncate the partial write to free the space for other files.
                 self.file.set_len(at)?;
             }
             return Err(failure);
         }
         self.file.sync_data()?;
         self.next += (bytes.len() / Record::BYTES) as u64;
-        // What is not urgent repeats votes that the file has already: it needs no vouching itself.
+        // Non-urgent records only repeat votes that are already in the file, so they need no seal.
         self.unsealed = urgent;
         Ok(bytes.len() as u64)
     }
 
-    /// Writes a new file with these records and puts it in the place of this one.
+    /// Atomically replaces the file with a new one that holds only these records.
     pub(super) fn compact(&mut self, records: &[(GroupId, GroupRecord)]) -> Result<u64, Failure> {
         let count = records.len() as u64;
         let generation = self.generation + 1;
@@ -222,17 +228,17 @@ const fn position(sequence: u64) -> u64 {
     HEAD_BYTES as u64 + sequence * Record::BYTES as u64
 }
 
-/// Reads the bytes of a votes file: the newest record of each group.
+/// Decodes a votes file, and returns the newest record of each Raft group.
 pub(crate) fn read(bytes: &[u8], path: &Path) -> Result<Vec<(GroupId, GroupRecord)>, OpenError> {
     let head = Head::decode(bytes, path)?;
     let (groups, _) = replay(bytes, &head, path)?;
     Ok(groups.into_iter().collect())
 }
 
-/// Reads all records; the groups, and how many records are whole.
+/// Replays the records. Returns each Raft group's newest record and the number of valid records.
 ///
-/// A record that is damaged is torn, and ends the file, unless something shows that it was on stable
-/// storage: the head, or a record behind it. Then a vote may be forgotten, and that is an error.
+/// An invalid record is treated as a torn write that ends the file, unless the header or a later
+/// record proves that it was synced. In that case a vote may have been lost, which is an error.
 fn replay(bytes: &[u8], head: &Head, path: &Path) -> Result<(Groups, u64), OpenError> {
     let mut groups = Groups::new();
     let slots = bytes.get(HEAD_BYTES..).unwrap_or_default().chunks(Record::BYTES);
@@ -253,7 +259,7 @@ fn replay(bytes: &[u8], head: &Head, path: &Path) -> Result<(Groups, u64), OpenE
             path: path.to_owned(),
             position: position(next),
             index: None,
-            reason: "a vote that was safe is damaged".to_owned(),
+            reason: "a vote record that was already synced is corrupt".to_owned(),
         });
     }
     Ok((groups, next))

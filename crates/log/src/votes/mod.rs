@@ -1,4 +1,10 @@
-//! The node's votes, commits and durable marks, in one file with group commit.
+//! The votes, commit hints and durable marks of all Raft groups on a broker, in one file.
+//!
+//! Changes are made in memory, and a flush job appends the changed records with one fsync (group
+//! commit). The file is compacted when it has grown large. Each record says how many earlier
+//! records were synced when it was written, so recovery can distinguish a torn write from a lost
+//! vote. To give the last votes that proof too, [`VotesLog::tick`] *seals* the file with one more
+//! record.
 
 mod file;
 mod record;
@@ -23,23 +29,23 @@ pub(crate) use file::{FORMAT, read};
 pub use record::{GroupRecord, Vote};
 use unsynced::Unsynced;
 
-/// The votes of a node: what Raft must never forget, of all its groups.
+/// The persistent term and vote (Raft paper, figure 2) of every Raft group on a broker.
 ///
 /// Invariants:
-/// - A vote never goes back, in memory or over a restart.
-/// - A mark on disk is never above what is on stable storage in its group's log.
-/// - A completion is called after the fsync that covers its record.
+/// - A vote never goes backwards, in memory or across a restart.
+/// - A durable mark on disk never exceeds the synced end of its log.
+/// - A completion callback runs only after the fsync that covers its record.
 pub struct VotesLog {
     me: Weak<Self>,
     flusher: Arc<dyn Flusher>,
     stats: Arc<Stats>,
     room: Room,
     state: Mutex<State>,
-    /// Logs that are synced with the next tick.
+    /// Logs whose deferred sync runs at the next tick.
     unsynced: Arc<Unsynced>,
-    /// Logs that have written too much to wait for it.
+    /// Logs that have too many unsynced bytes to wait for the tick.
     overdue: Arc<Unsynced>,
-    /// The flush lock.
+    /// The file. Its mutex is the flush lock.
     file: Mutex<VotesFile>,
     submitted: Submitted,
     underway: Underway,
@@ -48,16 +54,16 @@ pub struct VotesLog {
 #[derive(Default)]
 struct State {
     groups: BTreeMap<GroupId, GroupRecord>,
-    /// Groups whose record on disk is not the newest.
+    /// The Raft groups whose record has changed since it was last written.
     dirty: BTreeSet<GroupId>,
     done: Vec<Done>,
-    /// A change that must not be forgotten is among the dirty ones.
+    /// Whether a dirty record has a change that must not be lost, such as a vote.
     urgent: bool,
-    /// Something to vouch for the last flush is wanted.
+    /// Whether the next flush should seal the file.
     seal: bool,
-    /// The file on disk is damaged, and is to be written anew.
+    /// Whether the file is corrupt and must be rewritten.
     rotten: bool,
-    /// What is dirty found no room on the disk.
+    /// Whether dirty records are waiting for free disk space.
     waits: bool,
     poison: Option<Arc<io::Error>>,
 }
@@ -69,11 +75,12 @@ impl fmt::Debug for VotesLog {
 }
 
 impl VotesLog {
-    /// Opens the votes at `path`, or creates them when the file is not there. Blocks.
+    /// Opens the votes file at `path`, or creates it if it does not exist. Blocks.
     ///
-    /// Errors: [`OpenError::Corrupt`] when a record is damaged that was on stable storage, which is
-    /// a forgotten vote: the node must come back as another incarnation. [`OpenError::Foreign`] when
-    /// the file is another node's.
+    /// # Errors
+    /// [`OpenError::Corrupt`] if a synced record is corrupt. A vote may then be lost, so the broker
+    /// must rejoin as a new incarnation. [`OpenError::Foreign`] if the file belongs to another
+    /// node.
     pub fn open(
         disk: Arc<dyn Disk>,
         path: PathBuf,
@@ -95,20 +102,20 @@ impl VotesLog {
         }))
     }
 
-    /// What is remembered of a group; also what is not on disk yet.
+    /// A Raft group's current record, including changes that are not on disk yet.
     #[must_use]
     pub fn get(&self, group: GroupId) -> Option<GroupRecord> {
         self.state().groups.get(&group).copied()
     }
 
-    /// All groups, deleted ones included, in their order.
+    /// The records of all Raft groups, including deleted ones, sorted by id.
     #[must_use]
     pub fn groups(&self) -> Vec<(GroupId, GroupRecord)> {
         self.state().groups.iter().map(|(group, record)| (*group, *record)).collect()
     }
 
-    /// Begins to remember a group; one that was deleted keeps its vote. [`Log::create`](crate::Log::create)
-    /// does this itself.
+    /// Creates a Raft group's record. A previously deleted Raft group keeps its vote.
+    /// [`Log::create`](crate::Log::create) does this itself.
     pub fn create(&self, group: GroupId, done: Done) {
         self.change(done, |state| {
             state.create(group, LogIndex::ZERO);
@@ -116,13 +123,14 @@ impl VotesLog {
         });
     }
 
-    /// Marks a group as deleted. [`Log::delete`](crate::Log::delete) does this itself.
+    /// Marks a Raft group as deleted. [`Log::delete`](crate::Log::delete) does this itself.
     pub fn delete(&self, group: GroupId, done: Done) {
         self.change(done, |state| state.update(group, |record| record.deleted = true));
     }
 
-    /// Marks a group as deleted whose other members go on without this node: a log made anew must have
-    /// all entries up to `owed` before this node takes part in an election.
+    /// Marks a Raft group as deleted on this node while it continues on others. If the log is
+    /// recreated here, it must catch up to the index `owed` before this node takes part in an
+    /// election.
     pub fn give_up(&self, group: GroupId, owed: LogIndex, done: Done) {
         self.change(done, |state| {
             state.update(group, |record| {
@@ -131,48 +139,53 @@ impl VotesLog {
         });
     }
 
-    /// Forgets groups that were deleted and that nobody will ever vote in again, as `is_gone` tells. The file does with
-    /// its next compaction.
+    /// Drops the records of deleted Raft groups for which `is_gone` says that they will never hold
+    /// an election again. They leave the file at its next compaction.
     pub fn forget(&self, is_gone: impl Fn(GroupId) -> bool) {
         let mut state = self.state();
         let State { groups, dirty, .. } = &mut *state;
-        // Who waits for a record to be written gets it written.
+        // Keep dirty records, because a caller may be waiting for them to be written.
         groups.retain(|group, record| !record.deleted || dirty.contains(group) || !is_gone(*group));
     }
 
-    /// Saves a vote. `done` is called after the fsync, or with an error: unknown group, a vote that
-    /// goes back (`InvalidInput`), or a poisoned file.
+    /// Saves a vote, and calls `done` after the fsync. `done` gets an error if the Raft group is
+    /// unknown, the vote would go backwards (`InvalidInput`), or the file is poisoned.
     pub fn save_vote(&self, group: GroupId, vote: Vote, done: Done) {
         self.change(done, |state| {
             let record = state.groups.get(&group).copied().unwrap_or_default();
             if record.vote.is_some_and(|old| !vote.may_replace(&old)) {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidInput,
-                    format!("vote {vote:?} of group {group} would take back {:?}", record.vote),
+                    format!(
+                        "vote {vote:?} in Raft group {group} conflicts with saved vote {:?}",
+                        record.vote
+                    ),
                 ));
             }
             state.update(group, |record| record.vote = Some(vote))
         });
     }
 
-    /// Notes that acks of a group may run ahead of this disk from now on; they may once `done` is called.
+    /// Durably records that a Raft group uses deferred sync. Its log may defer syncs once `done` is
+    /// called.
     pub(crate) fn let_run_ahead(&self, group: GroupId, done: Done) {
         self.change(done, |state| state.update(group, |record| record.runs_ahead = true));
     }
 
-    /// Has the `job` that syncs a group's log run with the next [`VotesLog::tick`].
+    /// Schedules `job`, which syncs a Raft group's log, for the next [`VotesLog::tick`].
     pub(crate) fn sync_later(&self, group: GroupId, job: &Arc<dyn FlushJob>) {
         self.unsynced.push(group, job);
     }
 
-    /// Has it run now, unless others do that were given here: then with the next call.
+    /// Runs the sync `job` now. If other overdue syncs are still running, it runs with the next
+    /// call instead.
     pub(crate) fn sync_soon(&self, group: GroupId, job: &Arc<dyn FlushJob>) {
         self.overdue.push(group, job);
         self.overdue.start(&*self.flusher);
     }
 
-    /// Notes a commit, in memory; written with the next flush or [`VotesLog::tick`]. Losing it only
-    /// delays a recovery.
+    /// Updates the commit hint in memory. It is written with the next flush or [`VotesLog::tick`].
+    /// Losing it only delays recovery.
     pub fn note_commit(&self, group: GroupId, commit: LogPosition) {
         self.state().note(group, |record| {
             let newer = record.commit.is_none_or(|old| old < commit);
@@ -183,9 +196,9 @@ impl VotesLog {
         });
     }
 
-    /// Raises a durable mark, in memory; written with the next flush or [`VotesLog::tick`].
+    /// Raises a durable mark in memory. It is written with the next flush or [`VotesLog::tick`].
     ///
-    /// Everything of the group's log below `mark` must be on stable storage.
+    /// All of the log's entries below `mark` must be synced.
     pub fn raise_mark(&self, group: GroupId, mark: LogIndex) {
         self.state().note(group, |record| {
             let higher = record.mark < mark;
@@ -194,12 +207,12 @@ impl VotesLog {
         });
     }
 
-    /// Lowers a durable mark, durably. Blocks; flushes on the caller's thread.
+    /// Lowers a durable mark and syncs the change. Blocks, flushing on the caller's thread.
     pub fn lower_mark(&self, group: GroupId, mark: LogIndex) -> io::Result<()> {
         Ok(self.try_lower_mark(group, mark)?)
     }
 
-    /// The same, telling a full disk from other failures.
+    /// Like [`VotesLog::lower_mark`], but distinguishes a full disk from other failures.
     pub(crate) fn try_lower_mark(&self, group: GroupId, mark: LogIndex) -> Result<(), Failure> {
         let lowered = {
             let mut state = self.state();
@@ -211,26 +224,27 @@ impl VotesLog {
             state.urgent |= lowered;
             lowered
         };
-        // The mark on disk is never above the one in memory, but where an earlier change found no room:
-        // so without a change there is nothing to write.
+        // If the mark in memory was already low enough, so is the one on disk, unless an earlier
+        // change is still waiting for disk space.
         if lowered { self.settle(group) } else { self.settle_pending(group) }
     }
 
-    /// Writes what was only noted, and vouches for the last votes: from then on damage to them is
-    /// told from a torn write. Has logs synced whose acks run ahead. Call it about once a second, and before
-    /// a planned stop.
+    /// Writes the pending commit hints and durable marks, and starts the logs' deferred syncs. It
+    /// also seals the file, so that corruption of the last votes cannot be mistaken for a torn
+    /// write. Call it about once a second, and before a planned shutdown.
     pub fn tick(&self) {
         self.state().seal = true;
         self.submit();
         self.unsynced.start(&*self.flusher);
     }
 
-    /// Reads the file again, and writes it anew from memory when something in it is damaged: a start
-    /// would find a forgotten vote, and refuse it. Returns what was damaged. Blocks; flushes on the
+    /// Rereads the file, and rewrites it from memory if it is corrupt. Otherwise the next startup
+    /// would fail on a lost vote. Returns a description of the corruption. Blocks, flushing on the
     /// caller's thread.
     ///
-    /// Errors: the file could not be read, for a reason that says nothing of its bytes; or the new one could not be
-    /// written. When the disk is full that is tried again by itself.
+    /// # Errors
+    /// A read failed for a reason other than corruption, or the new file could not be written. If
+    /// the disk is full, the rewrite is retried automatically.
     pub fn scrub(&self) -> io::Result<Option<String>> {
         let damage = {
             let file = self.file();
@@ -251,25 +265,25 @@ impl VotesLog {
         Ok(damage)
     }
 
-    /// Whether the votes wait for room.
+    /// Whether vote records are waiting for free disk space.
     #[must_use]
     pub fn waits_for_room(&self) -> bool {
         self.state().waits
     }
 
-    /// Who waits for room on the node's disk.
+    /// The logs on this broker that are waiting for free disk space.
     #[must_use]
     pub const fn room(&self) -> &Room {
         &self.room
     }
 
-    /// The flushes of the node's disk that are not done.
+    /// The broker's unfinished flushes.
     #[must_use]
     pub const fn underway(&self) -> &Underway {
         &self.underway
     }
 
-    /// The node's counters.
+    /// The broker's disk write counters.
     #[must_use]
     pub const fn stats(&self) -> &Arc<Stats> {
         &self.stats
@@ -281,16 +295,17 @@ impl VotesLog {
         self.state().poison.clone()
     }
 
-    /// [`VotesLog::create`] for groups with their marks, at once, on the caller's thread.
+    /// Like [`VotesLog::create`] for several Raft groups with their durable marks, but flushes on
+    /// the caller's thread.
     pub(crate) fn create_now(&self, groups: &[(GroupId, LogIndex)]) -> Result<(), Failure> {
         let mut state = self.state();
         groups.iter().for_each(|(group, mark)| state.create(*group, *mark));
         drop(state);
-        // A flush takes all that is dirty, and puts all of it back: one stands for the others.
+        // A flush writes all dirty records or none, so it is enough to check the first.
         groups.first().map_or(Ok(()), |(group, _)| self.settle(*group))
     }
 
-    /// [`VotesLog::delete`] at once, on the caller's thread.
+    /// Like [`VotesLog::delete`], but flushes on the caller's thread.
     pub(crate) fn delete_now(&self, group: GroupId) -> Result<(), Failure> {
         self.state().update(group, |record| record.deleted = true)?;
         self.settle(group)
@@ -329,7 +344,7 @@ impl VotesLog {
         self.submitted.submit(&self.me, &*self.flusher, &self.underway);
     }
 
-    /// Writes what found no room before, if there is something of this group.
+    /// Retries writing this Raft group's record if it is waiting for disk space.
     pub(crate) fn settle_pending(&self, group: GroupId) -> Result<(), Failure> {
         match self.settled(group) {
             Err(Failure::Full(_)) => self.settle(group),
@@ -337,14 +352,15 @@ impl VotesLog {
         }
     }
 
-    /// Flushes on this thread: never waits for the pool, which may wait for us.
+    /// Flushes on the caller's thread. Waiting for the pool could deadlock: its threads may be
+    /// waiting for a lock that the caller holds.
     fn settle(&self, group: GroupId) -> Result<(), Failure> {
         self.flush();
         self.settled(group)
     }
 
     fn settled(&self, group: GroupId) -> Result<(), Failure> {
-        // Whoever writes at this moment has taken the record out of what is dirty, and may have to put it back.
+        // Wait for any running flush. It has taken the dirty records, and may yet put them back.
         let _written = self.file();
         let state = self.state();
         match &state.poison {
@@ -356,7 +372,7 @@ impl VotesLog {
         }
     }
 
-    /// Keeps what found no room for another try.
+    /// Requeues a batch that hit a full disk, for a later retry.
     fn put_back(&self, batch: Batch) {
         let mut state = self.state();
         state.waits = true;
@@ -384,7 +400,7 @@ impl VotesLog {
 impl FlushJob for VotesLog {
     fn flush(&self) {
         let mut file = self.file();
-        // As in a log: who waits for a file that hangs is one.
+        // As in a log, take the lock first, so a hung file blocks at most one more flusher thread.
         let _running = self.submitted.begin(&self.underway);
         let batch = {
             let mut state = self.state();
@@ -417,10 +433,10 @@ impl FlushJob for VotesLog {
     }
 }
 
-/// What one flush writes.
+/// The records and callbacks of one flush.
 struct Batch {
     dirty: Vec<(GroupId, GroupRecord)>,
-    /// All records, when they are to be written anew.
+    /// All records, if the file is to be compacted.
     all: Option<Vec<(GroupId, GroupRecord)>>,
     done: Vec<Done>,
     urgent: bool,
@@ -432,7 +448,7 @@ impl Batch {
     fn write(&self, file: &mut VotesFile) -> Result<u64, Failure> {
         if let Some(all) = &self.all {
             match file.compact(all) {
-                // There may be room for what is new.
+                // Compaction does not fit on the disk, but appending only the changes may.
                 Err(Failure::Full(_)) if !self.rotten => {}
                 compacted => return compacted,
             }
@@ -469,7 +485,10 @@ impl State {
 
     fn update(&mut self, group: GroupId, change: impl FnOnce(&mut GroupRecord)) -> io::Result<()> {
         let record = self.groups.get_mut(&group).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::NotFound, format!("no vote record of group {group}"))
+            io::Error::new(
+                io::ErrorKind::NotFound,
+                format!("Raft group {group} has no vote record"),
+            )
         })?;
         change(record);
         self.dirty.insert(group);
@@ -477,9 +496,9 @@ impl State {
         Ok(())
     }
 
-    /// Changes a record that exists; returns whether `change` says that it did.
+    /// Applies a non-urgent change to an existing record. Returns whether the record changed.
     fn note(&mut self, group: GroupId, change: impl FnOnce(&mut GroupRecord) -> bool) -> bool {
-        // A group that was never created, or whose log is being deleted: nothing to remember.
+        // Ignore a Raft group without a record: it was never created, or has been forgotten.
         let changed = self.groups.get_mut(&group).is_some_and(change);
         if changed {
             self.dirty.insert(group);
@@ -518,7 +537,7 @@ mod tests {
             let file = votes.file();
             let batch = votes.state().take(&file);
             let asked = scope.spawn(|| votes.settle_pending(group));
-            // Whoever does not wait is done by then.
+            // Give an implementation that wrongly does not wait enough time to finish.
             for _ in 0..100_000 {
                 thread::yield_now();
             }

@@ -1,4 +1,4 @@
-//! What is remembered of a group, and how it lies on disk.
+//! The vote record of a Raft group, and its on-disk format.
 
 use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term};
 
@@ -7,18 +7,18 @@ use crate::wire::Reader;
 /// A Raft vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
-    /// The term.
+    /// The term of the vote.
     pub term: Term,
-    /// For whom.
+    /// The candidate that received the vote, if any.
     pub node: Option<NodeId>,
-    /// Whether a quorum granted it.
+    /// Whether a quorum granted the vote, which makes that node the leader of the term.
     pub committed: bool,
 }
 
 impl Vote {
-    /// Whether this vote may follow `old`: a later term, or within the term the same node, or
-    /// the leader that a quorum chose when ours was for another one. Two grants in one term could
-    /// elect two leaders.
+    /// Whether this vote may replace `old`. A later term always may. Within a term, the candidate
+    /// may only change to the leader that a quorum elected, because voting twice could elect two
+    /// leaders (Raft paper, section 5.2).
     #[must_use]
     pub fn may_replace(&self, old: &Self) -> bool {
         self.term > old.term
@@ -29,32 +29,36 @@ impl Vote {
     }
 }
 
-/// What the node remembers of a group.
+/// The persistent state that a node keeps for a Raft group outside its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupRecord {
     /// The last vote.
     pub vote: Option<Vote>,
-    /// A position that is known to be committed: a hint, it may be above the log after a crash.
+    /// A position known to be committed. It is only a hint, and may be beyond the log's end after a
+    /// crash.
     pub commit: Option<LogPosition>,
-    /// The durable mark: every entry *below* this index is on stable storage. It lags behind.
+    /// The durable mark: every entry *below* this index is synced. It may lag behind the log.
     pub mark: LogIndex,
-    /// Whether the group was deleted here. Its vote is kept.
+    /// Whether the replica was deleted from this node. Its vote is kept.
     pub deleted: bool,
-    /// Entries *up to* this index were held here when the replica was given up: until a log made anew
-    /// has them again, this node must not take part in an election. Below 2^48; 0 is none.
+    /// The catch-up barrier: the last index that the replica held when it was removed. A recreated
+    /// log must reach this index before the node takes part in an election. It is below 2^48, and 0
+    /// means none.
     pub owed: LogIndex,
-    /// Acks may have run ahead of this disk: after a power loss the log may lack what it has acked.
+    /// Whether the log uses deferred sync, and so may lack acknowledged entries after a power loss.
     pub runs_ahead: bool,
 }
 
-/// A record on disk. A record without a group only vouches for those before it.
+/// A record in the votes file. One without a Raft group is a seal: it only proves that the earlier
+/// records were synced.
 ///
 /// ```text
 ///  0  crc32c      4  of all that follows, seeded with the generation of the file
-///  4  flags       2  bit 0 vote, 1 its node, 2 its committed, 3 commit, 4 deleted, 5 group, 6 runs ahead
+///  4  flags       2  bit 0 has vote, 1 vote has node, 2 vote committed, 3 has commit,
+///                    4 deleted, 5 has group, 6 deferred sync
 ///  6  owed high   2  the upper 16 bits of the 48
-///  8  sequence    8  its place in the file, from 0
-/// 16  synced end  8  the first sequence that was not on stable storage when this was written
+///  8  sequence    8  the record's position in the file, from 0
+/// 16  synced end  8  the first sequence that was not yet synced when this was written
 /// 24  group      20
 /// 44  owed low    4
 /// 48  vote term   8
@@ -70,7 +74,7 @@ pub(crate) struct Record {
     pub(crate) group: Option<(GroupId, GroupRecord)>,
 }
 
-/// The most that fits into its field.
+/// The largest catch-up barrier that fits into 48 bits.
 const OWED_MAX: u64 = (1 << 48) - 1;
 
 const FLAG_VOTE: u16 = 1;
@@ -116,7 +120,8 @@ impl Record {
         out
     }
 
-    /// Reads a record; `None` when it is damaged, or of another file.
+    /// Decodes a record. Returns `None` if it is corrupt or belongs to another generation of the
+    /// file.
     pub(crate) fn decode(bytes: &[u8], generation: u64) -> Option<Self> {
         let bytes = bytes.get(..Self::BYTES)?;
         let mut reader = Reader::new(bytes);

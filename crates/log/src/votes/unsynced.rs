@@ -1,4 +1,4 @@
-//! Logs with entries that were completed and not synced.
+//! The queue of logs that have acknowledged entries waiting for a deferred sync.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,8 +8,8 @@ use tidelog_types::GroupId;
 
 use crate::flusher::{FlushJob, Flusher};
 
-/// Their syncs, one for each. These are done one after another: nobody waits for them, and they must not hold up those that
-/// are waited for.
+/// One deferred sync job per log. The jobs run sequentially on one flusher thread, so that these
+/// background syncs don't delay the syncs that producers are waiting for.
 #[derive(Default)]
 pub(super) struct Unsynced {
     jobs: Mutex<BTreeMap<GroupId, Weak<dyn FlushJob>>>,
@@ -21,7 +21,8 @@ impl Unsynced {
         self.jobs().insert(group, Arc::downgrade(job));
     }
 
-    /// Has what is queued done, unless it is at work: what has come meanwhile waits for the next call.
+    /// Starts running the queued jobs, unless a run is in progress. Jobs queued during a run wait
+    /// for the next call.
     pub(super) fn start(self: &Arc<Self>, flusher: &dyn Flusher) {
         let has_jobs = !self.jobs().is_empty();
         if has_jobs && !self.at_work.swap(true, Ordering::AcqRel) {

@@ -1,4 +1,4 @@
-//! Acks that run ahead of the disk.
+//! Deferred sync: appends that complete before they are synced.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tidelog_types::{Durability, GroupId, LogIndex, Offset, PartitionId};
 
 use crate::support::*;
 
-/// A log whose acks run ahead.
+/// Creates a log with deferred sync.
 fn ahead(node: &Node) -> Arc<Log> {
     let log = node.create();
     log.set_durability(Durability::Replicated);
@@ -105,7 +105,7 @@ fn a_segment_is_synced_before_the_next_one_is_begun() {
     assert!(log.segments().len() > 3 && log.synced_end() >= last.first_index);
 }
 
-/// The system may drop what it could not write, so the next start may lack it without any power loss.
+/// The kernel may drop pages that it failed to write, so entries can be lost without a power loss.
 #[test]
 fn a_sync_that_fails_later_ends_the_log_and_it_has_to_catch_up() {
     let disk = SimDisk::new();
@@ -123,7 +123,8 @@ fn a_sync_that_fails_later_ends_the_log_and_it_has_to_catch_up() {
     assert!(Log::is_behind(&node.env, group()).unwrap());
 }
 
-/// Whatever a power loss leaves opens as a log that was torn, holds what was synced, and never looks damaged.
+/// After any power loss, the log opens with all its synced entries and is never reported as
+/// corrupt.
 #[test]
 fn a_power_loss_tears_and_never_damages() {
     for seed in 0..400 {
@@ -176,7 +177,7 @@ fn a_log_that_is_behind_opens_once_it_has_caught_up() {
     assert_eq!(Node::start(&disk).open().log.frontier().next_index(), LogIndex(8));
 }
 
-/// Where damage is met as well, more is missing than the end.
+/// Corruption overrides the "behind" marker, because more than the unsynced end may be missing.
 #[test]
 fn a_log_that_is_behind_and_damaged_is_damaged() {
     let disk = SimDisk::new();

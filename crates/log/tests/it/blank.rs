@@ -1,4 +1,4 @@
-//! Blank room behind the entries of a segment.
+//! Preallocated space after the entries of a segment.
 
 use tidelog_log::dump;
 use tidelog_log::sim::{CrashPlan, Op, SimDisk};

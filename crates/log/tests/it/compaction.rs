@@ -1,4 +1,4 @@
-//! Of each key the newest record stays, whatever is in between; and nothing else changes.
+//! Compaction keeps the newest record of each key and changes nothing else.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tidelog_types::{LogIndex, Offset, Timestamp};
 use crate::repair::sent;
 use crate::support::*;
 
-/// A record by its offset: its key and, unless it is a tombstone, its value.
+/// The expected records by offset, as key and value. A tombstone has no value.
 pub(crate) type Model = BTreeMap<u64, (Option<String>, Option<String>)>;
 
 /// A batch of these records, which may be compressed.
@@ -31,7 +31,7 @@ fn keyed(records: &[(Option<String>, Option<String>)], codec: Codec) -> Bytes {
     builder.finish(codec, None).unwrap()
 }
 
-/// Appends one entry of random batches, or something that holds no records.
+/// Appends one random entry: either record batches or an entry without records.
 pub(crate) fn append(log: &Log, dice: &mut Dice, model: &mut Model) {
     let frontier = log.frontier();
     let index = frontier.next_index().0;
@@ -67,7 +67,7 @@ pub(crate) fn append(log: &Log, dice: &mut Dice, model: &mut Model) {
     log.append(vec![entry], sure()).unwrap();
 }
 
-/// All records that a reader meets from `from` on, and that it gets to the end.
+/// Reads all records from `from` on, and checks that the read reaches the end of the log.
 fn read_from(log: &Log, from: u64) -> Model {
     let (mut place, end) = (Offset(from), log.written_end());
     let mut seen = Model::new();
@@ -92,7 +92,7 @@ fn read_from(log: &Log, from: u64) -> Model {
     seen
 }
 
-/// What compaction to `goal` leaves.
+/// The records that should remain after compacting up to `goal`.
 fn expected(model: &Model, goal: Compacted) -> Model {
     let (to, tombstones_to) = (goal.to.0, goal.tombstones_to.0);
     let mut newest = BTreeMap::new();
@@ -111,7 +111,7 @@ fn expected(model: &Model, goal: Compacted) -> Model {
     kept.collect()
 }
 
-/// Two readings are the same; prints no more than where they differ first.
+/// Asserts that two sets of records are equal, printing only the first difference.
 fn same(read: &Model, expected: &Model, what: &str) {
     let first = read.iter().zip(expected).find(|(read, expected)| read != expected);
     assert_eq!(first, None, "{what}");
@@ -130,7 +130,7 @@ fn scrubbed(log: &Arc<Log>) {
     }
 }
 
-/// A random goal among what is committed; most often all closed segments, which is what leaders ask for.
+/// Picks a random compaction goal. Usually it covers all closed segments, as a leader's goal does.
 fn goal(log: &Log, dice: &mut Dice) -> Compacted {
     let segments = log.segments();
     let at = if dice.roll(3) == 0 {
@@ -170,7 +170,7 @@ fn random_logs_keep_the_newest_record_of_each_key() {
             scrubbed(&log);
             assert_eq!(compact(&log, goal).removed, 0, "seed {seed}: nothing is left to take out");
 
-            // What was taken out stays out, and the log is whole, after a restart.
+            // After a restart, the log is intact and the removed records are still gone.
             drop(log);
             node = Node::start(&disk).segment_bytes(1500);
             log = node.open().log;
@@ -211,7 +211,7 @@ fn a_replica_that_is_fed_compacted_entries_has_the_same_log() {
     }
 }
 
-/// What a follower would make of an entry whose body is not what it says.
+/// A follower must reject a compacted entry that does not match the leader's chain checksum.
 #[test]
 fn a_compacted_entry_of_another_history_is_refused() {
     let disk = SimDisk::new();
@@ -306,7 +306,7 @@ fn a_batch_that_lost_all_records_is_a_header_that_leads_behind_it() {
     assert_eq!((batch.records_held(), batch.as_bytes().len()), (0, batch::HEADER_BYTES));
     assert_eq!((batch.base_offset(), batch.next_offset()), (Offset(0), Offset(2)));
     assert_eq!(read.next, Offset(2));
-    // All have one key, so one is left; and times are looked up among what is left.
+    // All records have the same key, so one remains. A search by time must find that one.
     let found = log.offset_at(Timestamp(0), offset(0)..log.written_end()).unwrap();
     assert_eq!(found.map(|(offset, _)| offset), Some(Offset(to.0 - 1)));
 }
@@ -347,8 +347,8 @@ fn segments_of_one_entry_are_compacted_too() {
     assert_eq!(left, 3);
 }
 
-/// A log of one key in several segments, with a pass over it that is about to write its first segment
-/// anew.
+/// Builds a multi-segment log with one key, and a compaction pass that is about to rewrite the
+/// first segment.
 fn about_to_write(disk: &SimDisk) -> (Node, Arc<Log>, Compaction) {
     let node = Node::start(disk).segment_bytes(900);
     let log = node.create();
@@ -362,12 +362,12 @@ fn about_to_write(disk: &SimDisk) -> (Node, Arc<Log>, Compaction) {
     (node, log, pass)
 }
 
-/// Whether a segment is being written anew.
+/// Whether a segment rewrite is in progress.
 fn rewritten(disk: &SimDisk) -> bool {
     disk.list(&dir()).unwrap().iter().any(|name| name.ends_with("rewritten"))
 }
 
-/// Goes on with a pass to its end, whatever that is.
+/// Runs a compaction pass until it finishes or fails.
 fn finish(mut pass: Compaction) -> Result<(), tidelog_log::Error> {
     while !matches!(pass.step(400)?, CompactStep::Over(_)) {}
     Ok(())
@@ -388,7 +388,7 @@ fn a_pass_over_a_log_that_was_closed_leaves_its_files_alone() {
     let again = node.open().log;
     assert_eq!(contents(&again)[..before.len()], before);
     assert_eq!(contents(&again).len(), before.len() + 1);
-    // Nor does it begin anything.
+    // A pass that starts on a closed log must not create files either.
     again.retire();
     let to = again.segments().last().unwrap().base_offset;
     let goal = Compacted { to, tombstones_to: Offset::ZERO };
@@ -404,7 +404,7 @@ fn a_segment_that_takes_entries_again_is_not_replaced() {
     fill(&log, 1, 20);
     let closed = log.segments();
     let to = closed.last().unwrap().base_offset;
-    // Every moment of a pass, with the log cut right behind its second segment.
+    // Truncate the log to its second segment at every step of a pass.
     for steps in 0..60 {
         let disk = SimDisk::of(disk.image());
         let log = Node::start(&disk).segment_bytes(1000).open().log;
@@ -416,13 +416,13 @@ fn a_segment_that_takes_entries_again_is_not_replaced() {
         }
         let last = closed[1].end_index.previous();
         log.truncate_after(last).unwrap();
-        // There is room for it in the segment that was closed.
+        // This entry fits into the segment that used to be closed.
         log.append(vec![blank(2, closed[1].end_index.0)], sure()).unwrap();
         assert_eq!(log.segments().len(), 2);
         let before = log.frontier();
-        // Either way; the log is what counts.
+        // The pass may succeed or fail. Only the resulting log matters.
         let _ended = finish(pass);
-        // The segment was passed over, or may have been.
+        // The pass may have skipped the reopened segment, so it must not count it as compacted.
         assert!(is_over || log.compacted().to <= closed[1].base_offset, "{steps} steps");
         fill(&log, 2, 3);
         assert_eq!(log.frontier().next_index().0, before.next_index().0 + 3);
@@ -455,7 +455,8 @@ fn mending_and_compaction_of_one_segment_do_not_meet() {
             pass.step(700).unwrap();
         }
         mending.push(&sent(&twin, mending.wanted())).unwrap();
-        // One of the two may find the segment replaced under it; neither leaves half of one.
+        // Either operation may find that the other replaced the segment. Neither may leave a
+        // partial one.
         if mends_last {
             let _ended = finish(pass);
             let _mended = mending.finish();
@@ -466,7 +467,7 @@ fn mending_and_compaction_of_one_segment_do_not_meet() {
         scrubbed(&log);
         drop(log);
         let log = Node::start(&disk).open().log;
-        // What it says of itself is true: another pass makes of it what it should be.
+        // The saved progress must be accurate: another pass yields exactly the expected records.
         compact(&log, goal);
         same(&read_from(&log, 0), &expected(&model, goal), &format!("{steps} {mends_last}"));
     }
@@ -490,7 +491,7 @@ fn a_value_that_cannot_be_seen_keeps_the_tombstones_behind_it() {
     }
     let to = log.segments().last().unwrap().base_offset;
     let goal = Compacted { to, tombstones_to: to };
-    // What inflates to more than that is not looked into.
+    // Batches that decompress to more than this limit are not compacted.
     let limits = CompactLimits { keys_bytes_max: 1 << 20, inflate_bytes_max: 4_000 };
     finish(Compaction::new(Arc::clone(&log), goal, limits)).unwrap();
     assert_eq!(log.compacted(), goal);

@@ -1,4 +1,4 @@
-//! Readers, a writer, retention and flusher threads at once.
+//! Readers, a writer, retention and flusher threads running concurrently.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use tidelog_types::{GroupId, LogIndex, Offset, PartitionId};
 
 use crate::support::*;
 
-/// What was committed: the CRC of each batch by its offset. A reader must see these and no others.
+/// The CRC of each committed batch, by offset. Readers must see only these batches.
 #[derive(Default)]
 struct Truth {
     batches: Mutex<BTreeMap<u64, u32>>,
@@ -45,7 +45,7 @@ fn read_on(log: &Log, truth: &Truth, mut dice: u64) -> usize {
                     seen += 1;
                 }
             }
-            // Trimmed, or purged, between the look and the read.
+            // Retention deleted the offset between choosing it and reading it.
             Err(Error::OutOfRange { .. }) => {}
             Err(err) => assert_eq!(err.kind(), ErrorKind::Retry, "{err}"),
         }
@@ -80,7 +80,7 @@ fn readers_see_only_what_was_committed() {
             (header.base_offset.0, info.crc)
         };
         if round % 7 == 3 {
-            // A tail that is never committed is cut again.
+            // Append entries that are never committed, and truncate them again.
             for _ in 0..3 {
                 append(&log, term);
             }
@@ -124,7 +124,7 @@ fn a_log_whose_flush_hangs_holds_up_no_other() {
     let hangs = Arc::clone(&begun);
     let hang = move |_| {
         hangs.wait();
-        // Until the sender is gone.
+        // Block until the sender is dropped.
         let _ = released.recv();
     };
     stuck.append(vec![blank(1, 0)], Box::new(hang)).unwrap();

@@ -1,4 +1,4 @@
-//! Truncate, purge, reset, delete.
+//! Truncating, purging, resetting and deleting a log.
 
 use bytes::Bytes;
 use tidelog_log::sim::{CrashPlan, SimDisk};
@@ -9,7 +9,7 @@ use crate::support::*;
 
 #[test]
 fn truncated_logs_go_on_where_they_were_cut() {
-    // Everything is cut at every index, in memory and cold, then written anew in another term.
+    // Truncate at every index, both cached and on disk, and then append in a new term.
     let original = {
         let log = Node::start(&SimDisk::new()).create();
         fill(&log, 1, 30);
@@ -150,7 +150,7 @@ fn reset_begins_the_log_at_a_snapshot_wherever_it_lies() {
         assert_eq!(log.newest_start().unwrap(), Some(snapshot(index)));
         assert!(all(&log).is_empty());
         for entry in held {
-            // In memory, or gone: never another entry.
+            // The body is either cached or gone. It must never be another entry's.
             if let Err(err) = entry.body.load() {
                 assert_eq!(err.kind(), ErrorKind::Retry, "{err}");
             }
@@ -183,7 +183,7 @@ fn create_refuses_what_exists_and_open_what_is_missing() {
     let again = Log::create(node.env.clone(), group(), node.config.clone());
     assert!(matches!(again.unwrap_err(), OpenError::Exists { .. }));
 
-    // A directory without its vote record, and the reverse, are lost replicas.
+    // A directory without a vote record, or a vote record without a directory, is a lost replica.
     let other = SimDisk::new();
     let node = Node::start(&other);
     node.disk.create_dir(&dir()).unwrap();

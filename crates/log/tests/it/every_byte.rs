@@ -1,4 +1,5 @@
-//! A bit flips in every byte of every file of a log. No sample: the few bytes of one field may have a fate of their own.
+//! Flips a bit in every byte of every file of a log. Sampling could miss a field that is only a few
+//! bytes long.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::support::*;
 fn a_flip_in_every_byte_of_every_file_is_mended_whether_the_log_is_open_or_not() {
     let whole = written();
     let twin = Node::start(&whole).open().log;
-    // So that the first segment needs a start point.
+    // Purge, so that the first segment needs a checkpoint.
     twin.purge(LogIndex(twin.segments()[1].first_index.0 - 1)).unwrap();
     flip_every_byte(&whole, &twin);
 }
@@ -35,18 +36,19 @@ fn a_flip_in_every_byte_of_a_compacted_log_is_mended_too() {
     assert!(report.removed > 0, "{report:?}");
     node.env.votes.tick();
     drop((log, node));
-    // That cuts off the blank room behind the last entry, in which nothing can be damaged.
+    // Reopening truncates the preallocated space, where a flipped bit would corrupt nothing.
     let twin = Node::start(&whole).open().log;
     flip_every_byte(&whole, &twin);
 }
 
-/// Each flip hits a copy of `whole`, which must come to be like `twin`, the log on it.
+/// Flips each byte in a copy of `whole`, and checks that repair makes the copy equal to `twin`, the
+/// intact log.
 fn flip_every_byte(whole: &SimDisk, twin: &Log) {
     let (template, entries) = (whole.image(), contents(twin));
     let mut flips = 0;
     for name in whole.list(&dir()).unwrap() {
         let file = dir().join(&name);
-        // It is a hint that only a start reads, and what it does not understand counts as nothing.
+        // The compaction progress file is only read at startup, and is ignored if it is invalid.
         let is_hint = name == "compacted";
         let states: &[bool] = if is_hint { &[false] } else { &[false, true] };
         let bytes = 0..whole.file_len(&file).unwrap();
@@ -60,7 +62,7 @@ fn flip_every_byte(whole: &SimDisk, twin: &Log) {
             if log.compacted() != twin.compacted() {
                 compact(&log, twin.compacted());
             }
-            // An index is derived again without a word.
+            // A corrupt index is rebuilt without being reported.
             assert!(is_found || is_hint || name.ends_with(".idx"), "{case}");
             assert!(!disk.exists(&file).unwrap() || bytes_of(&disk, &file) != damaged, "{case}");
             assert_eq!(scrub_all(&log), (vec![], 0), "{case}");
@@ -71,7 +73,8 @@ fn flip_every_byte(whole: &SimDisk, twin: &Log) {
     println!("figure flips: {flips}");
 }
 
-/// Does what a node does about damage, whether its log is `open` or not; the whole log, and whether anything was found.
+/// Repairs corruption as a broker does, whether or not the log is `open`. Returns the repaired log
+/// and whether corruption was found.
 fn heal(disk: &SimDisk, open: Option<Arc<Log>>, twin: &Log) -> (Arc<Log>, bool) {
     let refilled = || {
         refill(disk, twin, false);

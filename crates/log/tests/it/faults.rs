@@ -1,4 +1,4 @@
-//! Failing disks: fail stop, never a wrong completion.
+//! Disk failures: the log stops, and never acknowledges a write that failed.
 
 use tidelog_log::sim::{Action, CrashPlan, Fault, SimDisk};
 use tidelog_log::{Error, ErrorKind, Vote};
@@ -6,7 +6,7 @@ use tidelog_types::{LogIndex, NodeId, Term};
 
 use crate::support::*;
 
-/// Appends until something fails; how many were completed without an error.
+/// Appends until an append fails, and returns how many succeeded.
 fn append_until_refused(log: &tidelog_log::Log, told: &Told) -> usize {
     for _ in 0..200 {
         let entry = next_records(&log.frontier(), 1, 2, 100);
@@ -37,7 +37,7 @@ fn the_first_failure_poisons_the_log_and_nothing_is_lost() {
             assert!(log.poisoned().is_some());
             assert_eq!(log.synced_end(), LogIndex(acked as u64));
 
-            // The disk is well again: nothing is retried.
+            // Even after the disk recovers, the log must not retry.
             disk.heal();
             let later = Told::default();
             let err = log.append(vec![blank(9, log.frontier().next_index().0)], later.done());
@@ -128,8 +128,8 @@ fn a_failure_while_a_log_is_cut_leaves_a_log_that_opens() {
     }
 }
 
-/// The page cache shows what a failed sync did not bring to the disk, and takes it for clean: a process
-/// that restarts, on a machine that does not, must not believe that its own sync covers it.
+/// After a failed fsync, the page cache still shows the data but marks it clean. A process that
+/// restarts without a reboot must not assume that its own fsync covers that data.
 #[test]
 fn what_a_failed_sync_left_in_the_page_cache_is_written_again() {
     for path in ["0000.log", "votes.log"] {

@@ -1,4 +1,4 @@
-//! A full disk: what finds no room waits, nothing is told that is not so, and nothing is lost.
+//! A full disk: writes wait for space, are never acknowledged early, and are not lost.
 
 use bytes::Bytes;
 use tidelog_log::sim::{Action, CrashPlan, Fault, SimDisk};
@@ -7,13 +7,13 @@ use tidelog_types::{GroupId, LogIndex, NodeId, PartitionId, Term};
 
 use crate::support::*;
 
-/// The head of a segment.
+/// The size of a segment header.
 const HEAD_BYTES: u64 = 128;
 
-/// A record of a vote on disk.
+/// The size of a vote record on disk.
 const RECORD_BYTES: u64 = 88;
 
-/// Leaves so many bytes, whatever is on the disk.
+/// Limits the disk so that exactly this many bytes are free.
 fn leave(disk: &SimDisk, room: u64) {
     disk.limit(used(disk) + room);
 }
@@ -22,14 +22,14 @@ fn used(disk: &SimDisk) -> u64 {
     disk.image().listing().iter().map(|(_, bytes)| *bytes as u64).sum()
 }
 
-/// There is room again, and everything is told.
+/// Removes the disk's limit and retries the waiting writes.
 fn free(disk: &SimDisk, node: &Node) {
     disk.limit(u64::MAX);
     node.env.votes.room().try_again(&*node.env.flusher);
     assert_eq!(node.env.votes.room().awaited_by(), 0);
 }
 
-/// Appends entries, and the start points of the segments that they begin.
+/// Appends entries, and checkpoints for the segments that they start.
 fn append(log: &Log, count: usize, told: &Told) {
     for _ in 0..count {
         log.append(vec![next_records(&log.frontier(), 1, 2, 100)], told.done()).unwrap();
@@ -60,7 +60,7 @@ fn what_finds_no_room_is_written_once_there_is_some() {
         assert_eq!(node.env.votes.room().awaited_by(), 1);
         stuck_in_a_new_segment += usize::from(log.segments().last().unwrap().bytes == HEAD_BYTES);
 
-        // What waits can be read, and tried for nothing, and takes no room.
+        // Waiting entries are readable, and a failed retry uses no disk space.
         node.env.votes.room().try_again(&*node.env.flusher);
         assert_eq!((told.ok(), told.failed(), all(&log).len()), (acked, 0, 100));
         let held: u64 = log.segments().iter().map(|segment| segment.bytes).sum();
@@ -93,7 +93,7 @@ fn a_full_disk_may_fill_up_again_and_again() {
         leave(&disk, round * 61);
         append(&log, 40, &told);
         assert_eq!(node.env.votes.room().awaited_by(), 1, "round {round}");
-        // A little room is not enough for all of it.
+        // Free some space, but not enough for all waiting entries.
         leave(&disk, 700);
         node.env.votes.room().try_again(&*node.env.flusher);
         assert_eq!(node.env.votes.room().awaited_by(), 1, "round {round}");
@@ -122,12 +122,12 @@ fn a_full_disk_refuses_to_cut_and_to_reset_and_changes_nothing() {
         assert_eq!(contents(&log), before);
         assert!(log.poisoned().is_none());
     };
-    // The votes have no room for the lower mark.
+    // The votes file has no space for the lowered durable mark.
     leave(&disk, 0);
     refuses(&|| log.truncate_after(Some(LogIndex(9))));
     refuses(&|| log.reset(start.clone()));
     free(&disk, &node);
-    // The log has none for what is pending, and the new one none for itself.
+    // There is space neither for the pending entries nor for a new log.
     leave(&disk, 90);
     let told = Told::default();
     append(&log, 40, &told);
@@ -164,13 +164,13 @@ fn a_log_that_is_to_be_closed_waits_no_more() {
     let acked = told.ok();
     let refused = log.append(vec![blank(9, log.frontier().next_index().0)], told.done());
     assert!(matches!(refused.unwrap_err(), Error::Poisoned { .. }));
-    // Nobody waits any more, though what is left of it is tried once.
+    // After one last retry, nothing is registered as waiting.
     node.env.votes.room().try_again(&*node.env.flusher);
     assert_eq!(node.env.votes.room().awaited_by(), 0);
     disk.crash(CrashPlan::KeepAll);
     assert_eq!(all(&Node::start(&disk).open().log).len(), acked);
 
-    // What never had to wait is closed as ever, and may be told to wait after all.
+    // A log that never hit a full disk closes normally, and waiting can be turned back on.
     let calm_disk = SimDisk::new();
     let calm = Node::start(&calm_disk);
     let log = calm.create();
@@ -225,7 +225,7 @@ fn votes_wait_for_room() {
     let reopened = Node::start(&crashed);
     assert_eq!(reopened.env.votes.get(group()).unwrap().vote, None, "nobody was told of one");
 
-    // What waits holds up the log whose record it is.
+    // A log cannot be opened while its vote record is waiting for space.
     assert!(matches!(node.try_open().unwrap_err(), OpenError::Full { .. }));
 
     free(&disk, &node);
@@ -242,7 +242,7 @@ fn votes_wait_for_room() {
     assert_eq!(reopened.env.votes.get(other).unwrap().vote, Some(vote(1)));
 }
 
-/// What there is no room for may be a name.
+/// Creating or renaming a file can also fail with ENOSPC.
 #[test]
 fn names_wait_for_room() {
     let cases = [
@@ -257,9 +257,9 @@ fn names_wait_for_room() {
             let disk = SimDisk::new();
             let node = Node::start(&disk);
             let log = node.create();
-            // The start point that follows an entry has it tried again at once.
+            // The checkpoint that follows the entry triggers an immediate retry, so fail that too.
             let times = if path == ".log" { 2 } else { 1 };
-            // An earlier temporary file would be removed first, which needs no room.
+            // Skip the removal of an old temporary file, which comes first and needs no space.
             let after = if action == Action::Rename { 1 + 2 * after } else { after };
             disk.refuse(Fault { action, path: path.into(), after, times });
             let told = Told::default();
@@ -285,7 +285,8 @@ fn names_wait_for_room() {
     }
 }
 
-/// A sync that says it found no room says nothing of what it left: only a file made anew is tried again.
+/// After an fsync fails with ENOSPC the file's state is unknown, so only a newly created file can
+/// be retried.
 #[test]
 fn a_sync_that_finds_no_room_is_final() {
     let disk = SimDisk::new();
@@ -302,8 +303,7 @@ fn a_sync_that_finds_no_room_is_final() {
     assert!(node.env.votes.poisoned().is_some());
 }
 
-/// The power goes while something waits, or was tried again: whatever survives of it opens, with all that
-/// was told.
+/// After a power loss during a wait or a retry, the log opens with all acknowledged entries.
 #[test]
 fn power_may_go_while_something_waits() {
     for seed in 0..400 {
@@ -333,7 +333,7 @@ fn power_may_go_while_something_waits() {
     }
 }
 
-/// There is no room to write all records anew, but there is some for a new one.
+/// The disk has no space to compact the votes file, but enough to append one record.
 #[test]
 fn votes_are_appended_to_where_there_is_no_room_to_write_them_anew() {
     let disk = SimDisk::new();
@@ -347,7 +347,8 @@ fn votes_are_appended_to_where_there_is_no_room_to_write_them_anew() {
         votes.save_vote(group(), vote(term), done);
         disk.file_len(&file).unwrap()
     };
-    // The next record makes it long enough to be written anew, in less than two records.
+    // Grow the file until one more record triggers compaction, and leave space for only that
+    // record.
     while save(sure()) <= 64 * 1024 - RECORD_BYTES {}
     leave(&disk, RECORD_BYTES + 12);
     let told = Told::default();
@@ -390,7 +391,7 @@ fn a_log_whose_vote_record_found_no_room_is_finished_later() {
             break;
         }
         assert_eq!(disk.image().names(&dir()).count(), 0, "room {room}");
-        // Whoever finds its record opens it, as a node does, and finds no room again.
+        // Open the log if it has a vote record, as a broker does. The disk is still full.
         let known = |node: &Node| node.env.votes.get(group()).is_some();
         if known(&node) {
             assert!(matches!(node.try_open().unwrap_err(), OpenError::Full { .. }), "room {room}");
@@ -428,7 +429,7 @@ fn a_full_disk_opens_what_is_on_it() {
     let node = Node::start(&disk);
     let log = node.open().log;
     assert_eq!(contents(&log), held);
-    // Opening it has given blank room back.
+    // Opening the log freed its preallocated space, so fill the disk again.
     leave(&disk, 0);
     let told = Told::default();
     append(&log, 1, &told);

@@ -1,6 +1,6 @@
-//! The formats on disk, byte for byte. Only a decision record may change a golden file.
+//! The on-disk formats, byte for byte. Changing a golden file requires a decision record.
 //!
-//! `TIDELOG_BLESS=1` writes them anew.
+//! `TIDELOG_BLESS=1` regenerates the files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ fn bytes_of(disk: &dyn Disk, path: &Path) -> Vec<u8> {
     bytes
 }
 
-/// A node that did one of everything.
+/// A disk with every kind of entry and file.
 fn sample() -> SimDisk {
     let disk = SimDisk::new();
     let node = Node::start(&disk).segment_bytes(900);
@@ -66,7 +66,7 @@ fn files_are_what_they_always_were() {
     let first = (1..6).find(|n| disk.file_len(&path(*n, "log")).is_ok()).unwrap();
     compare("segment.log", &bytes_of(&disk, &path(0, "log")));
     compare("segment.idx", &bytes_of(&disk, &path(0, "idx")));
-    // It takes entries still, and has room for them.
+    // The active segment still has preallocated space, which is not compared.
     let taking = path(first, "log");
     let end = entries_end(&disk, &taking);
     let taking = bytes_of(&disk, &taking);
@@ -171,5 +171,5 @@ fn dump_of_something_else_says_so() {
     let err = dump::segment(&OsDisk, &golden("votes.log")).unwrap_err();
     assert!(err.to_string().contains("no segment head"), "{err}");
     let err = dump::segment(&OsDisk, &golden("nothing")).unwrap_err();
-    assert!(err.to_string().starts_with("open "), "{err}");
+    assert!(err.to_string().starts_with("cannot open "), "{err}");
 }

@@ -1,4 +1,4 @@
-//! Tests of the log through its public surface.
+//! Tests of the log through its public API.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::print_stdout, reason = "tests print how much they tried")]
 

@@ -1,4 +1,4 @@
-//! Reading, from memory and from disk alike.
+//! Reads, which must give the same results from the cache and from disk.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tidelog_types::{LogIndex, Offset, Timestamp};
 
 use crate::support::*;
 
-/// Runs a check on a log in memory and on the same log cold, over several segments.
+/// Runs a check on a multi-segment log twice: once cached and once from disk.
 fn check(count: usize, check: impl Fn(&tidelog_log::Log)) {
     let disk = SimDisk::new();
     let node = Node::start(&disk);

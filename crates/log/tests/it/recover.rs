@@ -1,4 +1,4 @@
-//! Recovery: torn is cut, corrupt is refused.
+//! Recovery truncates a torn tail and reports corruption.
 
 use std::io::IoSlice;
 
@@ -12,7 +12,8 @@ use crate::support::*;
 
 const HEAD_BYTES: u64 = 128;
 
-/// A log of one segment with `count` entries, each flushed on its own; the mark is not on disk.
+/// A one-segment log with `count` entries, each flushed separately. The durable mark is not on
+/// disk.
 fn written(count: usize) -> SimDisk {
     let disk = SimDisk::new();
     let log = Node::start(&disk).segment_bytes(1 << 20).create();
@@ -43,7 +44,7 @@ fn damage_to_what_a_later_entry_saw_synced_is_corrupt_at_every_bit() {
             disk.flip(&path(0, "log"), at * 8 + byte % 8).unwrap();
             match Node::start(&disk).segment_bytes(1 << 20).try_open() {
                 Err(err) => assert_eq!(corrupt_at(err), expected, "byte {byte} of {entry}"),
-                // Only the zeros that pad an entry are covered by nothing, and mean nothing.
+                // Only an entry's padding has no checksum, and it carries no data.
                 Ok(opened) => {
                     assert!(byte >= bytes - 7, "byte {byte} of {entry}");
                     assert_eq!(contents(&opened.log).len(), 4);
@@ -83,7 +84,7 @@ fn damage_to_the_last_flush_is_torn_above_the_mark_and_corrupt_below() {
 
 #[test]
 fn one_lost_write_inside_an_unsynced_flush_is_torn() {
-    // Ten entries with one fsync; the power goes before it, and any sector may be missing.
+    // Ten entries share one fsync. The power fails before it, so any sector may be lost.
     for hole in (0..4000).step_by(64) {
         let disk = SimDisk::new();
         let node = Node::stepped(&disk).segment_bytes(1 << 20);
@@ -98,7 +99,7 @@ fn one_lost_write_inside_an_unsynced_flush_is_torn() {
             after: 0,
             times: 1,
         });
-        // The write is made, the sync is not: as if the power went in between.
+        // Replay the write without its sync, as if the power failed in between.
         let mut timeline = tidelog_log::sim::Timeline::new(disk.image());
         log.flush();
         disk.recorded().iter().for_each(|op| timeline.step(op));
@@ -216,12 +217,12 @@ fn a_segment_of_another_group_is_refused() {
     let theirs = data().join("metadata").join(format!("{:020}.log", 0));
     disk.rename(&path(0, "log"), &theirs).unwrap();
     let err = tidelog_log::Log::open(node.env.clone(), other, node.config.clone()).unwrap_err();
-    assert!(err.to_string().contains("belongs to group"), "{err}");
+    assert!(err.to_string().contains("belongs to Raft group"), "{err}");
 }
 
 #[test]
 fn a_block_in_the_wrong_place_is_not_data() {
-    // The second entry is written again where the third belongs: its CRC holds, its place does not.
+    // Copy the second entry over the third: its CRC is valid, but its position is wrong.
     let disk = written(3);
     let bytes = entry_bytes(&disk, 3);
     let file = disk.open(&path(0, "log"), Open::Write).unwrap();
@@ -236,7 +237,8 @@ fn a_block_in_the_wrong_place_is_not_data() {
 
 #[test]
 fn what_a_killed_process_wrote_is_synced_before_it_counts() {
-    // Written, not synced; the process is killed, another opens the log; then the power goes.
+    // The process is killed between write and sync. Another opens the log, and then the power
+    // fails.
     let disk = SimDisk::new();
     let node = Node::stepped(&disk);
     let log = node.create();
@@ -251,7 +253,7 @@ fn what_a_killed_process_wrote_is_synced_before_it_counts() {
     let mut timeline = tidelog_log::sim::Timeline::new(disk.image());
     node.step();
     let ops = disk.recorded();
-    // Everything up to the sync of the entries, but not that sync.
+    // Replay all operations up to, but not including, the sync of the entries.
     let sync = ops.iter().rposition(|op| matches!(op, tidelog_log::sim::Op::Sync { .. })).unwrap();
     ops[..sync].iter().for_each(|op| timeline.step(op));
 
@@ -292,7 +294,7 @@ fn rot(
     std::sync::Arc::clone(log)
 }
 
-/// Blank room that came back behind a closed segment would be taken for damage.
+/// Preallocated space that reappeared in a closed segment would be mistaken for corruption.
 #[test]
 fn a_cut_whose_sync_failed_is_made_again() {
     let disk = written(3);

@@ -1,4 +1,4 @@
-//! The files of deleted segments are taken for new ones.
+//! Segment recycling: the files of deleted segments are reused for new ones.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ fn fill_and_purge(log: &Log) {
     log.purge(LogIndex(u64::MAX - 1)).unwrap();
 }
 
-/// A log that has kept spares.
+/// Creates a log that has files ready for recycling.
 fn busy(node: &Node) -> Arc<Log> {
     let log = node.create();
     log.age_spares(16);
@@ -25,7 +25,7 @@ fn busy(node: &Node) -> Arc<Log> {
     log
 }
 
-/// Appends until another segment is begun, and gives the first index of that.
+/// Appends until a new segment starts, and returns its first index.
 fn roll(log: &Log) -> u64 {
     log.close_last();
     fill(log, 1, 1);

@@ -1,4 +1,4 @@
-//! Rot is found wherever it is, and mended with what another replica holds.
+//! Corruption is found anywhere in a log, and repaired from another replica.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tidelog_types::LogIndex;
 
 use crate::support::*;
 
-/// A log of several closed segments, all with start points, whose marks are on disk.
+/// A log with several closed segments, their checkpoints, and its durable mark on disk.
 pub(crate) fn written() -> SimDisk {
     let disk = SimDisk::new();
     let node = Node::start(&disk);
@@ -29,12 +29,12 @@ pub(crate) fn written() -> SimDisk {
     disk
 }
 
-/// What a whole pass finds.
+/// Scrubs the whole log and returns the corruption found.
 fn scrub(log: &Arc<Log>) -> Vec<Damage> {
     scrub_all(log).0
 }
 
-/// The same, and in how many steps it blanked padding.
+/// Like [`scrub`], but also returns how many steps zeroed corrupt padding.
 pub(crate) fn scrub_all(log: &Arc<Log>) -> (Vec<Damage>, usize) {
     let mut pass = Scrub::new(Arc::clone(log));
     let (mut found, mut blanked) = (Vec::new(), 0);
@@ -118,10 +118,12 @@ fn a_flip_anywhere_in_a_closed_segment_is_found_and_mended_to_the_bit() {
     }
 }
 
-/// A leader must be able to send on what others lack, and only then can they help to mend the damage.
+/// A leader must be able to replicate the entries after the corruption, so that followers can catch
+/// up.
 #[test]
 fn damage_keeps_no_entry_behind_it_from_being_read() {
-    // A look-up begins at the start of the segment, and passes everything.
+    // With a coarse index, every lookup scans from the start of the segment and passes the
+    // corruption.
     let coarse = |disk: &SimDisk| {
         let mut node = Node::start(disk);
         node.config.index_every_bytes = 1 << 20;
@@ -202,25 +204,26 @@ fn a_segment_that_cannot_be_read_is_mended_as_damage_is() {
     assert_eq!(read.kind(), ErrorKind::Corrupt, "{read}");
     let mut mending = log.mend(second.first_index).unwrap();
     mending.push(&sent(&twin, mending.wanted())).unwrap();
-    // The new file lies elsewhere on the disk.
+    // The new file uses other sectors, which are readable.
     disk.heal();
     mending.finish().unwrap();
     assert_eq!(scrub(&log), []);
     assert_eq!(contents(&log), contents(&twin));
 }
 
-/// Where padding lies in a segment file.
+/// The byte positions of all padding in a segment file.
 fn padding(disk: &SimDisk, file: &Path) -> Vec<u64> {
     let entries = dump::segment(disk, file).unwrap().map(|entry| entry.unwrap().unwrap());
     let padding = entries.map(|entry| {
         let (end, body) = (entry.position + entry.bytes, u64::from(entry.body_bytes));
-        // Envelopes need none.
+        // Envelopes are already aligned, so only the body determines the padding.
         end - (body.next_multiple_of(8) - body)..end
     });
     padding.flatten().collect()
 }
 
-/// Nobody else could help a replica that is alone, and it lacks nothing.
+/// Corrupt padding loses no data, so it must not need a repair: a single replica has no peer to
+/// ask.
 #[test]
 fn padding_that_has_rotted_keeps_nothing_from_being_read_and_is_blanked() {
     let disk = written();
@@ -247,7 +250,7 @@ fn padding_that_has_rotted_keeps_nothing_from_being_read_and_is_blanked() {
     }
 }
 
-/// Its files may be another log's by then, and it would be told of damage that is none.
+/// A closed log's files may belong to a new log, so the scrub could report false corruption.
 #[test]
 fn a_pass_ends_when_its_log_is_closed() {
     let log = Node::start(&written()).open().log;
@@ -257,7 +260,7 @@ fn a_pass_ends_when_its_log_is_closed() {
     assert!(matches!(pass.step(300).unwrap_err(), Error::Poisoned { .. }));
 }
 
-/// Makes everything of these files unreadable.
+/// Makes all reads of the matching files fail.
 fn unreadable(disk: &SimDisk, names: &str) {
     disk.fail(Fault { action: Action::Read, path: names.to_owned(), after: 0, times: u64::MAX });
 }
@@ -306,7 +309,7 @@ fn recovery_takes_what_cannot_be_read_for_damage() {
     let disk = written();
     let all = Node::start(&disk).open().log.segments();
     let last = path(all.last().unwrap().first_index.0, "log").to_string_lossy().into_owned();
-    // Its head can be read the first time.
+    // Let the first read, of the segment header, succeed.
     disk.fail(Fault { action: Action::Read, path: last, after: 1, times: 4 });
     let node = Node::start(&disk);
     let refused = node.try_open().map(|opened| opened.log).unwrap_err();
@@ -361,7 +364,8 @@ fn a_damaged_start_point_is_found_and_one_behind_the_first_can_be_forgotten() {
     assert!(matches!(log.forget_start(second), Err(Error::Refused { .. })));
 }
 
-/// The followers of a new leader wait for what is damaged: behind it they have nothing, or entries of another leader.
+/// A new leader's followers may be stuck at the corrupt entry. After it they have no entries, or
+/// those of another leader.
 #[test]
 fn only_what_is_damaged_is_asked_of_others() {
     let template = written().image();
@@ -369,7 +373,7 @@ fn only_what_is_damaged_is_asked_of_others() {
     let file = path(0, "log");
     let entries = dump::segment(&SimDisk::of(template.clone()), &file).unwrap();
     let places: Vec<u64> = entries.map(|entry| entry.unwrap().unwrap().position).collect();
-    // In envelopes, and in bodies.
+    // Corrupt both envelopes and bodies.
     for into in [0, 20, 90] {
         let disk = SimDisk::of(template.clone());
         let log = Node::start(&disk).open().log;
@@ -443,8 +447,8 @@ fn power_may_go_at_any_moment_of_a_mending() {
     assert!(mended > 0);
 }
 
-/// Takes a damaged log out, and fetches from `twin` what is missing, in steps of `step` entries; with
-/// a crash in between.
+/// Salvages a corrupt log and fetches the missing entries from `twin`, optionally with a crash
+/// partway through.
 pub(crate) fn refill(disk: &SimDisk, twin: &Log, crash: bool) {
     let mut crashed = false;
     loop {
@@ -484,7 +488,7 @@ fn what_recovery_refuses_is_salvaged_and_filled_up_again() {
     let mut refused = 0;
     let segments = twin.segments();
     for (n, segment) in segments.iter().enumerate() {
-        // A bad head anywhere, and bad entries where recovery looks.
+        // Corrupt every segment's header, but only the entries that recovery verifies.
         let looked_at = if n == segments.len() - 1 { segment.bytes } else { 128 };
         for byte in (0..looked_at).step_by(17) {
             let disk = SimDisk::of(template.clone());
@@ -526,7 +530,7 @@ fn a_log_without_its_first_start_point_begins_again_where_its_leader_does() {
     let disk = SimDisk::of(template);
     let first = Node::start(&disk).open().log.first_index();
     disk.flip(&path(first.0, "start"), 400).unwrap();
-    // Recovery needs only the newest start point, and the oldest one.
+    // Recovery needs only the newest checkpoint and the oldest one.
     assert!(matches!(Node::start(&disk).try_open(), Err(OpenError::Corrupt { .. })));
     refill(&disk, &twin, true);
     let opened = Node::start(&disk).open();

@@ -1,4 +1,4 @@
-//! Start points.
+//! Checkpoints.
 
 use bytes::Bytes;
 use tidelog_log::sim::{CrashPlan, SimDisk};

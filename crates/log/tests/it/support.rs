@@ -1,4 +1,4 @@
-//! A node with one group on a simulated disk, and entries to put into its log.
+//! Test fixtures: a node with one Raft group on a simulated disk, and entries for its log.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,12 +34,12 @@ pub(crate) fn dir() -> PathBuf {
     data().join(group().to_string())
 }
 
-/// The path of a file of the group's log.
+/// The path of a file in the log's directory.
 pub(crate) fn path(first_index: u64, extension: &str) -> PathBuf {
     dir().join(format!("{first_index:020}.{extension}"))
 }
 
-/// A node: what a process builds when it starts.
+/// The storage objects that a broker creates at startup.
 pub(crate) struct Node {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) env: Env,
@@ -48,13 +48,13 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts a node whose flushes run at once.
+    /// Starts a node whose flushes run immediately.
     pub(crate) fn start(disk: &SimDisk) -> Self {
         Self::with(Arc::new(disk.clone()), data(), Arc::new(InlineFlusher::default()), None)
             .expect("votes open")
     }
 
-    /// Starts a node whose flushes run when told to.
+    /// Starts a node whose flushes run only when the test steps them.
     pub(crate) fn stepped(disk: &SimDisk) -> Self {
         let steps = Arc::new(StepFlusher::default());
         Self::with(Arc::new(disk.clone()), data(), Arc::clone(&steps) as _, Some(steps))
@@ -115,7 +115,7 @@ fn make_dir(disk: &dyn Disk, data: &Path) {
     }
 }
 
-/// A completion that remembers what it was told.
+/// Collects the results of completion callbacks.
 #[derive(Clone, Default)]
 pub(crate) struct Told(Arc<Mutex<Vec<Result<(), String>>>>);
 
@@ -140,12 +140,12 @@ impl Told {
     }
 }
 
-/// A completion that must succeed.
+/// A completion callback that panics on an error.
 pub(crate) fn sure() -> Done {
     Box::new(|result| result.expect("flush succeeds"))
 }
 
-/// A completion that nobody waits for.
+/// A completion callback that ignores the result.
 pub(crate) fn any() -> Done {
     Box::new(|_| {})
 }
@@ -209,7 +209,7 @@ pub(crate) fn fill(log: &Log, term: u64, count: usize) {
     }
 }
 
-/// All that a log holds, every body loaded and checked.
+/// All entries of a log, with every body loaded and verified.
 pub(crate) fn contents(log: &Log) -> Vec<(LogPosition, u32, Vec<Bytes>)> {
     all(log)
         .into_iter()
@@ -237,7 +237,7 @@ pub(crate) fn all(log: &Log) -> Vec<Entry> {
     out
 }
 
-/// Reads all records by offset; checks that the batches follow one another.
+/// Reads all records by offset, and checks that the batches are contiguous.
 pub(crate) fn read_all(log: &Log) -> Vec<Bytes> {
     let mut out = Vec::new();
     let mut from = log.log_start();
@@ -257,7 +257,7 @@ pub(crate) fn read_all(log: &Log) -> Vec<Bytes> {
     out
 }
 
-/// What a compaction may use where nothing is to be short.
+/// Compaction limits that the tests never reach.
 pub(crate) const LIMITS: CompactLimits =
     CompactLimits { keys_bytes_max: 1 << 20, inflate_bytes_max: 1 << 20 };
 
@@ -279,7 +279,7 @@ pub(crate) fn start_at(log: &Log, index: LogIndex) -> StartPoint {
     StartPoint { index, frontier, machine: Bytes::from(format!("state before {index}")) }
 }
 
-/// Hands over the start points of all segments that want one, as apply does.
+/// Supplies a checkpoint for every segment that needs one, as the state machine does.
 pub(crate) fn put_starts(log: &Log) {
     let end = log.frontier().next_index();
     let mut index = log.first_index();
@@ -295,7 +295,7 @@ pub(crate) fn offset(n: u64) -> Offset {
     Offset(n)
 }
 
-/// Dice that fall the same way for the same seed (splitmix64).
+/// A deterministic random number generator (SplitMix64).
 pub(crate) struct Dice(pub(crate) u64);
 
 impl Dice {
@@ -308,7 +308,7 @@ impl Dice {
     }
 }
 
-/// Where the entries of a segment file end; behind them there may be blank room.
+/// The position at which a segment file's entries end. Preallocated space may follow.
 pub(crate) fn entries_end(disk: &SimDisk, path: &Path) -> u64 {
     let entries = dump::segment(disk, path).unwrap().map(|entry| entry.unwrap().unwrap());
     entries.last().map_or(128, |last| last.position + last.bytes)

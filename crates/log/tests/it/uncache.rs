@@ -1,4 +1,4 @@
-//! What nobody is going to read leaves the cache of the system.
+//! Data that will not be read soon is dropped from the page cache.
 
 use tidelog_log::Log;
 use tidelog_log::sim::SimDisk;

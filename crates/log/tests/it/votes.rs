@@ -1,4 +1,4 @@
-//! The votes of a node.
+//! The votes file.
 
 use std::sync::Arc;
 
@@ -136,7 +136,7 @@ fn deleted_groups_that_never_come_again_are_forgotten() {
             votes.delete(of(n), sure());
         }
     }
-    // One that has moved away and may come back keeps its vote.
+    // A replica that was reassigned may return, so it keeps its vote.
     votes.forget(|group| group != of(3));
     let known =
         |votes: &VotesLog| votes.groups().iter().map(|(group, _)| *group).collect::<Vec<_>>();
@@ -167,11 +167,11 @@ fn damage_to_a_vote_that_was_vouched_for_is_an_error_at_every_bit() {
         let disk = SimDisk::of(sealed.clone());
         disk.flip(&file(), newest * 8 + bit).unwrap();
         assert!(matches!(open(&disk).unwrap_err(), OpenError::Corrupt { .. }), "bit {bit}");
-        // What only vouches can be lost without harm.
+        // The seal record holds no vote, so losing it is harmless.
         let disk = SimDisk::of(sealed.clone());
         disk.flip(&file(), (newest + RECORD_BYTES) * 8 + bit).unwrap();
         assert_eq!(open(&disk).unwrap().get(group()).unwrap().vote, Some(vote(2)), "bit {bit}");
-        // Before that, damage cannot be told from a torn write.
+        // Before the seal, corruption cannot be distinguished from a torn write.
         let disk = SimDisk::of(unsealed.clone());
         disk.flip(&file(), newest * 8 + bit).unwrap();
         assert_eq!(open(&disk).unwrap().get(group()).unwrap().vote, Some(vote(1)), "bit {bit}");
@@ -210,7 +210,7 @@ fn damage_that_is_found_while_votes_are_open_is_written_over_at_every_bit() {
     let bits = disk.file_len(&file()).unwrap() * 8;
     let mut last = 0;
     for bit in 0..bits {
-        // The file is written anew, and shorter, with each.
+        // Each scrub rewrites the file and may shorten it.
         let bits = disk.file_len(&file()).unwrap() * 8;
         disk.flip(&file(), bit % bits).unwrap();
         let damage = votes.scrub().unwrap();
@@ -240,7 +240,7 @@ fn votes_that_are_not_read_again_for_want_of_something_are_not_damaged() {
     assert_eq!(votes.scrub().unwrap(), None);
 }
 
-/// Records that came back behind newer ones could pass for the newest.
+/// Truncated records that reappeared after newer ones would be mistaken for the newest.
 #[test]
 fn a_cut_whose_sync_failed_is_made_again() {
     let disk = SimDisk::new();

@@ -1,4 +1,4 @@
-//! Crash states of the votes alone: many groups, group commit, compaction.
+//! Crash states of the votes file, with many Raft groups, group commit and compaction.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use crate::support::*;
 
 const GROUPS: u32 = 6;
 
-/// A vote of a group in a term; before its fsync and after.
+/// A Raft group's vote in a term, recorded before and after its fsync.
 #[derive(Clone, Copy)]
 enum Event {
     Trying(GroupId, u64),
@@ -27,7 +27,7 @@ fn file() -> std::path::PathBuf {
     std::path::PathBuf::from("/votes.log")
 }
 
-/// Votes in rounds, several groups to a flush, over more than one compaction.
+/// Saves votes in rounds, several per flush, until the file has been compacted more than once.
 fn run() -> (Vec<Op>, Vec<Event>) {
     let disk = SimDisk::new();
     disk.record();
@@ -86,7 +86,8 @@ fn no_vote_is_forgotten_or_invented_at_any_crash() {
                 Event::Safe(group, term) => safe.insert(group, term),
             };
         }
-        // Files grow to 64 KiB: near a compaction every state is tried, elsewhere some are.
+        // The file grows to 64 KiB, so check every state near a compaction and only a sample
+        // elsewhere.
         let near = compactions.iter().any(|c| n.abs_diff(*c) < 12);
         if !near && n % 37 != 0 {
             continue;

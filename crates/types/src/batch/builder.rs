@@ -9,20 +9,21 @@ use crate::{ProducerEpoch, ProducerId, Timestamp};
 /// A record to append to a batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewRecord<'a> {
-    /// Its key.
+    /// The record key, if any.
     pub key: Option<&'a [u8]>,
-    /// Its value; `None` is a tombstone.
+    /// The record value. `None` is a tombstone.
     pub value: Option<&'a [u8]>,
-    /// Its headers, name and value. Names may repeat.
+    /// The record headers, as name and value. Names may repeat.
     pub headers: &'a [(&'a str, Option<&'a [u8]>)],
-    /// When it was made.
+    /// The record's creation time.
     pub timestamp: Timestamp,
 }
 
 /// Collects records into one batch.
 ///
-/// Invariants: `out` is a header yet to be written and `count` encoded records, with `headers` among them; the batch
-/// never outgrows what its length field can say, nor what a batch may hold.
+/// Invariants: `out` holds a placeholder for the batch header, followed by `count` encoded records
+/// that have `headers` headers in total. The batch always fits its length field and stays within
+/// [`RECORDS_MAX`] and [`HEADERS_MAX`].
 #[derive(Clone, Debug)]
 pub struct Builder {
     out: BytesMut,
@@ -34,13 +35,13 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// A builder without records.
+    /// Creates an empty builder.
     #[must_use]
     pub fn new() -> Self {
         Self::with_capacity(HEADER_BYTES)
     }
 
-    /// A builder without records that has room for a batch of `bytes` before it allocates again.
+    /// Creates an empty builder that can hold a batch of `bytes` without reallocating.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> Self {
         let mut out = BytesMut::with_capacity(bytes.max(HEADER_BYTES));
@@ -56,13 +57,13 @@ impl Builder {
         self.count
     }
 
-    /// Whether there is no record.
+    /// Whether the batch has no records yet.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The size of the batch, header included, exact but for compression, which only makes it less.
+    /// The exact size of the uncompressed batch, header included. Compression never increases it.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.out.len()
@@ -76,8 +77,8 @@ impl Builder {
         self.out.len() + varint::bytes_of(body as i64) + body
     }
 
-    /// Whether a batch may hold `record` beside what there is: [`RECORDS_MAX`], [`HEADERS_MAX`], and timestamps
-    /// whose differences fit an `i64`.
+    /// Whether `record` can be added without exceeding [`RECORDS_MAX`] or [`HEADERS_MAX`], and
+    /// without a timestamp delta that overflows an `i64`.
     #[must_use]
     pub fn may_hold(&self, record: &NewRecord<'_>) -> bool {
         // Compare the extremes, not the base: any record can become the base when a batch is split.
@@ -93,17 +94,17 @@ impl Builder {
     /// Appends `record`. Nothing is appended on an error.
     ///
     /// # Errors
-    /// When the batch would outgrow its format: 2 GiB, or timestamps further apart than an `i64`; or when it may not
-    /// hold the record, see [`Builder::may_hold`].
+    /// The batch would exceed 2 GiB, or one of the limits that [`Builder::may_hold`] checks.
     pub fn push(&mut self, record: &NewRecord<'_>) -> Result<(), BatchError> {
         const BYTES_MAX: usize = i32::MAX as usize;
         if !self.has_room(record) {
-            let reason = "makes more records or headers than a batch may hold";
+            let reason = "exceeds the limit on records or headers per batch";
             return Err(BatchError::Record { index: self.count, reason });
         }
         let base_timestamp = self.base_timestamp(record);
         let delta = record.timestamp.0.checked_sub(base_timestamp.0);
-        let delta = delta.ok_or(BatchError::Timestamp { reason: "timestamps too far apart" })?;
+        let delta =
+            delta.ok_or(BatchError::Timestamp { reason: "timestamps that are too far apart" })?;
         let bytes = self.bytes_with(record);
         if bytes > BYTES_MAX {
             return Err(BatchError::TooLarge { bytes, bytes_max: BYTES_MAX });
@@ -119,13 +120,13 @@ impl Builder {
         Ok(())
     }
 
-    /// The batch, at base offset 0 and leader epoch -1, both to be stamped by the leader.
+    /// Returns the encoded batch, with base offset 0 and leader epoch -1. The leader sets both.
     ///
-    /// The producer's part is its id, its epoch and the sequence number of the first record. Records
-    /// that the codec would not make smaller are left as they are.
+    /// `producer` is the producer id, the producer epoch and the sequence number of the first
+    /// record. The records stay uncompressed if the codec would not make them smaller.
     ///
     /// # Errors
-    /// When there is no record, or the codec is not in this build.
+    /// The batch is empty, or the codec is not compiled into this build.
     pub fn finish(
         self,
         codec: Codec,
@@ -150,7 +151,7 @@ impl Builder {
         Ok(batch.freeze())
     }
 
-    /// Timestamps count from the first record's.
+    /// Timestamp deltas are relative to the timestamp of the first record.
     fn base_timestamp(&self, record: &NewRecord<'_>) -> Timestamp {
         if self.count == 0 { record.timestamp } else { self.base_timestamp }
     }
@@ -162,7 +163,7 @@ impl Default for Builder {
     }
 }
 
-/// The bytes of a record behind its length.
+/// The encoded size of a record, excluding its length prefix.
 fn body_bytes(record: &NewRecord<'_>, timestamp_delta: i64, offset_delta: u32) -> usize {
     let headers = record.headers.iter();
     let headers: usize = headers

@@ -5,17 +5,18 @@ use super::record::Walk;
 use super::{BatchError, BatchView, Codec, Info, TimestampType};
 use crate::ProducerEpoch;
 
-/// A record's length, attributes, deltas, null key, null value and count of no headers.
+/// The smallest record: one byte each for the length, attributes, two deltas, null key, null value
+/// and header count.
 const RECORD_BYTES_MIN: u64 = 7;
 
 /// The largest batch that any topic can allow, in bytes.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// The most records of a batch. One takes 7 bytes, a thousandth of that compressed, and far more in the memory of whoever
-/// reads it.
+/// The maximum number of records in a batch. A record can be as small as 7 bytes, and a thousandth
+/// of that when compressed, but takes far more memory in a consumer once it is decoded.
 pub const RECORDS_MAX: u32 = 1 << 20;
 
-/// What a topic allows its producers.
+/// The limits that a topic puts on produced batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The largest batch in bytes, header included: `max.message.bytes`.
@@ -24,13 +25,15 @@ pub struct Limits {
 
 /// Checks a batch that a client wants appended. `bytes` must be exactly one batch.
 ///
-/// The rules are those of Kafka's `LogValidator`, and stricter in two: a mark that this version
-/// gives no meaning (transactional, and bits that Kafka has not assigned) is refused instead of
-/// kept, and no record may be younger than the batch's max timestamp, by which records are found.
-/// Compressed records are not looked at. Brokers use [`validate`](super::validate), which does look.
+/// The rules are those of Kafka's `LogValidator`, with two additions. Attributes that Tidelog does
+/// not support (the transactional bit and unassigned bits) are rejected. No record may be newer
+/// than the batch's max timestamp, because searches by time rely on that field.
+///
+/// Compressed records are not inspected. Brokers use [`validate`](super::validate), which inspects
+/// them too.
 ///
 /// # Errors
-/// The first rule that is broken; [`BatchError::error_code`] is what to answer.
+/// The first rule that the batch breaks. [`BatchError::error_code`] is the code for the response.
 pub fn check(bytes: &[u8], limits: &Limits) -> Result<Info, BatchError> {
     let batch = check_header(bytes, limits.batch_bytes_max)?;
     if batch.codec() == Codec::None {
@@ -41,7 +44,7 @@ pub fn check(bytes: &[u8], limits: &Limits) -> Result<Info, BatchError> {
 
 /// Checks the size, the checksum and the header fields of a produced batch.
 pub(super) fn check_header(bytes: &[u8], bytes_max: usize) -> Result<BatchView<'_>, BatchError> {
-    // Before the checksum, so that an oversized batch costs nothing.
+    // Check the size first, so that no CPU is spent on the checksum of an oversized batch.
     if bytes.len() > bytes_max {
         return Err(BatchError::TooLarge { bytes: bytes.len(), bytes_max });
     }
@@ -53,10 +56,10 @@ pub(super) fn check_header(bytes: &[u8], bytes_max: usize) -> Result<BatchView<'
     Ok(batch)
 }
 
-/// Checks that `bytes` are exactly one batch of this version and that its CRC holds.
+/// Checks that `bytes` are exactly one v2 batch with a valid CRC.
 ///
 /// # Errors
-/// When they are not. No other field is looked at.
+/// The magic, the length or the CRC is wrong. No other field is checked.
 pub fn verify_crc(bytes: &[u8]) -> Result<(), BatchError> {
     let head = layout::whole(bytes)?;
     let stated = layout::u32_at(head, layout::CRC);
@@ -64,11 +67,12 @@ pub fn verify_crc(bytes: &[u8]) -> Result<(), BatchError> {
     if stated == computed { Ok(()) } else { Err(BatchError::Crc { stated, computed }) }
 }
 
-/// Checks that every record has a key, as a compacted topic needs. Inflates a compressed batch.
+/// Checks that every record has a key, as a compacted topic requires. Decompresses the batch if
+/// necessary.
 ///
 /// # Errors
-/// When a record has no key or is malformed, or the records do not inflate within
-/// `inflate_bytes_max`.
+/// A record has no key or is malformed, or the records decompress to more than
+/// `decompressed_bytes_max`.
 pub fn check_keys(bytes: &[u8], inflate_bytes_max: usize) -> Result<(), BatchError> {
     let (mut index, mut without) = (0, None);
     super::each_key(bytes, inflate_bytes_max, |record| {
@@ -78,9 +82,10 @@ pub fn check_keys(bytes: &[u8], inflate_bytes_max: usize) -> Result<(), BatchErr
         index += 1;
     })?;
     match without {
-        Some(index) => {
-            Err(BatchError::Record { index, reason: "has no key, its topic is compacted" })
-        }
+        Some(index) => Err(BatchError::Record {
+            index,
+            reason: "has no key, which a compacted topic requires",
+        }),
         None => Ok(()),
     }
 }
@@ -95,7 +100,7 @@ fn check_attributes(batch: &BatchView<'_>) -> Result<(), BatchError> {
     if batch.is_control() {
         return refuse("control");
     }
-    // Without a coordinator nobody would ever end the transaction.
+    // There is no transaction coordinator, so the transaction would never commit or abort.
     if batch.is_transactional() {
         return refuse("transactional");
     }
@@ -103,13 +108,15 @@ fn check_attributes(batch: &BatchView<'_>) -> Result<(), BatchError> {
         return refuse("with an unknown bit");
     }
     if batch.timestamp_type() == TimestampType::LogAppend {
-        return Err(BatchError::Timestamp { reason: "timestamp type log-append" });
+        return Err(BatchError::Timestamp {
+            reason: "timestamp type LogAppendTime, which only a broker may set",
+        });
     }
     Ok(())
 }
 
-/// One record per offset, and no more than its bytes can hold: or else a client could use up the
-/// partition's offsets with empty batches.
+/// Requires one record per offset, and no more records than the batch's bytes can hold. Otherwise a
+/// client could exhaust the partition's offsets with empty batches.
 fn check_count(batch: &BatchView<'_>) -> Result<(), BatchError> {
     let count = batch.records_held();
     if count != batch.info().count {
@@ -119,10 +126,13 @@ fn check_count(batch: &BatchView<'_>) -> Result<(), BatchError> {
     let inflated = batch.records_bytes().len() as u64 * batch.codec().ratio_max();
     let count_max = inflated / RECORD_BYTES_MIN;
     if u64::from(count) > count_max {
-        return Err(BatchError::Record { index: count_max as u32, reason: "has no bytes left" });
+        return Err(BatchError::Record {
+            index: count_max as u32,
+            reason: "is missing: the batch is too small for its record count",
+        });
     }
     if count > RECORDS_MAX {
-        let reason = "is one more than a batch may hold";
+        let reason = "exceeds the limit on records per batch";
         return Err(BatchError::Record { index: RECORDS_MAX, reason });
     }
     Ok(())
@@ -141,7 +151,9 @@ fn check_records(batch: &BatchView<'_>) -> Result<(), BatchError> {
     let mut walk = Walk::new(batch);
     while let Some(record) = walk.step(batch.records_bytes()) {
         if record?.timestamp > batch.max_timestamp() {
-            return Err(BatchError::Timestamp { reason: "a record above its max timestamp" });
+            return Err(BatchError::Timestamp {
+                reason: "a record that is newer than its max timestamp",
+            });
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The codecs that a batch's records may lie under.
+//! The compression codecs of record batches.
 
 #[cfg(feature = "gzip")]
 mod gzip;
@@ -18,7 +18,7 @@ use bytes::BytesMut;
 use super::layout::HEADER_BYTES;
 use super::{BatchError, layout};
 
-/// A codec, by Kafka's numbers.
+/// A compression codec, numbered as in Kafka.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Codec {
     /// Not compressed.
@@ -80,14 +80,14 @@ impl Codec {
             .find(|codec| codec.name() == name)
     }
 
-    /// Whether a broker takes batches of this codec. True for all, though gzip and snappy need
+    /// Whether a broker accepts batches with this codec. True for all, though gzip and snappy need
     /// [`FeatureLevel::CODECS`](crate::FeatureLevel::CODECS).
     #[must_use]
     pub const fn is_accepted(self) -> bool {
         true
     }
 
-    /// Whether this build can compress and inflate with this codec.
+    /// Whether this build can compress and decompress with this codec.
     #[must_use]
     pub const fn is_built_in(self) -> bool {
         match self {
@@ -99,15 +99,16 @@ impl Codec {
         }
     }
 
-    /// The most bytes that one byte can inflate to.
+    /// The codec's highest possible compression ratio.
     pub(super) const fn ratio_max(self) -> u64 {
         match self {
             Self::None => 1,
-            // A byte lengthens a match by up to 255.
+            // Each additional byte extends a match by up to 255 bytes.
             Self::Lz4 => 255,
             // A block of one repeated byte takes 4 bytes and stands for up to 128 KiB.
             Self::Zstd => 1 << 15,
-            // DEFLATE: a match of 258 bytes in 2 bits; Snappy: one of 64 bytes in 3 bytes.
+            // DEFLATE encodes a match of 258 bytes in 2 bits, Snappy a match of 64 bytes in 3
+            // bytes.
             Self::Gzip => 1032,
             Self::Snappy => 22,
         }
@@ -125,7 +126,7 @@ impl fmt::Display for Codec {
     }
 }
 
-/// Compresses the records of `batch` when that makes them smaller; the codec that they are under.
+/// Compresses the records of `batch` if that makes them smaller. Returns the codec actually used.
 pub(super) fn pack(batch: &mut BytesMut, codec: Codec) -> Result<Codec, BatchError> {
     let records = &batch[HEADER_BYTES..];
     if codec == Codec::None || records.is_empty() {
@@ -140,7 +141,7 @@ pub(super) fn pack(batch: &mut BytesMut, codec: Codec) -> Result<Codec, BatchErr
     Ok(codec)
 }
 
-/// `block` under `codec`.
+/// Compresses `block` with `codec`.
 fn compress(codec: Codec, block: &[u8]) -> Result<Vec<u8>, BatchError> {
     let compressed = match codec {
         Codec::None => Ok(block.to_vec()),
@@ -158,7 +159,7 @@ fn compress(codec: Codec, block: &[u8]) -> Result<Vec<u8>, BatchError> {
     compressed.map_err(failed(codec))
 }
 
-/// What `block` holds under `codec`, refused when it is more than `bytes_max`.
+/// Decompresses `block`. Fails if the output would exceed `bytes_max`.
 pub(super) fn inflate(codec: Codec, block: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     match codec {
         Codec::None if block.len() <= bytes_max => Ok(block.to_vec()),
@@ -176,7 +177,7 @@ pub(super) fn inflate(codec: Codec, block: &[u8], bytes_max: usize) -> Result<Ve
     }
 }
 
-/// Refuses framing errors that [`inflate`] tolerates in stored batches but other clients do not.
+/// Rejects framing errors that [`inflate`] tolerates in stored batches but other clients do not.
 #[cfg_attr(not(feature = "lz4"), expect(unused_variables, reason = "only LZ4 is tolerant"))]
 pub(super) fn check_framing(codec: Codec, block: &[u8]) -> Result<(), BatchError> {
     #[cfg(feature = "lz4")]

@@ -1,8 +1,9 @@
-//! Batches without some of their records: what compaction leaves.
+//! Removes records from a batch, for log compaction.
 //!
-//! A compacted batch keeps its offsets, its producer and its timestamps, and every record that stays
-//! keeps its bytes. One of which nothing stays is a header alone, so that who reads it goes on behind
-//! it, and a state machine that applies it remembers its producer. So does Kafka's log cleaner.
+//! A compacted batch keeps its offset range, producer fields and timestamps, and the remaining
+//! records keep their bytes. If all records are removed, the header stays, as in Kafka's log
+//! cleaner: consumers need it to advance past the offsets, and the state machine needs it to
+//! remember the producer.
 
 use bytes::{Bytes, BytesMut};
 
@@ -11,14 +12,14 @@ use super::record::{Span, Walk};
 use super::{BatchError, BatchView, Codec, codec};
 use crate::Offset;
 
-/// What decides whether a record stays.
+/// The parts of a record that compaction uses to decide whether to keep it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keyed<'a> {
-    /// Its position in the partition.
+    /// The record's offset in the partition.
     pub offset: Offset,
-    /// Its key.
+    /// The record key, if any.
     pub key: Option<&'a [u8]>,
-    /// Whether it has no value: it says that its key is gone.
+    /// Whether the record has a null value, which deletes its key.
     pub is_tombstone: bool,
 }
 
@@ -29,11 +30,11 @@ impl<'a> Keyed<'a> {
     }
 }
 
-/// Shows the key of each record of `batch`, in order.
+/// Calls `each` with the key of every record in `batch`, in order.
 ///
 /// # Errors
-/// When the bytes are not exactly one batch, a record is malformed, or the records do not inflate
-/// within `inflate_bytes_max`. What was shown before stays shown.
+/// The bytes are not exactly one batch, a record is malformed, or the records decompress to more
+/// than `decompressed_bytes_max`. `each` may already have been called for earlier records.
 pub fn each_key(
     batch: &[u8],
     inflate_bytes_max: usize,
@@ -49,10 +50,10 @@ pub fn each_key(
     Ok(())
 }
 
-/// `batch` with only the records that `keep` wants; `None` when it wants all of them.
+/// Returns `batch` with only the records that `keep` accepts, or `None` if it accepts all of them.
 ///
 /// # Errors
-/// As of [`each_key`]; also when the records cannot be compressed again.
+/// The same as for [`each_key`], or the records cannot be recompressed.
 pub fn retain(
     batch: &[u8],
     inflate_bytes_max: usize,

@@ -1,42 +1,42 @@
-//! Why bytes are refused as a record batch.
+//! Errors from encoding, decoding and validating record batches.
 
 use thiserror::Error;
 
 use super::Codec;
 use crate::{ErrorCode, Kind};
 
-/// Why bytes are refused as a record batch, or records cannot be made one.
+/// Why a record batch was rejected, or could not be built.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BatchError {
     /// The bytes end before the batch does.
-    #[error("batch needs {needed} bytes, {bytes} are there")]
+    #[error("batch is truncated: expected {needed} bytes, got {bytes}")]
     Truncated {
-        /// The bytes there are.
+        /// The number of bytes available.
         bytes: usize,
-        /// The bytes that the header, or its length field, calls for.
+        /// The number of bytes that the header or its length field requires.
         needed: usize,
     },
-    /// The length field does not fit the bytes.
-    #[error("batch length field is {length} in {bytes} bytes")]
+    /// The length field does not match the size of the batch.
+    #[error("batch length field is {length}, which does not match a batch of {bytes} bytes")]
     Length {
         /// The length field, which leaves out the batch's first 12 bytes.
         length: i32,
-        /// The bytes there are.
+        /// The number of bytes available.
         bytes: usize,
     },
-    /// The batch is of another version of the format.
-    #[error("batch has magic {magic}, only 2 is supported")]
+    /// The batch uses an unsupported version of the record format.
+    #[error("batch has magic {magic}, but only record format v2 is supported")]
     Magic {
-        /// The version.
+        /// The format version in the batch header.
         magic: u8,
     },
-    /// The checksum does not hold.
-    #[error("batch carries crc {stated:#010x}, its bytes give {computed:#010x}")]
+    /// The checksum does not match the batch's bytes.
+    #[error("batch CRC mismatch: the header says {stated:#010x}, computed {computed:#010x}")]
     Crc {
         /// The checksum in the header.
         stated: u32,
-        /// The checksum of the bytes.
+        /// The checksum computed from the bytes.
         computed: u32,
     },
     /// A header field is out of bounds.
@@ -44,41 +44,43 @@ pub enum BatchError {
     Field {
         /// The name of the field.
         field: &'static str,
-        /// Its value.
+        /// The value of the field.
         value: i64,
     },
-    /// The number of records is not what the offsets call for.
-    #[error("batch counts {count} records, last offset delta is {last_offset_delta}")]
+    /// The record count does not match the batch's offset range.
+    #[error("batch record count {count} does not match its last offset delta {last_offset_delta}")]
     Count {
         /// The record count of the header.
         count: i32,
         /// The last offset delta of the header.
         last_offset_delta: i32,
     },
-    /// The batch, or what it inflates to, is larger than is allowed.
+    /// The batch is too large, either as sent or after decompression.
     #[error("batch has {bytes} bytes, at most {bytes_max} are allowed")]
     TooLarge {
-        /// Its size; of an inflated batch, where inflating stopped.
+        /// The size of the batch, or the size at which decompression stopped.
         bytes: usize,
-        /// The most that is allowed.
+        /// The maximum size allowed.
         bytes_max: usize,
     },
     /// The codec is unknown, or not in this build.
-    #[error("batch has codec {number}, which is not supported")]
+    #[error("batch uses unsupported compression codec {number}")]
     Codec {
         /// The codec's number.
         number: u8,
     },
-    /// An attribute is set that is not for clients to set.
+    /// The batch has an attribute that clients may not set.
     #[error("batch is marked {mark}, which a client may not set (attributes={attributes:#06x})")]
     Attributes {
         /// The attributes of the header.
         attributes: i16,
-        /// What is wrong with them.
+        /// The attribute that is not allowed.
         mark: &'static str,
     },
-    /// A producer id without epoch or sequence.
-    #[error("batch of producer {id} has epoch {epoch} and base sequence {base_sequence}")]
+    /// The batch has a producer id, but no valid epoch or base sequence.
+    #[error(
+        "batch of producer {id} has an invalid epoch ({epoch}) or base sequence ({base_sequence})"
+    )]
     Producer {
         /// The producer id.
         id: i64,
@@ -87,32 +89,32 @@ pub enum BatchError {
         /// The base sequence.
         base_sequence: i32,
     },
-    /// The timestamps contradict each other, or their type is not for clients to set.
+    /// The timestamps are inconsistent, or the client set a timestamp type reserved for brokers.
     #[error("batch has {reason}")]
     Timestamp {
-        /// What is wrong.
+        /// A description of the problem.
         reason: &'static str,
     },
     /// A record is malformed, or breaks a rule of the topic.
     #[error("record {index} of the batch {reason}")]
     Record {
-        /// The place of the record in its batch, from zero.
+        /// The position of the record in its batch, counted from zero.
         index: u32,
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: &'static str,
     },
-    /// The records could not be compressed or inflated.
-    #[error("codec {codec} failed on the records: {reason}")]
+    /// The records could not be compressed or decompressed.
+    #[error("cannot compress or decompress the batch's records with {codec}: {reason}")]
     Compression {
         /// The codec.
         codec: Codec,
-        /// What the codec says.
+        /// The error message of the codec.
         reason: String,
     },
 }
 
 impl BatchError {
-    /// The code to answer with, as Kafka's.
+    /// The Kafka error code to send in the response.
     #[must_use]
     pub const fn error_code(&self) -> ErrorCode {
         match self {
@@ -121,7 +123,7 @@ impl BatchError {
             | Self::Crc { .. }
             | Self::Field { .. }
             | Self::Compression { .. } => ErrorCode::CorruptMessage,
-            // 0 and 1 are versions of Kafka's that are no longer written.
+            // Magic 0 and 1 are Kafka's obsolete message formats.
             Self::Magic { magic: 0 | 1 } => ErrorCode::InvalidRecord,
             Self::Magic { .. } => ErrorCode::CorruptMessage,
             Self::TooLarge { .. } => ErrorCode::MessageTooLarge,
@@ -134,7 +136,7 @@ impl BatchError {
         }
     }
 
-    /// What a caller can do.
+    /// How the caller should react to this error.
     #[must_use]
     pub const fn kind(&self) -> Kind {
         self.error_code().kind()

@@ -1,15 +1,16 @@
-//! The facts of a batch that the log, the state machines and Raft carry beside its bytes.
+//! The batch header fields that the log, the state machines and Raft keep alongside a batch's
+//! bytes.
 
 use super::layout::{self, Head};
 use super::{BatchError, Codec};
 use crate::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// The header of a batch, without what only its readers need.
+/// The parsed header of a batch, without the fields that only consumers need.
 ///
 /// Invariants, when read by [`Info::read`]: `count >= 1`, and `base_offset + count` fits an `i64`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Info {
-    /// The offset of the first record; what a client sent there means nothing until it is stamped.
+    /// The offset of the first record. It is meaningless until the leader has assigned it.
     pub base_offset: Offset,
     /// The producer, or [`ProducerId::NONE`].
     pub producer_id: ProducerId,
@@ -17,17 +18,17 @@ pub struct Info {
     pub producer_epoch: ProducerEpoch,
     /// The sequence number of the first record, -1 without a producer.
     pub base_sequence: i32,
-    /// The offsets that the batch takes: one more than the last offset delta.
+    /// The number of offsets that the batch covers: the last offset delta plus one.
     ///
     /// A compacted batch keeps its offsets and holds fewer records, see [`super::BatchView::records_held`].
     pub count: u32,
     /// The distance from the base offset to the last offset.
     pub last_offset_delta: i32,
-    /// What the records' timestamp deltas count from.
+    /// The timestamp that the records' timestamp deltas are relative to.
     pub base_timestamp: Timestamp,
     /// The largest timestamp of the batch.
     pub max_timestamp: Timestamp,
-    /// The checksum of all from byte 21, as the header states it.
+    /// The CRC stored in the header. It covers the batch from byte 21 on.
     pub crc: u32,
     /// The size of the whole batch, header and records.
     pub bytes: u32,
@@ -36,10 +37,10 @@ pub struct Info {
 }
 
 impl Info {
-    /// Reads the header at the front of `bytes`, of which 61 are enough. The CRC is not checked.
+    /// Parses the header in the first 61 bytes of `bytes`. The CRC is not checked.
     ///
     /// # Errors
-    /// When the header is cut off, of another version, or holds a field that no batch can have.
+    /// The header is truncated, has the wrong magic, or has a field that is out of range.
     pub fn read(bytes: &[u8]) -> Result<Self, BatchError> {
         Self::of(layout::head(bytes)?)
     }
@@ -47,7 +48,7 @@ impl Info {
     pub(super) fn of(head: &Head) -> Result<Self, BatchError> {
         let last_offset_delta = layout::i32_at(head, layout::LAST_OFFSET_DELTA);
         let records = layout::i32_at(head, layout::RECORD_COUNT);
-        // A compacted batch may hold fewer records than it takes offsets, even none.
+        // A compacted batch may have fewer records than offsets, or no records at all.
         if last_offset_delta < 0
             || records < 0
             || i64::from(records) > i64::from(last_offset_delta) + 1
@@ -80,7 +81,7 @@ impl Info {
         Offset(self.base_offset.0 + self.count as u64 - 1)
     }
 
-    /// The offset right behind the batch.
+    /// The first offset after the batch.
     #[must_use]
     pub const fn next_offset(&self) -> Offset {
         self.base_offset.plus(self.count as u64)

@@ -1,14 +1,14 @@
-//! Where the header's fields lie, and how they are read and written.
+//! The byte positions of the batch header's fields, and helpers to read and write them.
 
 use super::BatchError;
 
-/// The bytes of a batch before its records.
+/// The size of the batch header, which precedes the records.
 pub const HEADER_BYTES: usize = 61;
 
-/// The first byte that the CRC covers. What lies before it needs another guard on disk.
+/// The first byte that the batch CRC covers. On disk, the earlier bytes need another checksum.
 pub const CRC_FROM: usize = 21;
 
-/// The bytes at the front of a batch that a leader stamps: base offset, length, leader epoch.
+/// The size of the batch prefix that a leader rewrites: base offset, length and leader epoch.
 pub const STAMP_BYTES: usize = 16;
 
 /// The version of the format.
@@ -36,10 +36,10 @@ pub(super) const LOG_APPEND_TIME_BIT: i16 = 1 << 3;
 pub(super) const TRANSACTIONAL_BIT: i16 = 1 << 4;
 pub(super) const CONTROL_BIT: i16 = 1 << 5;
 
-/// A batch's header. Only its length is known to be right.
+/// The raw bytes of a batch header. Its fields have not been validated.
 pub(super) type Head = [u8; HEADER_BYTES];
 
-/// The header at the front of `bytes`, of the right version.
+/// Returns the header at the start of `bytes`, after checking its magic.
 pub(super) fn head(bytes: &[u8]) -> Result<&Head, BatchError> {
     let head = bytes
         .first_chunk()
@@ -48,7 +48,7 @@ pub(super) fn head(bytes: &[u8]) -> Result<&Head, BatchError> {
     if magic == MAGIC { Ok(head) } else { Err(BatchError::Magic { magic }) }
 }
 
-/// The bytes of the whole batch, by its length field.
+/// The size of the whole batch according to its length field.
 pub(super) fn batch_bytes(head: &Head) -> Result<u32, BatchError> {
     let length = i32_at(head, BATCH_LENGTH);
     let shortest = (HEADER_BYTES - LENGTH_EXCLUDES) as i32;
@@ -58,7 +58,7 @@ pub(super) fn batch_bytes(head: &Head) -> Result<u32, BatchError> {
     Ok(length as u32 + LENGTH_EXCLUDES as u32)
 }
 
-/// The header of `bytes` when they are exactly one batch by its length field.
+/// Returns the header, after checking that `bytes` are exactly one batch by its length field.
 pub(super) fn whole(bytes: &[u8]) -> Result<&Head, BatchError> {
     let head = head(bytes)?;
     let needed = batch_bytes(head)? as usize;
@@ -72,7 +72,7 @@ pub(super) fn whole(bytes: &[u8]) -> Result<&Head, BatchError> {
     Ok(head)
 }
 
-/// The checksum that `batch` should carry. `batch` is at least a header.
+/// Computes the CRC of `batch`, which must contain at least a header.
 pub(super) fn crc_of(batch: &[u8]) -> u32 {
     #[cfg(feature = "fast-crc")]
     use crc_fast::crc32_iscsi as crc32c;
@@ -81,7 +81,7 @@ pub(super) fn crc_of(batch: &[u8]) -> u32 {
     crc32c(&batch[CRC_FROM..])
 }
 
-/// Writes the checksum of `batch` into it. `batch` is at least a header.
+/// Computes the CRC of `batch` and stores it in the header.
 pub(super) fn seal(batch: &mut [u8]) {
     let crc = crc_of(batch);
     put(batch, CRC, crc.to_be_bytes());

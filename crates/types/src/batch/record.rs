@@ -1,4 +1,4 @@
-//! Records: as consumers get them, and as they lie in a batch.
+//! Decoded records, and the parser that finds them in a batch.
 
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -8,30 +8,30 @@ use bytes::Bytes;
 use super::{BatchError, BatchView, TimestampType, varint};
 use crate::{Offset, Timestamp};
 
-/// A record out of a batch.
+/// A record decoded from a batch.
 ///
-/// Its bytes are slices of the batch, or of what the batch inflated to, and keep the whole of it in
-/// memory as long as one of them lives.
+/// Its key, value and headers are slices of the batch's (decompressed) buffer. Holding any of them
+/// keeps that whole buffer in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Its position in the partition.
+    /// The record's offset in the partition.
     pub offset: Offset,
-    /// When it was made or appended, see [`TimestampType`].
+    /// The creation time or the log append time, depending on the [`TimestampType`].
     pub timestamp: Timestamp,
-    /// Its key.
+    /// The record key, if any.
     pub key: Option<Bytes>,
-    /// Its value; `None` is a tombstone.
+    /// The record value. `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Its headers, in the producer's order. Names may repeat.
+    /// The record headers, in the producer's order. Names may repeat.
     pub headers: Vec<Header>,
 }
 
-/// A named value beside a record.
+/// A record header: a name and an optional value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The name.
+    /// The header name, which Kafka calls the header key.
     pub name: HeaderName,
-    /// The value.
+    /// The header value, which may be null.
     pub value: Option<Bytes>,
 }
 
@@ -46,7 +46,8 @@ impl HeaderName {
         std::str::from_utf8(&self.0).expect("checked when the name was made")
     }
 
-    /// What is not UTF-8 is replaced, as Kafka's clients do: an error would stop a consumer for good.
+    /// Replaces invalid UTF-8, as Kafka's clients do. An error would block the consumer at this
+    /// record forever.
     fn from_wire(bytes: Bytes) -> Self {
         match String::from_utf8_lossy(&bytes) {
             std::borrow::Cow::Borrowed(_) => Self(bytes),
@@ -105,7 +106,8 @@ impl fmt::Debug for HeaderName {
     }
 }
 
-/// Where the parts of a record lie in its block. Every range lies inside the block.
+/// The byte ranges of a record's fields within the batch's uncompressed records (the block). All
+/// ranges are in bounds.
 #[derive(Clone, Debug)]
 pub(super) struct Span {
     pub(super) offset: Offset,
@@ -117,12 +119,12 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// The record, as slices of `block`.
+    /// Builds the record from slices of `block`.
     pub(super) fn record(self, block: &Bytes) -> Record {
         let slice = |range: Range<usize>| block.slice(range);
         let mut cursor = Cursor { bytes: &block[..self.headers.end], at: self.headers.start };
         let mut headers = Vec::with_capacity(self.header_count);
-        // The walk has read the same headers, so none is missed.
+        // `Walk` has already parsed these headers successfully, so parsing cannot fail here.
         while let (true, Ok((name, value))) = (headers.len() < self.header_count, cursor.header()) {
             let name = HeaderName::from_wire(slice(name));
             headers.push(Header { name, value: value.map(slice) });
@@ -137,25 +139,25 @@ impl Span {
     }
 }
 
-/// The most headers of a batch, all its records together. One takes 2 bytes, a thousandth of that compressed, and 64 in
-/// the memory of whoever reads it.
+/// The maximum number of record headers in a batch, over all its records. A header can be as small
+/// as 2 bytes, and a thousandth of that when compressed, but takes 64 bytes in a consumer's memory.
 pub const HEADERS_MAX: usize = 1 << 20;
 
-/// A walk over the records of one block; the block is an argument of each step.
+/// Parses the uncompressed records of one batch (the block) in order. Each step is given the block.
 #[derive(Clone, Debug)]
 pub(super) struct Walk {
     base_offset: Offset,
     base_timestamp: Timestamp,
-    /// All records bear this one when the broker set the time.
+    /// The timestamp of every record, if the batch uses log append time.
     append_time: Option<Timestamp>,
     last_offset_delta: i64,
     records: u32,
-    /// The place of the next record in the batch.
+    /// The position of the next record in the batch.
     index: u32,
     at: usize,
-    /// Records stand in the order of their offsets.
+    /// The lowest offset delta allowed for the next record: offsets must increase.
     offset_delta_min: i64,
-    /// Headers that may still come.
+    /// How many more headers the batch may have before it exceeds [`HEADERS_MAX`].
     headers_left: usize,
     ended: bool,
 }
@@ -178,7 +180,7 @@ impl Walk {
         }
     }
 
-    /// The next record of `block`; `None` behind the last one and behind an error.
+    /// Parses the next record of `block`. Returns `None` after the last record or after an error.
     pub(super) fn step(&mut self, block: &[u8]) -> Option<Result<Span, BatchError>> {
         if self.ended {
             return None;
@@ -187,7 +189,7 @@ impl Walk {
             self.ended = true;
             return (self.at != block.len()).then_some(Err(BatchError::Record {
                 index: self.index,
-                reason: "was not counted",
+                reason: "is beyond the record count in the header",
             }));
         }
         let span = self.read(block);
@@ -202,7 +204,7 @@ impl Walk {
         self.at
     }
 
-    /// The most records that may still come.
+    /// An upper bound on the number of remaining items, including a final error.
     pub(super) fn left(&self) -> usize {
         if self.ended { 0 } else { (self.records - self.index) as usize + 1 }
     }
@@ -221,13 +223,13 @@ impl Walk {
         let value = cursor.nullable()?;
         let header_count = cursor.length()?.ok_or("has a negative number of headers")?;
         let left = self.headers_left.checked_sub(header_count);
-        self.headers_left = left.ok_or("has more headers than a batch may hold")?;
+        self.headers_left = left.ok_or("exceeds the limit on headers per batch")?;
         let headers = cursor.at..end;
         for _ in 0..header_count {
             cursor.header()?;
         }
         if cursor.at != end {
-            return Err("is shorter than its length");
+            return Err("is shorter than its length field says");
         }
         Ok(Span { offset, timestamp, key, value, headers, header_count })
     }
@@ -242,14 +244,14 @@ impl Walk {
 
     fn offset(&mut self, delta: i64) -> Result<Offset, &'static str> {
         if !(self.offset_delta_min..=self.last_offset_delta).contains(&delta) {
-            return Err("has an offset out of turn");
+            return Err("has an offset that is out of order or out of range");
         }
         self.offset_delta_min = delta + 1;
         Ok(self.base_offset.plus(delta as u64))
     }
 }
 
-/// Reads the parts of one record. `at <= bytes.len()` always.
+/// Reads the fields of one record. Invariant: `at <= bytes.len()`.
 struct Cursor<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -257,10 +259,10 @@ struct Cursor<'a> {
 
 impl Cursor<'_> {
     fn number(&mut self) -> Result<i64, &'static str> {
-        varint::read(self.bytes, &mut self.at).ok_or("has a malformed number")
+        varint::read(self.bytes, &mut self.at).ok_or("has a malformed varint")
     }
 
-    /// A length or count; `None` for the null that -1 stands for.
+    /// Reads a length or a count. Returns `None` for -1, which means null.
     fn length(&mut self) -> Result<Option<usize>, &'static str> {
         let length = self.number()?;
         match i32::try_from(length) {
@@ -272,7 +274,7 @@ impl Cursor<'_> {
 
     fn take(&mut self, length: usize) -> Result<Range<usize>, &'static str> {
         if length > self.bytes.len() - self.at {
-            return Err("is longer than its bytes");
+            return Err("is truncated");
         }
         let start = self.at;
         self.at += length;

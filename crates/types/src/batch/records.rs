@@ -1,4 +1,4 @@
-//! The records of a batch, one after the other.
+//! An iterator over the records of a batch.
 
 use std::iter::FusedIterator;
 
@@ -8,15 +8,15 @@ use super::layout::HEADER_BYTES;
 use super::record::Walk;
 use super::{BatchError, BatchView, Codec, Record, codec};
 
-/// The records of `batch`, which must be exactly one batch.
+/// Iterates over the records of `batch`, which must be exactly one batch.
 ///
-/// Uncompressed records are slices of `batch`. Compressed ones are inflated at once, into at most
-/// `inflate_bytes_max` bytes. The CRC is not checked, see [`super::verify_crc`]. Records of a control
-/// batch come like others; they are markers, see [`BatchView::is_control`].
+/// Uncompressed records are slices of `batch`. Compressed records are decompressed up front, into
+/// at most `decompressed_bytes_max` bytes. The CRC is not checked, see [`super::verify_crc`]. The
+/// markers in a control batch are returned like ordinary records, see [`BatchView::is_control`].
 ///
 /// # Errors
-/// When the header is malformed, the codec not in this build, or inflating fails or passes the bound.
-/// A malformed record is an error of the iterator, and its end.
+/// The header is malformed, the codec is not in this build, or decompression fails or exceeds the
+/// limit. For a malformed record, the iterator yields an error and then ends.
 pub fn records(batch: &Bytes, inflate_bytes_max: usize) -> Result<Records, BatchError> {
     Records::of(&BatchView::new(batch)?, batch, inflate_bytes_max)
 }
@@ -29,7 +29,7 @@ pub struct Records {
 }
 
 impl Records {
-    /// `view` must be of `batch`.
+    /// `view` must be a view of `batch`.
     pub(super) fn of(
         view: &BatchView<'_>,
         batch: &Bytes,

@@ -1,4 +1,4 @@
-//! Cuts concatenated batches apart.
+//! Splits a buffer of concatenated batches.
 
 use std::iter::FusedIterator;
 
@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use super::{BatchError, layout};
 
-/// Cuts `bytes` into the batches that lie one behind the other in it, without copying.
+/// Splits `bytes` into consecutive batches, without copying.
 ///
-/// Each is whole by its length field; nothing else of it is checked. The first error ends the
-/// iteration, since nobody knows where the next batch would begin.
+/// Only the magic and the length of each batch are checked. The first error ends the iteration,
+/// because the start of the next batch is then unknown.
 #[must_use]
 pub fn split(bytes: &Bytes) -> Split {
     Split { rest: bytes.clone() }

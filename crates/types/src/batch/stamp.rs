@@ -1,4 +1,4 @@
-//! The fields that change after a batch is encoded.
+//! Rewrites the header fields that change after a batch is encoded.
 
 use bytes::{Bytes, BytesMut};
 
@@ -6,13 +6,13 @@ use super::layout::{self, STAMP_BYTES};
 use super::{BatchError, BatchView};
 use crate::{Offset, ProducerEpoch, ProducerId};
 
-/// The first 16 bytes of a batch with the base offset and leader epoch that it is appended under.
+/// Returns the first 16 bytes of a batch with the given base offset and leader epoch.
 ///
-/// `head` is the batch or at least its first 16 bytes; the CRC covers none of them. Written in front
-/// of the rest of the batch, the stamp saves a copy of the whole.
+/// `head` is the batch, or at least its first 16 bytes. The CRC does not cover them. Writing the
+/// result followed by the rest of the batch avoids copying the whole batch.
 ///
 /// # Panics
-/// When `head` is shorter: only a checked batch is stamped.
+/// If `head` is shorter than 16 bytes. Validate a batch before stamping it.
 #[must_use]
 pub fn stamp(head: &[u8], base_offset: Offset, leader_epoch: i32) -> [u8; STAMP_BYTES] {
     let mut stamped = *head.first_chunk().expect("a batch is checked before it is stamped");
@@ -20,22 +20,24 @@ pub fn stamp(head: &[u8], base_offset: Offset, leader_epoch: i32) -> [u8; STAMP_
     stamped
 }
 
-/// Writes base offset and leader epoch into `batch`, the whole or at least its first 16 bytes.
+/// Writes the base offset and leader epoch into `batch`: a whole batch, or at least its first 16
+/// bytes.
 ///
 /// # Panics
-/// When `batch` is shorter: only a checked batch is stamped.
+/// If `batch` is shorter than 16 bytes. Validate a batch before stamping it.
 pub fn stamp_in_place(batch: &mut [u8], base_offset: Offset, leader_epoch: i32) {
     layout::put(batch, layout::BASE_OFFSET, base_offset.to_wire().to_be_bytes());
     layout::put(batch, layout::LEADER_EPOCH, leader_epoch.to_be_bytes());
 }
 
-/// The batch under another producer, epoch or sequence, with a new CRC.
+/// Replaces the batch's producer id, epoch and base sequence, and recomputes its CRC.
 ///
-/// For a producer that must send an encoded batch again after it took a new epoch. Changes the bytes
-/// in place when nobody else holds them, copies them otherwise. `None` takes the producer away.
+/// A producer uses this to resend an encoded batch after bumping its epoch. The bytes are changed
+/// in place unless they are shared, in which case they are copied. `None` clears the producer
+/// fields.
 ///
 /// # Errors
-/// When `batch` is not exactly one batch, or its CRC does not hold: a new CRC would hide the damage.
+/// `batch` is not exactly one batch, or its CRC is wrong. A new CRC would hide the corruption.
 pub fn set_producer(
     batch: Bytes,
     producer: Option<(ProducerId, ProducerEpoch, i32)>,

@@ -37,7 +37,7 @@ impl Rules {
 /// shares the bytes of `batch`.
 ///
 /// # Errors
-/// The first rule that the batch breaks. [`BatchError::error_code`] is the code to answer with.
+/// The first rule that the batch breaks. [`BatchError::error_code`] is the code for the response.
 pub fn validate(batch: Bytes, rules: &Rules) -> Result<Batch, BatchError> {
     let view = check_header(&batch, rules.batch_bytes_max)?;
     let max_timestamp = match view.codec() {
@@ -72,7 +72,10 @@ fn validate_records(
     for (index, record) in (0..).zip(std::iter::from_fn(|| walk.step(records))) {
         let record = record?;
         if rules.needs_keys && record.key.is_none() {
-            return Err(BatchError::Record { index, reason: "has no key, its topic is compacted" });
+            return Err(BatchError::Record {
+                index,
+                reason: "has no key, which a compacted topic requires",
+            });
         }
         max_timestamp = max_timestamp.max(record.timestamp);
     }

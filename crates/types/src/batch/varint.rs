@@ -1,8 +1,8 @@
-//! Zigzag varints, as in protobuf: seven bits a byte, the lowest first.
+//! Zigzag varints, as in protobuf: seven bits per byte, least significant first.
 
 use bytes::{BufMut, BytesMut};
 
-/// The bytes that `value` takes.
+/// The encoded size of `value`.
 pub(super) const fn bytes_of(value: i64) -> usize {
     let bits = u64::BITS - (zigzag(value) | 1).leading_zeros();
     bits.div_ceil(7) as usize
@@ -18,14 +18,14 @@ pub(super) fn put(out: &mut BytesMut, value: i64) {
     out.put_u8(rest as u8);
 }
 
-/// Reads a varint at `at` and moves `at` behind it; `None` when it is cut off or too long.
+/// Reads a varint at `at` and advances `at`. Returns `None` if it is truncated or too long.
 pub(super) fn read(bytes: &[u8], at: &mut usize) -> Option<i64> {
     let mut zigzagged = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = *bytes.get(*at)?;
         *at += 1;
         let bits = u64::from(byte & 0x7f);
-        // The tenth byte has room for one bit.
+        // Only one bit of the tenth byte fits into 64 bits.
         if shift == 63 && bits > 1 {
             return None;
         }

@@ -1,4 +1,4 @@
-//! One batch, borrowed or shared, with all fields of its header.
+//! Access to the header fields of one batch, over borrowed or shared bytes.
 
 use bytes::Bytes;
 
@@ -6,18 +6,19 @@ use super::layout::{self, HEADER_BYTES, Head};
 use super::{BatchError, Codec, Info, Records};
 use crate::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// Who set the records' timestamps.
+/// Whether the producer or the broker set the records' timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer, record by record.
+    /// The producer set a timestamp on each record (Kafka's `CreateTime`).
     Create,
-    /// The broker: all records bear the batch's max timestamp.
+    /// The broker set the time (Kafka's `LogAppendTime`): all records have the batch's max
+    /// timestamp.
     LogAppend,
 }
 
 /// One whole batch, borrowed.
 ///
-/// Invariants: the bytes are exactly one batch by its length field, and [`Info::read`] takes its
+/// Invariants: the bytes are exactly one batch by its length field, and [`Info::read`] accepts its
 /// header. The CRC and the records are not checked.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchView<'a> {
@@ -36,7 +37,7 @@ impl<'a> BatchView<'a> {
         Ok(Self { bytes, head, info: Info::of(head)? })
     }
 
-    /// The facts of the header.
+    /// The parsed header.
     #[must_use]
     pub const fn info(&self) -> Info {
         self.info
@@ -48,7 +49,7 @@ impl<'a> BatchView<'a> {
         self.bytes
     }
 
-    /// The records as they lie in the batch, under its codec.
+    /// The encoded records, still compressed if the batch has a codec.
     #[must_use]
     pub fn records_bytes(&self) -> &'a [u8] {
         &self.bytes[HEADER_BYTES..]
@@ -66,7 +67,7 @@ impl<'a> BatchView<'a> {
         self.info.last_offset()
     }
 
-    /// The offset right behind the batch.
+    /// The first offset after the batch.
     #[must_use]
     pub const fn next_offset(&self) -> Offset {
         self.info.next_offset()
@@ -78,13 +79,13 @@ impl<'a> BatchView<'a> {
         self.info.last_offset_delta
     }
 
-    /// The epoch of the leader that stamped the batch, -1 before that.
+    /// The epoch of the leader that appended the batch, or -1 if it has not been appended.
     #[must_use]
     pub fn leader_epoch(&self) -> i32 {
         layout::i32_at(self.head, layout::LEADER_EPOCH)
     }
 
-    /// The checksum that the header states.
+    /// The CRC stored in the header.
     #[must_use]
     pub const fn crc(&self) -> u32 {
         self.info.crc
@@ -102,7 +103,7 @@ impl<'a> BatchView<'a> {
         self.info.codec
     }
 
-    /// Who set the records' timestamps.
+    /// Whether the producer or the broker set the records' timestamps.
     #[must_use]
     pub fn timestamp_type(&self) -> TimestampType {
         if self.attributes() & layout::LOG_APPEND_TIME_BIT == 0 {
@@ -118,13 +119,13 @@ impl<'a> BatchView<'a> {
         self.attributes() & layout::TRANSACTIONAL_BIT != 0
     }
 
-    /// Whether the records are markers for the broker and not for consumers.
+    /// Whether this is a control batch, whose records are markers and not application data.
     #[must_use]
     pub fn is_control(&self) -> bool {
         self.attributes() & layout::CONTROL_BIT != 0
     }
 
-    /// What the records' timestamp deltas count from.
+    /// The timestamp that the records' timestamp deltas are relative to.
     #[must_use]
     pub const fn base_timestamp(&self) -> Timestamp {
         self.info.base_timestamp
@@ -154,14 +155,14 @@ impl<'a> BatchView<'a> {
         self.info.base_sequence
     }
 
-    /// The records in the batch, by its header. Fewer than its offsets once it is compacted.
+    /// The record count in the header. After compaction it can be less than the number of offsets.
     #[must_use]
     pub fn records_held(&self) -> u32 {
         layout::u32_at(self.head, layout::RECORD_COUNT)
     }
 }
 
-/// One whole batch over shared bytes, cheap to clone. Invariants as of [`BatchView`].
+/// One whole batch over shared bytes, cheap to clone. It has the same invariants as [`BatchView`].
 #[derive(Clone, Debug)]
 pub struct Batch {
     bytes: Bytes,
@@ -169,7 +170,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Takes `bytes` as one batch.
+    /// Wraps `bytes` as one batch.
     ///
     /// # Errors
     /// When the bytes are not exactly one batch, or a header field is out of bounds.
@@ -185,7 +186,7 @@ impl Batch {
         BatchView { bytes: &self.bytes, head, info: self.info }
     }
 
-    /// The facts of the header.
+    /// The parsed header.
     #[must_use]
     pub const fn info(&self) -> Info {
         self.info
@@ -206,7 +207,7 @@ impl Batch {
     /// The records, see [`super::records`].
     ///
     /// # Errors
-    /// When the records cannot be inflated within `inflate_bytes_max`.
+    /// The records cannot be decompressed within `decompressed_bytes_max`.
     pub fn records(&self, inflate_bytes_max: usize) -> Result<Records, BatchError> {
         Records::of(&self.view(), &self.bytes, inflate_bytes_max)
     }

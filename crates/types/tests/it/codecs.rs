@@ -52,7 +52,7 @@ fn a_batch_cannot_count_more_records_than_its_bytes_inflate_to() {
         let error = batch::check(&batch, &limits).unwrap_err();
         assert_eq!(error.error_code(), ErrorCode::InvalidRecord, "{codec}: {error}");
     }
-    // What compresses best stays well inside the bound.
+    // Even highly compressible records stay well within the maximum ratio.
     let limits = Limits { batch_bytes_max: 1 << 20 };
     for codec in codecs() {
         let samples = vec![Sample { key: None, value: None, ..Sample::new("", "") }; 100_000];

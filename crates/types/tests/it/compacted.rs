@@ -1,4 +1,4 @@
-//! What compaction leaves of a batch, here and in the eyes of the `kafka-protocol` crate.
+//! Compacted batches, as read by this crate and by the `kafka-protocol` crate.
 
 use kafka_protocol::records::RecordBatchDecoder;
 use proptest::prelude::*;
@@ -9,7 +9,7 @@ use crate::sample::{self, Sample, build, seeded};
 
 const INFLATE_BYTES_MAX: usize = 1 << 20;
 
-/// Every offset whose bit is set.
+/// Keeps the records whose offset selects a set bit in `mask`.
 fn wanted(mask: u64) -> impl Fn(Keyed<'_>) -> bool {
     move |record| mask >> (record.offset.0 % 64) & 1 == 1
 }
@@ -53,12 +53,12 @@ proptest! {
         prop_assert_eq!(&read, &expected);
         prop_assert_eq!(after.records_held() as usize, expected.len());
 
-        // The other crate finds the same offsets.
+        // `kafka-protocol` must decode the same offsets.
         let theirs = RecordBatchDecoder::decode(&mut left.clone()).unwrap();
         let theirs: Vec<_> = theirs.records.iter().map(|record| record.offset as u64).collect();
         prop_assert_eq!(theirs, expected.iter().map(|(offset, _)| *offset).collect::<Vec<_>>());
 
-        // What was taken out once is not there to be taken out again.
+        // Compacting again with the same filter changes nothing.
         prop_assert_eq!(batch::retain(&left, INFLATE_BYTES_MAX, wanted(mask)).unwrap(), None);
     }
 }

@@ -1,6 +1,6 @@
-//! Bytes that only a decision record may change.
+//! The batch format, byte for byte. Changing a golden file requires a decision record.
 //!
-//! A golden file is hex digits; what stands behind a `#` is comment.
+//! A golden file holds hex digits. A `#` starts a comment.
 
 use bytes::Bytes;
 use tidelog_types::batch::Codec;
@@ -25,7 +25,7 @@ fn hex(bytes: &[u8]) -> String {
     lines.collect::<Vec<String>>().join("\n")
 }
 
-/// The golden bytes read as `samples`, and `samples` are encoded as the golden bytes.
+/// Checks that the golden bytes decode to `samples`, and that `samples` encode to the golden bytes.
 #[track_caller]
 fn check(golden: &str, samples: &[Sample], producer: Producer) {
     let golden = bytes_of(golden);
@@ -64,7 +64,7 @@ fn nulls_and_repeated_headers() {
     check(golden, &[first, tombstone], producer);
 }
 
-/// How a library compresses may change from version to version: here it only has to be read.
+/// A library's compressed output can change between versions, so this only checks decoding.
 #[cfg(any(feature = "lz4", feature = "zstd"))]
 fn checks_compressed(golden: &str, codec: Codec) {
     let golden = bytes_of(golden);

@@ -1,4 +1,4 @@
-//! Our bytes in the `kafka-protocol` crate, and its bytes here.
+//! Interoperability with the `kafka-protocol` crate: each side decodes the other's batches.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::indexmap::IndexMap;
@@ -24,7 +24,7 @@ fn theirs(codec: Codec) -> Compression {
     }
 }
 
-/// The record as the other crate knows it. Its map of headers drops repeated names.
+/// Converts a sample to a `kafka-protocol` record, whose header map drops repeated names.
 fn record(index: usize, sample: &Sample, producer: Producer) -> Record {
     let part = |bytes: &Option<Vec<u8>>| bytes.clone().map(Bytes::from);
     let headers = sample.headers.iter();
@@ -48,7 +48,8 @@ fn record(index: usize, sample: &Sample, producer: Producer) -> Record {
     }
 }
 
-/// What the other crate can carry: one header of a name, timestamps 2^31 ms apart.
+/// Samples that `kafka-protocol` supports: unique header names, and timestamps less than 2^31 ms
+/// apart.
 fn samples() -> impl Strategy<Value = Vec<Sample>> {
     sample::samples(1_700_000_000_000..1_700_000_900_000_i64).prop_map(|mut samples| {
         for sample in &mut samples {

@@ -11,12 +11,12 @@ use crate::sample::{self, Sample, build, seeded};
 const INFLATE_BYTES_MAX: usize = 1 << 20;
 const LIMITS: Limits = Limits { batch_bytes_max: 1 << 20 };
 
-/// Far apart, but such that no two differ by more than an `i64` can say.
+/// Widely spread timestamps whose differences still fit an `i64`.
 fn timestamps() -> impl Strategy<Value = i64> {
     prop_oneof![Just(-1), 1_700_000_000_000..1_700_000_100_000_i64, i64::MIN / 2..i64::MAX / 2]
 }
 
-/// Everything that takes bytes from outside. The answers do not matter here, only that they come.
+/// Calls every function that accepts untrusted bytes. The results don't matter, but none may panic.
 fn use_all(bytes: &Bytes) {
     let answers = (
         Info::read(bytes).is_ok(),
@@ -106,7 +106,7 @@ proptest! {
         use_all(&Bytes::from(bytes));
     }
 
-    // Damage under a CRC that holds reaches the code behind the first checks.
+    // Recomputing the CRC lets the corruption reach the code after the checksum test.
     #[test]
     fn damaged_batches_are_answered(
         samples in sample::samples(timestamps()),
@@ -137,7 +137,7 @@ proptest! {
         codec in sample::any_codec(),
     ) {
         let mut bytes = build(&samples[..samples.len().min(3)], codec, None).to_vec();
-        // Base offset and leader epoch are the leader's to write; all else is covered.
+        // The leader rewrites the base offset and leader epoch. All other bytes must be protected.
         let covered = (8..12).chain(16..bytes.len().min(600));
         for (at, bit) in covered.flat_map(|at| (0..8).map(move |bit| (at, bit))) {
             bytes[at] ^= 1 << bit;

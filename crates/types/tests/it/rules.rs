@@ -1,4 +1,4 @@
-//! What is refused at produce, and under which code.
+//! The batches that are rejected on produce, and their error codes.
 
 use bytes::Bytes;
 use tidelog_types::batch::{self, Builder, Codec, Limits, NewRecord, Record};
@@ -84,7 +84,7 @@ fn the_size_limit_counts_the_whole_batch() {
     assert_eq!(error.error_code(), ErrorCode::MessageTooLarge);
 }
 
-/// A batch of one record whose bytes, length and all, are `record`.
+/// A batch with one record whose raw bytes, including the length, are `record`.
 fn of_record(record: &[u8]) -> Bytes {
     let one = build(&[Sample::new("", "")], Codec::None, None);
     sealed([&one[..61], record].concat())
@@ -129,7 +129,7 @@ fn a_batch_holds_so_many_headers_and_no_more() {
     let whole = builder.finish(Codec::None, None).unwrap();
     assert_eq!(read(&whole, 0).unwrap()[0].headers.len(), batch::HEADERS_MAX);
 
-    // One more, by somebody who keeps to no rule. Length and count of the headers take four bytes each.
+    // Add one more header by hand. The record length and the header count take four bytes each.
     let mut record = [&whole[61..], &[0, 1]].concat();
     let varint = |value: usize| {
         let part =
@@ -142,7 +142,7 @@ fn a_batch_holds_so_many_headers_and_no_more() {
     let batch = of_record(&record);
     let limits = Limits { batch_bytes_max: batch.len() };
     for refused in [batch::check(&batch, &limits).unwrap_err(), read(&batch, 0).unwrap_err()] {
-        assert!(refused.to_string().contains("more headers than"), "{refused}");
+        assert!(refused.to_string().contains("limit on headers"), "{refused}");
     }
 }
 
@@ -150,7 +150,7 @@ fn a_batch_holds_so_many_headers_and_no_more() {
 fn a_compressed_batch_claims_so_many_records_and_no_more() {
     let codec = Codec::Lz4;
     let claims = |count: u32| {
-        // Nobody inflates it to look.
+        // The header check does not decompress, so the records can be arbitrary bytes.
         let batch = of_record(&[7; 40_000]);
         let batch = patched(&batch, 21, &i16::from(codec.number()).to_be_bytes());
         let batch = patched(&batch, 23, &(count - 1).to_be_bytes());
@@ -159,7 +159,7 @@ fn a_compressed_batch_claims_so_many_records_and_no_more() {
     };
     assert_eq!(claims(batch::RECORDS_MAX).unwrap().count, batch::RECORDS_MAX);
     let refused = claims(batch::RECORDS_MAX + 1).unwrap_err();
-    assert!(refused.to_string().contains("one more than a batch may hold"), "{refused}");
+    assert!(refused.to_string().contains("limit on records"), "{refused}");
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn a_record_without_key_is_refused_where_keys_are_needed() {
 
 #[test]
 fn a_compacted_batch_is_read_with_its_holes() {
-    // As compaction leaves it: records 0 and 2 of three, offsets and sequence as before.
+    // Build a compacted batch: records 0 and 2 of three, with their original offsets and sequence.
     let good = three();
     let last = good.len() - 14;
     let second = 61 + (good.len() - 61 - 14) / 2;

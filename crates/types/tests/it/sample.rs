@@ -1,4 +1,4 @@
-//! Records and batches to test with, made up or random.
+//! Fixed and random records and batches for the tests.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -20,8 +20,8 @@ pub(crate) fn codecs() -> Vec<Codec> {
         .collect()
 }
 
-/// A random seed, printed with a failing test: `PROPTEST_RNG_SEED` replays it, and `PROPTEST_CASES`
-/// of 256 times n makes n times the cases.
+/// A configuration with a random seed, which a failing test prints. `PROPTEST_RNG_SEED` replays it.
+/// Setting `PROPTEST_CASES` to 256 × n runs n times as many cases.
 pub(crate) fn seeded(cases: u32) -> ProptestConfig {
     let mut config = ProptestConfig::default();
     config.cases = cases * (config.cases / 256).max(1);
@@ -33,7 +33,7 @@ pub(crate) fn seeded(cases: u32) -> ProptestConfig {
     config
 }
 
-/// A record that owns its parts, to generate and to compare.
+/// An owned record, which tests can generate and compare.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Sample {
     pub(crate) key: Option<Vec<u8>>,
@@ -97,14 +97,14 @@ pub(crate) fn read(batch: &Bytes, inflate_bytes_max: usize) -> Result<Vec<Record
     batch::records(batch, inflate_bytes_max)?.collect()
 }
 
-/// `batch` with `field` at `at`, under a CRC that holds.
+/// Overwrites the bytes at `at` with `field`, and recomputes the CRC.
 pub(crate) fn patched(batch: &[u8], at: usize, field: &[u8]) -> Bytes {
     let mut batch = batch.to_vec();
     batch[at..at + field.len()].copy_from_slice(field);
     sealed(batch)
 }
 
-/// `batch` under a length and a CRC that hold.
+/// Recomputes the batch's length field and CRC.
 pub(crate) fn sealed(mut batch: Vec<u8>) -> Bytes {
     let length = (batch.len() - 12) as i32;
     batch[8..12].copy_from_slice(&length.to_be_bytes());

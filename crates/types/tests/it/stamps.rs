@@ -1,4 +1,4 @@
-//! What changes after a batch is encoded, and what is shared instead of copied.
+//! Rewriting header fields after encoding, and zero-copy decoding.
 
 use bytes::Bytes;
 use tidelog_types::batch::{self, Batch, TimestampType};

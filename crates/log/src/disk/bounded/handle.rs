@@ -13,7 +13,7 @@ use crate::disk::{Disk, File, Open};
 /// How many open files are examined for an idle, synced one before any unused one is closed.
 const SEARCH_MAX: usize = 64;
 
-/// What the handles of one disk share.
+/// The state that all handles of one [`BoundedDisk`](super::BoundedDisk) share.
 pub(super) struct Pool {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) table: Table,
@@ -147,7 +147,7 @@ impl Handle {
     }
 }
 
-/// Copies an error, keeping its errno: callers tell a full disk from a broken one by it.
+/// Copies an error, keeping its errno: callers use it to distinguish a full disk from a failed one.
 fn duplicate(err: &io::Error) -> io::Error {
     match err.raw_os_error() {
         Some(errno) => io::Error::from_raw_os_error(errno),
@@ -155,7 +155,7 @@ fn duplicate(err: &io::Error) -> io::Error {
     }
 }
 
-/// The owner's side of a [`Handle`].
+/// The [`File`] that callers hold. It wraps a [`Handle`] and unregisters it on drop.
 #[derive(Debug)]
 pub(super) struct BoundedFile {
     pool: Arc<Pool>,
@@ -178,7 +178,7 @@ impl BoundedFile {
     fn write(&self, write: impl FnOnce(&dyn File) -> io::Result<()>) -> io::Result<()> {
         let file = self.handle.file(&self.pool)?;
         let written = write(&*file);
-        // Count it while `file` still prevents a close.
+        // Count the write while `file` is still held, so the descriptor cannot be closed unsynced.
         self.handle.state().writes += 1;
         written
     }

@@ -10,7 +10,7 @@ use super::handle::Handle;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct HandleId(pub(super) u64);
 
-/// The table. Its lock is never held during I/O.
+/// The table of all live handles. Its lock is never held during I/O.
 #[derive(Default)]
 pub(super) struct Table {
     entries: Mutex<Entries>,
@@ -21,7 +21,7 @@ pub(super) struct Table {
 /// handles that are in `paths`; no two paths in `changing` from different changes overlap.
 #[derive(Default)]
 struct Entries {
-    /// Every live handle. The path is `None` once the file has lost its name.
+    /// Every live handle. The path is `None` once the file has been removed or replaced.
     paths: BTreeMap<HandleId, Option<PathBuf>>,
     /// Paths sort by component, so the files of a directory are adjacent.
     by_path: BTreeMap<(PathBuf, HandleId), Arc<Handle>>,
@@ -128,7 +128,7 @@ impl Entries {
         from_path.take_while(move |((file, _), _)| file.starts_with(path))
     }
 
-    /// Takes the paths from the handles below `path`, and returns both.
+    /// Clears the path of each handle under `path`. Returns those handles with their old paths.
     fn clear_paths_below(&mut self, path: &Path) -> Vec<(PathBuf, Arc<Handle>)> {
         let keys: Vec<_> = self.below(path).map(|(key, _)| key.clone()).collect();
         let clear = |key: (PathBuf, HandleId)| {

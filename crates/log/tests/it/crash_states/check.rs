@@ -1,4 +1,4 @@
-//! What a recovered disk must and may hold, and whether it does.
+//! Checks a recovered disk against the entries and votes that it must and may contain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,42 +12,43 @@ use tidelog_types::{LogIndex, LogPosition, Offset};
 
 use crate::support::*;
 
-/// An entry as a reader sees it: place, chain value, body without the stamps.
+/// An entry as a reader sees it: position, chain checksum, and body without base offsets and
+/// epochs.
 pub(super) type Seen = (LogPosition, u32, Vec<Bytes>);
 
-/// What happened above the disk, in the order of the operations.
+/// A log-level event, recorded in order with the disk operations.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     Created,
     Appended(Vec<Seen>),
-    /// Completed: everything below this index is safe.
+    /// An append completed: all entries below this index are durable.
     Acked(u64),
     Cutting(u64),
     Cut,
-    /// The log may begin at any of these.
+    /// A purge has started, so the log may begin at any of these indexes.
     Purging(Vec<u64>),
     Purged(u64),
     Resetting(StartPoint),
     Reset,
-    /// Records below this offset may be superseded.
+    /// A compaction has started, so superseded records below this offset may be gone.
     Compacting(u64),
     Voting(Vote),
     Voted(Vote),
 }
 
-/// What a recovered disk must and may hold.
+/// The state that a recovered disk must and may contain.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Expected {
     created: bool,
-    /// The log as it stands, unflushed entries included.
+    /// The current log, including unflushed entries.
     log: BTreeMap<u64, Seen>,
     acked_end: u64,
     cutting: Option<u64>,
     firsts: BTreeSet<u64>,
     resetting: Option<StartPoint>,
-    /// Entries may lack records that they were appended with.
+    /// Whether compaction may have removed records from entries.
     compacted: bool,
-    /// Of the records below this offset the newest is there.
+    /// The newest record below this offset must still exist.
     newest_below: Option<u64>,
     voted: Option<Vote>,
     voting: Vec<Vote>,
@@ -67,8 +68,8 @@ impl Expected {
             Event::Cutting(end) => {
                 self.cutting = Some(*end);
                 self.acked_end = self.acked_end.min(*end);
-                // A group never cuts what was committed, and compaction sees nothing else; here it
-                // may, and the newest record be gone.
+                // Raft never truncates committed entries, which are the only ones that get
+                // compacted. This script can, so the newest record may be gone.
                 self.newest_below = None;
             }
             Event::Cut => {
@@ -98,7 +99,7 @@ impl Expected {
     }
 }
 
-/// Recovers from a disk and checks it; why it is wrong.
+/// Recovers the log from a disk and checks it. An error describes the violation.
 pub(super) fn check(disk: &SimDisk, expected: &Expected) -> Result<(), String> {
     let node = Node::with(Arc::new(disk.clone()), data(), Arc::new(InlineFlusher::default()), None)
         .map_err(|err| format!("votes: {err}"))?
@@ -114,7 +115,8 @@ pub(super) fn check(disk: &SimDisk, expected: &Expected) -> Result<(), String> {
 
     let opened = match node.try_open() {
         Ok(opened) => opened,
-        // Not created: then it can be, and is empty.
+        // The crash came before the log was created, so creating it must work and yield an empty
+        // log.
         Err(OpenError::Missing { .. }) if !expected.created => {
             let created = Log::create(node.env.clone(), group(), node.config.clone());
             created.map_err(|err| format!("create: {err}"))?;
@@ -140,7 +142,7 @@ pub(super) fn check(disk: &SimDisk, expected: &Expected) -> Result<(), String> {
     }
     log.newest_start().map_err(|err| err.to_string())?;
 
-    // The log goes on, and what it takes on survives another power cut.
+    // The log must accept new entries, and they must survive another power loss.
     let entry = next_records(&log.frontier(), 9, 1, 50);
     log.append(vec![entry], Box::new(|_| {})).map_err(|err| err.to_string())?;
     if log.synced_end() != log.frontier().next_index() {
@@ -183,10 +185,10 @@ pub(super) fn check_entries(log: &Log, seen: &[Seen], expected: &Expected) -> Re
     Ok(())
 }
 
-/// Whether an entry is what compaction may leave of one: its place, its chain value, and batches
-/// with the same offsets.
+/// Whether `entry` could be a compacted form of `appended`: it has the same position, chain
+/// checksum and batch offsets.
 fn is_left_of(entry: &Seen, appended: &Seen) -> bool {
-    // Behind the stamp: magic, checksum, attributes, last offset delta.
+    // After the stamped prefix come the magic, the CRC, the attributes and the last offset delta.
     let delta = |part: &Bytes| part.get(7..11).map(Bytes::copy_from_slice);
     let same_offsets =
         entry.2.iter().zip(&appended.2).all(|(left, whole)| delta(left) == delta(whole));
@@ -195,7 +197,8 @@ fn is_left_of(entry: &Seen, appended: &Seen) -> bool {
         && same_offsets
 }
 
-/// All records of the script have one key: the newest that a compaction has seen must be there.
+/// All records in the script have the same key, so the newest one that compaction saw must still
+/// exist.
 fn check_newest(log: &Log, expected: &Expected) -> Result<(), String> {
     let Some(end) = expected.newest_below.filter(|end| *end > log.log_start().0) else {
         return Ok(());
@@ -224,8 +227,8 @@ pub(super) fn try_contents(log: &Log) -> Result<Vec<Seen>, String> {
     Ok(seen)
 }
 
-/// The process is killed, another opens the log, and then the power goes: what the second one saw
-/// is not lost.
+/// Kills the process, reopens the log, and then cuts the power. Everything that the second process
+/// recovered must survive.
 pub(super) fn check_kill(timeline: &Timeline, expected: &Expected) -> Result<(), String> {
     let disk = SimDisk::resume(timeline.clone());
     if !expected.created {

@@ -1,4 +1,5 @@
-//! Logs that are created together: each is whole, with its first entry, or not there at all.
+//! Logs that are created together: after a crash, each is either complete with its first entry, or
+//! absent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +26,7 @@ fn create(node: &Node, count: u32) -> Vec<Result<Arc<Log>, OpenError>> {
     NewLog::place_all(groups(count).map(|group| build(node, group).unwrap()).collect())
 }
 
-/// Opens or creates a group's log as a node does, and finds its first entry.
+/// Opens or creates a log as a broker does, and checks its first entry.
 fn take_up(node: &Node, group: GroupId) -> Result<(), String> {
     let log = match node.env.votes.get(group) {
         Some(_) => Log::open(node.env.clone(), group, node.config.clone()).map(|opened| opened.log),
@@ -37,7 +38,8 @@ fn take_up(node: &Node, group: GroupId) -> Result<(), String> {
     }
 }
 
-/// What is wrong after some power cut during the creation of three logs, on a disk that leaves out what is `skipped`.
+/// Crashes at every point while three logs are created, and returns any violation. The disk omits
+/// the `skipped` fsync.
 fn violation(skipped: Option<Skipped>) -> Option<String> {
     let (sim, armed) = (SimDisk::new(), Arc::new(AtomicBool::new(false)));
     let disk: Arc<dyn Disk> = match skipped {

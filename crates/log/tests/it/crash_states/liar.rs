@@ -1,4 +1,4 @@
-//! A disk that leaves out one kind of fsync.
+//! A disk that silently skips one kind of fsync.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -11,28 +11,28 @@ use tidelog_log::sim::SimDisk;
 
 use crate::support::data;
 
-/// Which fsync a disk leaves out.
+/// The kind of fsync that the disk skips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Skipped {
-    /// fdatasync after entries.
+    /// The fdatasync after writing entries.
     Entries,
-    /// fsync of the head of a new segment.
+    /// The fsync of a new segment's header.
     NewSegment,
-    /// fsync of the new head of a recycled file.
+    /// The fsync of a recycled file's new header.
     RecycledHead,
-    /// fsync of a segment that was cut.
+    /// The fsync of a truncated segment.
     Truncation,
-    /// fsync of the group's directory.
+    /// The fsync of the log's directory.
     Directory,
-    /// fsync of the data directory.
+    /// The fsync of the data directory.
     DataDirectory,
-    /// fdatasync of the votes.
+    /// The fdatasync of the votes file.
     Votes,
-    /// fsync of a start point before it gets its name.
+    /// The fsync of a checkpoint before it is renamed into place.
     StartPoint,
 }
 
-/// A disk that says that it synced, and did not, once it is armed.
+/// A disk that, once armed, reports success for an fsync that it skipped.
 #[derive(Debug)]
 pub(super) struct Liar {
     pub(super) disk: SimDisk,
@@ -51,7 +51,7 @@ pub(super) struct LyingFile {
     file: Arc<dyn File>,
     armed: Arc<AtomicBool>,
     skips_data: bool,
-    /// The next fsync is left out.
+    /// Whether to skip the next fsync.
     skips_all: AtomicBool,
     skips_cut: bool,
 }

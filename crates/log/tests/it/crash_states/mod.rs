@@ -1,9 +1,9 @@
-//! The crash-state enumerator (ALICE, OSDI'14): every disk operation of a script is recorded, and for
-//! every prefix of them every kind of power cut is rebuilt and recovered from.
+//! The crash-state enumerator, after ALICE (OSDI'14). It records a script's disk operations,
+//! simulates every kind of power loss after every prefix of them, and recovers the log.
 //!
-//! After each: nothing completed is lost, nothing is invented, votes never go back, no clean power
-//! cut looks like corruption, and the log goes on. That the checker can fail is shown by disks that
-//! leave out one kind of fsync: each makes it fail.
+//! After each recovery: no acknowledged entry is lost, no entry is invented, no vote goes
+//! backwards, no corruption is reported, and the log accepts appends. To prove that the checker can
+//! fail, it also runs on disks that each skip one kind of fsync.
 
 mod check;
 mod creation;
@@ -18,7 +18,7 @@ use liar::{Liar, Skipped};
 use script::{run, run_random, run_recycling};
 use tidelog_log::sim::{CrashPlan, Image, Op, SimDisk, Timeline};
 
-/// The power cuts that can follow after these unsynced operations.
+/// The ways in which a power loss can affect these unsynced operations.
 fn plans(unsynced: &[Op], seed: u64) -> Vec<CrashPlan> {
     let mut plans = vec![CrashPlan::LoseAll, CrashPlan::KeepAll];
     plans.extend((0..unsynced.len()).flat_map(|n| [CrashPlan::LoseOne(n), CrashPlan::KeepOne(n)]));
@@ -37,7 +37,7 @@ fn plans(unsynced: &[Op], seed: u64) -> Vec<CrashPlan> {
     plans
 }
 
-/// What enumerating found.
+/// The result of an enumeration.
 #[derive(Debug, Default)]
 struct Found {
     operations: usize,
@@ -47,9 +47,9 @@ struct Found {
     violation: Option<String>,
 }
 
-/// Rebuilds and checks every state that a power cut can leave; stops at the first wrong one.
+/// Builds and checks every state that a power loss can leave, stopping at the first violation.
 fn enumerate(ops: &[Op], events: &[Event]) -> Found {
-    // What a test notes is none.
+    // The test's own markers are not disk operations.
     let operations = count(ops, |op| !matches!(op, Op::Note(_)));
     let mut found = Found { operations, ..Found::default() };
     let mut timeline = Timeline::default();
@@ -156,7 +156,8 @@ fn leaving_out_any_one_fsync_is_caught() {
     }
 }
 
-/// How many random lives a test run tries; `TIDELOG_SEEDS` says otherwise, `TIDELOG_SEED` replays one.
+/// The number of random scripts per run. `TIDELOG_SEEDS` overrides it, and `TIDELOG_SEED` replays
+/// one.
 const SEEDS: u64 = 4;
 
 #[test]

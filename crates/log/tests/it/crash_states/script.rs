@@ -1,4 +1,4 @@
-//! What is done to a log while its disk is recorded.
+//! The scripts that run against a log while its disk operations are recorded.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,10 +13,10 @@ use tidelog_types::{LogIndex, NodeId, Offset, Term, Timestamp};
 use super::check::Event;
 use crate::support::*;
 
-/// A run of the script: operations of the disk and events of the log, woven together.
+/// One run of a script, which records disk operations interleaved with log events.
 pub(super) struct Script {
     disk: SimDisk,
-    /// Set once the log is created: from then on a lying disk lies.
+    /// Set once the log is created. From then on, a faulty disk skips its fsyncs.
     armed: Arc<AtomicBool>,
     node: Node,
     log: Option<Arc<Log>>,
@@ -55,7 +55,7 @@ impl Script {
         self.armed.store(true, Ordering::Relaxed);
     }
 
-    /// Appends entries with bodies of these sizes, each on its own; then one flush for all.
+    /// Appends one entry per body size, and then flushes them together.
     pub(super) fn append(&self, sizes: &[usize]) {
         for size in sizes {
             let entry = self.next_entry(*size);
@@ -127,7 +127,7 @@ impl Script {
         self.event(Event::Purged(self.log().first_index().0));
     }
 
-    /// Another round of the spares.
+    /// Starts the next segment recycling round.
     pub(super) fn age_spares(&self, max: usize) {
         if self.log().age_spares(max) {
             self.log().drop_spares().expect("spares are dropped");
@@ -165,7 +165,7 @@ pub(super) fn note(disk: &SimDisk, events: &Mutex<Vec<Event>>, event: Event) {
     events.push(event);
 }
 
-/// More than 3 rolls, 2 truncates, 2 votes, purges, resets and start points, in one life.
+/// A fixed script with several rolls, truncations, votes, purges, resets and checkpoints.
 pub(super) fn run(
     wrap: impl FnOnce(SimDisk, Arc<AtomicBool>) -> Arc<dyn Disk>,
 ) -> (Vec<Op>, Vec<Event>) {
@@ -182,11 +182,11 @@ pub(super) fn run(
     script.starts();
     script.vote(2);
     script.append(&[0, 1200]);
-    script.truncate(9); // whole segments and into one
+    script.truncate(9); // removes whole segments and part of another
     script.append(&[600, 1]);
     script.append(&[4000, 4500]); // rolls
     script.vote(3);
-    script.truncate(12); // into the last one
+    script.truncate(12); // within the active segment
     script.append(&[0, 900]);
     script.tick();
     script.append(&[7000, 800]); // rolls
@@ -205,7 +205,7 @@ pub(super) fn run(
     script.append(&[8000, 100]); // rolls
     script.starts();
     script.tick();
-    script.reset(201); // behind the end
+    script.reset(201); // before the end of the log
     script.append(&[2000, 7500, 1]); // rolls
     script.compact();
     script.starts();
@@ -218,7 +218,7 @@ pub(super) fn run(
     (script.disk.recorded(), events)
 }
 
-/// A life in which most segments have the files of others, longer and shorter ones.
+/// A script in which most segments reuse recycled files, both longer and shorter than they need.
 pub(super) fn run_recycling(
     wrap: impl FnOnce(SimDisk, Arc<AtomicBool>) -> Arc<dyn Disk>,
 ) -> (Vec<Op>, Vec<Event>) {
@@ -231,21 +231,21 @@ pub(super) fn run_recycling(
     script.purge(1000);
     script.append(&[6500]); // rolls into a longer file
     script.append(&[100, 1]);
-    script.append(&[4000]); // cuts it, and rolls
+    script.append(&[4000]); // truncates the old data, and rolls
     script.append(&[1200, 2500]); // outgrows the file
     script.append(&[300]);
     script.append(&[1500, 100]); // rolls
     script.truncate(12); // into a recycled file
     script.append(&[100]);
     script.append(&[7800]); // rolls
-    script.age_spares(0); // cuts what is left of before
+    script.age_spares(0); // truncates the old data
     script.append(&[2000]); // rolls into a new file
 
     let events = script.events.lock().expect("events").clone();
     (script.disk.recorded(), events)
 }
 
-/// What a seed's dice make of a log's life.
+/// A random script, generated from `seed`.
 pub(super) fn run_random(seed: u64) -> (Vec<Op>, Vec<Event>) {
     let mut dice = Dice(seed);
     let mut script = Script::new(|disk, _| Arc::new(disk));

@@ -27,7 +27,7 @@ const LENGTH_BITS: u32 = u32::MAX >> 1;
 const FRAMES_MAX: usize = 64;
 
 pub(super) fn compress(records: &[u8]) -> io::Result<Vec<u8>> {
-    // Kafka's Java client refuses linked blocks. Small blocks keep the buffers of both sides small.
+    // Kafka's Java client rejects linked blocks. Small blocks keep the buffers of both sides small.
     let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
     let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
     encoder.write_all(records)?;

@@ -1,10 +1,10 @@
-//! The buffer that codecs decompress into. It never grows past its bound.
+//! The buffer that codecs decompress into. It never grows past its size limit.
 
 use std::io;
 
 use crate::batch::{BatchError, Codec};
 
-/// A typical compression ratio, to size the buffer before the first byte is known.
+/// A typical compression ratio, used to choose the initial size of the buffer.
 const RATIO_GUESS: usize = 4;
 
 /// Runs `decompress` on `block` and returns its output, unless that exceeds `bytes_max`.
@@ -27,12 +27,12 @@ pub(super) fn collect(
 pub(super) struct Output {
     bytes: Vec<u8>,
     bytes_max: usize,
-    /// The size that broke the bound, if any did.
+    /// The output size at which the limit was exceeded, if it was.
     refused: Option<usize>,
 }
 
 impl Output {
-    /// Appends all that `decoder` yields, reading at most one byte past the bound.
+    /// Appends the output of `decoder`, reading at most one byte past the limit.
     #[cfg(any(feature = "gzip", feature = "lz4", feature = "zstd"))]
     pub(super) fn read_from(&mut self, decoder: impl io::Read) -> io::Result<()> {
         let room = (self.bytes_max - self.bytes.len()) as u64;
