@@ -1,4 +1,4 @@
-//! The text of the report: `docs/reliability.md.in`, with a figure for each `{name}` in it.
+//! The text of the report: `tests/sim/reliability.md.in`, with a figure for each `{name}` in it.
 //!
 //! The wording stands apart from the code so that it can be bettered without hours of proofs being run again.
 
@@ -9,7 +9,7 @@ use tidelog_types::canary::Canary;
 use crate::figures::Figures;
 use crate::range::Seeds;
 
-const TEMPLATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reliability.md.in");
+const TEMPLATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/reliability.md.in");
 
 /// The page.
 ///

@@ -1,5 +1,5 @@
-//! What was proven so far, part by part, in `docs/reliability/`: all proofs together take hours, and whoever breaks them
-//! off goes on where they were. Committed, they are what the report was made of.
+//! Saves the counts of each check that passed in `target/reliability/`. The full report takes
+//! hours, so an interrupted run resumes from them.
 
 use std::fs;
 use std::io;
@@ -33,7 +33,7 @@ impl Parts {
         let files = git(&["ls-files", "--stage", "--"], code)?;
         let name = format!("{:08x}", crc32c::crc32c(files.as_bytes()));
         let folder =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reliability").join(name);
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/reliability").join(name);
         fs::create_dir_all(&folder).map_err(|err| format!("{}: {err}", folder.display()))?;
         Ok(Self { folder, code })
     }

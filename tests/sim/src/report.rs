@@ -72,6 +72,7 @@ const SIMULATED: &[&str] = &[
     ":!*/tests/*",
     ":!*.md",
     // These only tell of it.
+    ":!tests/sim/reliability.md.in",
     ":!tests/sim/src/page.rs",
     ":!tests/sim/src/report.rs",
 ];
