@@ -1,8 +1,8 @@
-# Prometheus on http://127.0.0.1:9090 and Grafana on http://127.0.0.1:3000, beside the three brokers:
+# Adds Prometheus on http://127.0.0.1:9090 and Grafana on http://127.0.0.1:3000:
 #
 #   docker-compose -f deploy/docker/compose.yaml -f deploy/docker/compose.monitoring.yaml up -d
 #
-# On the machine's network, like the brokers, whose metrics are on 127.0.0.1 only.
+# Both use the host network, because the brokers serve metrics on 127.0.0.1 only.
 
 services:
   prometheus:
@@ -26,7 +26,7 @@ services:
     depends_on: [prometheus]
     environment:
       GF_SERVER_HTTP_ADDR: 127.0.0.1
-      # Whoever reaches 127.0.0.1 of this machine may look; to change anything they sign in as admin.
+      # Local users can view dashboards anonymously. Changes require signing in as admin.
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"

@@ -1,22 +1,22 @@
-# Three brokers on this machine, to try out. For Linux: they use the machine's own network.
+# Three brokers on one Linux machine, for trying Tidelog out.
 #
 #   deploy/docker/build-image
 #   docker-compose -f deploy/docker/compose.yaml up -d      (or: docker compose -f …)
 #
-# Why the machine's network: a broker has one listener for clients, and tells all of them one address to
-# dial. 127.0.0.1 and a port of its own is right for programs on this machine and for containers with
-# `network_mode: host`. In a network of Docker's own it would be right for one of the two only.
+# The brokers use the host network because each advertises one address to all clients. 127.0.0.1
+# works for programs on the host and for containers with `network_mode: host`. On a Docker network,
+# no single address would work for both.
 #
 # Variables that this file reads:
 #   TIDELOG_IMAGE  the image [tidelog:latest]
-#   ADDRESS        where clients find the brokers [127.0.0.1]: an address of this machine, for clients
-#                  elsewhere. There is no authentication: who reaches it may read and write everything.
+#   ADDRESS        the brokers' client address [127.0.0.1]. Set it to an address of this machine to
+#                  serve remote clients. There is no authentication: any client has full access.
 
 x-broker: &broker
   image: ${TIDELOG_IMAGE:-tidelog:latest}
   network_mode: host
   restart: unless-stopped
-  # A stop hands leadership over first, and may take 10 s.
+  # A stopping broker takes up to 10 s to transfer its leaderships.
   stop_grace_period: 30s
   read_only: true
   tmpfs: [/tmp]
@@ -24,12 +24,12 @@ x-broker: &broker
   security_opt: ["no-new-privileges:true"]
   ulimits:
     nofile: {soft: 16384, hard: 16384}
-  # docs/limits.md: 1520 MiB with 128 connections, and 512 KiB for each replica.
+  # A broker uses at most 1792 MiB with 128 connections, plus 512 KiB per replica (docs/limits.md).
   mem_limit: 2g
   logging:
     driver: json-file
     options: {max-size: 10m, max-file: "3"}
-  # Asks the broker at TIDELOG_BOOTSTRAP, which is this one: other brokers do not matter.
+  # Queries only this container's broker (TIDELOG_BOOTSTRAP).
   healthcheck:
     test: [CMD, /usr/bin/tidelog, cluster, info, --timeout, 3s]
     interval: 10s
@@ -37,9 +37,9 @@ x-broker: &broker
     start_period: 60s
     retries: 3
 
-# Every key of the configuration has a variable: docs/config.md.
+# Every configuration key has an environment variable: see docs/config.md.
 x-environment: &environment
-  # The same for all three, for as long as the volumes exist.
+  # Must be the same on all three brokers, and must not change while the volumes exist.
   TIDELOG_INITIAL_BROKERS: 1@127.0.0.1:7171,2@127.0.0.1:7172,3@127.0.0.1:7173
   TIDELOG_LIMITS_CONNECTIONS: "128"
 

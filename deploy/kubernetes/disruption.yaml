@@ -1,5 +1,5 @@
-# Evictions, as of `kubectl drain`, take one broker at a time, and none while another is not ready. Ready
-# does not mean that its replicas have caught up: for that the pod's preStop hook waits.
+# Allows one eviction at a time (for example by `kubectl drain`), and none while another broker is
+# not ready. A ready broker's replicas may still be catching up: the preStop hook waits for that.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

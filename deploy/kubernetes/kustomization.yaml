@@ -1,5 +1,5 @@
-# Three brokers. kubectl apply -k deploy/kubernetes puts them in the namespace of the current context; an
-# overlay of your own names the image, the storage class and the sizes: docs/deploy/kubernetes.md.
+# Three brokers, in the namespace of the current context. Set the image, storage class and sizes in
+# an overlay: see docs/deploy/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 

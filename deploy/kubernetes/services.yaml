@@ -1,6 +1,6 @@
-# Names for each pod: tidelog-1.tidelog-brokers and so on. Brokers find each other by them, and clients are
-# told them. A broker is ready only once the cluster has formed, for which the brokers must have found
-# each other: so the names of pods that are not ready are published, too.
+# Gives each pod a DNS name, such as tidelog-1.tidelog-brokers, for brokers and clients to use.
+# Names are published before the pods are ready, because the brokers must find each other to
+# bootstrap the cluster and become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,9 +16,8 @@ spec:
     - {name: internal, port: 7171, targetPort: internal}
     - {name: http, port: 8071, targetPort: http}
 ---
-# Where clients begin, and brokers that join (components/grow): any broker that is ready. From it they
-# learn where each broker is, and then dial the brokers themselves. A broker that joins is not ready, so
-# it never meets itself here, which it would take for another with its id.
+# The bootstrap address for clients and for joining brokers (components/grow). It routes only to
+# ready brokers, so a joining broker never connects to itself and mistakes that for a duplicate id.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,6 +1,6 @@
-# The brokers: pods tidelog-1, tidelog-2, tidelog-3, each with a volume and the broker id that is in its
-# name. Needs Kubernetes 1.28: spec.ordinals.start is stable since 1.31 and on by default since 1.27, the
-# label apps.kubernetes.io/pod-index is stable since 1.32 and on by default since 1.28.
+# The brokers: pods tidelog-1, tidelog-2 and tidelog-3. Each has its own volume, and its ordinal is
+# its broker id. Needs Kubernetes 1.28, where spec.ordinals.start (stable in 1.31) and the label
+# apps.kubernetes.io/pod-index (stable in 1.32) are both enabled by default.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,14 +8,14 @@ metadata:
 spec:
   serviceName: tidelog-brokers
   replicas: 3
-  # Broker ids begin with 1.
+  # Broker ids start at 1.
   ordinals:
     start: 1
-  # All three must be there for the cluster to form. Updates still take one pod at a time.
+  # Bootstrap needs all three brokers at once. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
-  # Data outlives the pods, and scaling down, and the StatefulSet.
+  # Keep the volumes after scaling down or deleting the StatefulSet.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -29,10 +29,10 @@ spec:
         app.kubernetes.io/name: tidelog
         app.kubernetes.io/component: broker
     spec:
-      # The preStop hook's ten minutes, --stop-timeout, and some for the last fsync.
+      # Covers the preStop hook's ten minutes, --stop-timeout and the final fsync.
       terminationGracePeriodSeconds: 660
       automountServiceAccountToken: false
-      # Kubernetes would add variables TIDELOG_PORT and others, named after the service.
+      # Service links would add variables such as TIDELOG_PORT, which are not broker settings.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -44,7 +44,7 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          # Never two brokers on one node: its loss would take both.
+          # One broker per node, so that a node failure takes down only one.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
@@ -77,16 +77,16 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
-            # Not the root of the volume: if it is not mounted, the directory is missing.
+            # A subdirectory of the volume, so that it is missing if the volume is not mounted.
             - name: TIDELOG_DATA_DIR
               value: /var/lib/tidelog/data
-            # The brokers that form the cluster. This list never changes, whatever `replicas` becomes;
-            # components/grow replaces it once the cluster has formed.
+            # The brokers that bootstrap the cluster. Do not change this list when you change
+            # `replicas`: use components/grow after the cluster has formed.
             - name: TIDELOG_INITIAL_BROKERS
               value: 1@tidelog-1.tidelog-brokers:7171,2@tidelog-2.tidelog-brokers:7171,3@tidelog-3.tidelog-brokers:7171
             - name: TIDELOG_LISTENER_CLIENT_BIND
               value: 0.0.0.0:7071
-            # With the namespace, so that clients of other namespaces can dial it.
+            # Includes the namespace, so that clients in other namespaces can resolve it.
             - name: TIDELOG_LISTENER_CLIENT_ADVERTISED
               value: $(POD_NAME).tidelog-brokers.$(POD_NAMESPACE).svc:7071
             - name: TIDELOG_LISTENER_INTERNAL_BIND
@@ -97,28 +97,28 @@ spec:
               value: 0.0.0.0:8071
             - name: TIDELOG_LISTENER_HTTP_ADVERTISED
               value: $(POD_NAME).tidelog-brokers.$(POD_NAMESPACE).svc:8071
-            # For `kubectl exec` and the hook below.
+            # Used by `kubectl exec` and the preStop hook.
             - name: TIDELOG_BOOTSTRAP
               value: 127.0.0.1:7071
           ports:
             - {name: client, containerPort: 7071}
             - {name: internal, containerPort: 7171}
             - {name: http, containerPort: 8071}
-          # The process answers. A start that reads a large log may take a while.
+          # Allows ten minutes for startup, since recovering a large log takes time.
           startupProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 5
             failureThreshold: 120
-            # Not the pod's: one that is ended for this hangs, and waits for nothing.
+            # Overrides the pod's long grace period: a hung broker cannot stop gracefully.
             terminationGracePeriodSeconds: 30
-          # A restart mends a process that does not answer, and nothing else.
+          # Checks only that the process responds. A restart would fix no other problem.
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
             terminationGracePeriodSeconds: 30
-          # The broker is part of its cluster and knows the leader of the metadata.
+          # Ready means that the broker has joined the cluster and knows the controller.
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 5
@@ -126,11 +126,11 @@ spec:
             failureThreshold: 2
           lifecycle:
             preStop:
-              # Waits until every partition keeps its majority without this broker, TIDELOG_BROKER_ID.
+              # Waits until every partition keeps its quorum without broker TIDELOG_BROKER_ID.
               exec:
                 command: ["/usr/bin/tidelog", "cluster", "can-stop", "--wait", "10m"]
-          # docs/limits.md: 3584 MiB with the default limits, and 512 KiB for each replica. Request and
-          # limit of memory are equal, so that the node never has less than what it promised.
+          # A broker uses at most 3584 MiB with the default limits, plus 512 KiB per replica
+          # (docs/limits.md). The request equals the limit, so the node reserves all of it.
           resources:
             requests: {cpu: "1", memory: 4Gi}
             limits: {memory: 4Gi}

@@ -2,7 +2,7 @@
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 tests:
-  # A consumer stops under load: its oldest record that waits grows older by a second each second.
+  # A consumer stops under load, so its lag grows by one second per second.
   - interval: 15s
     input_series:
       - series: 'tidelog_group_lag_seconds{job="tidelog",instance="a:8071",group="billing",topic="orders"}'
@@ -16,13 +16,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: tidelog, group: billing, topic: orders}
             exp_annotations:
-              summary: "Group billing has not read records of orders for 45s"
-              act: "tidelog group describe billing --lag: does it have members, and do all of them fall behind?"
+              summary: "Group billing is lagging on topic orders by 45s"
+              act: "Run tidelog group describe billing --lag. Check that the group has members, and whether all of them lag."
       - eval_time: 90s
         alertname: TidelogConsumerLag
         exp_alerts: []
 
-  # Retention was faster than a group.
+  # Retention deletes records before a group has read them.
   - interval: 1m
     input_series:
       - series: 'tidelog_group_partitions_overrun{job="tidelog",instance="a:8071",group="billing",topic="orders"}'
@@ -36,9 +36,9 @@ tests:
           - exp_labels: {severity: page, job: tidelog, group: billing, topic: orders}
             exp_annotations:
               summary: "Records of orders were deleted before group billing read them, in 2 partitions"
-              act: "tidelog group seek moves the group to what is left; then raise retention.ms or add members"
+              act: "Reset the group's offsets with tidelog group seek, then raise retention.ms or add members."
 
-  # One partition is led by another broker each minute, a second one stays.
+  # One partition changes its leader every minute, and another keeps its leader.
   - interval: 1m
     input_series:
       - series: 'tidelog_partition_leader_epoch{job="tidelog",instance="a:8071",topic="orders",partition="0"}'
@@ -53,10 +53,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: tidelog, topic: orders, partition: "0"}
             exp_annotations:
-              summary: "The leader of orders/0 changes again and again"
-              act: "a broker, a disk or a network that is overloaded; raft.election_min may be too short for it"
+              summary: "The leader of orders/0 changed more than 5 times in 15 minutes"
+              act: "Look for an overloaded broker, disk or network. raft.election_min may be too short."
 
-  # All are gone, and Prometheus with nobody to ask.
+  # All brokers and their scrape targets are gone.
   - interval: 1m
     input_series: []
     alert_rule_test:
@@ -65,10 +65,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: "No broker is to be seen"
-              act: "are the brokers down, or does Prometheus not find them?"
+              summary: "Prometheus has no metrics from any broker"
+              act: "Check that the brokers are running and that Prometheus discovers them."
 
-  # A pod is gone, and its target with it: the others miss it.
+  # A pod and its scrape target are gone, and the other brokers report it as down.
   - interval: 30s
     input_series:
       - series: 'tidelog_brokers_known{job="tidelog",instance="a:8071"}'
@@ -84,10 +84,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: tidelog}
             exp_annotations:
-              summary: "A broker of the cluster does not answer another one"
-              act: 'tidelog cluster brokers says which; docs/runbook.md, "A broker is dead for good"'
+              summary: "A broker is unreachable from another broker"
+              act: 'Run tidelog cluster brokers to find it. See docs/runbook.md, "A broker is down".'
 
-  # A broker is gone: it is missed at once, the replicas that it had after a while.
+  # A broker is down. The broker alert fires first, and the under-replication alert later.
   - interval: 30s
     input_series:
       - series: 'up{job="tidelog",instance="c:8071"}'
@@ -107,8 +107,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: tidelog, instance: "c:8071"}
             exp_annotations:
-              summary: "Broker c:8071 does not answer"
-              act: 'docs/runbook.md, "A broker is dead for good"; one failure more may stop writes'
+              summary: "Broker c:8071 is not responding"
+              act: 'Another failure may stop writes. See docs/runbook.md, "A broker is down".'
       - eval_time: 3m
         alertname: TidelogUnderReplicated
         exp_alerts: []
@@ -117,13 +117,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: tidelog}
             exp_annotations:
-              summary: "4 partitions miss a replica"
-              act: "tidelog cluster health names the partitions and the brokers that are gone"
+              summary: "4 partitions are under-replicated"
+              act: "Run tidelog cluster health to list the partitions and the dead brokers."
       - eval_time: 7m
         alertname: TidelogNoController
         exp_alerts: []
 
-  # Nobody leads the metadata, and partitions have no leader.
+  # There is no controller, and partitions have no leader.
   - interval: 30s
     input_series:
       - series: 'tidelog_controller{job="tidelog",instance="a:8071"}'
@@ -136,15 +136,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: tidelog}
             exp_annotations:
-              summary: "The metadata has no leader: topics and brokers cannot be changed"
-              act: 'docs/runbook.md, "A partition has no leader"'
+              summary: "The cluster has no controller, so topics and brokers cannot be changed"
+              act: 'See docs/runbook.md, "A partition has no leader".'
       - eval_time: 2m
         alertname: TidelogPartitionLeaderless
         exp_alerts:
           - exp_labels: {severity: page, job: tidelog}
             exp_annotations:
-              summary: "3 replicas have no leader that hears from a majority: their partitions take no writes"
-              act: 'docs/runbook.md, "A partition has no leader"'
+              summary: "3 replicas have no leader with a quorum, so their partitions are offline"
+              act: 'See docs/runbook.md, "A partition has no leader".'
 
   # One sync in ten takes longer than 250 ms.
   - interval: 1m
@@ -161,10 +161,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071"}
             exp_annotations:
-              summary: "One in a hundred syncs of broker a:8071 takes longer than 250 ms"
-              act: "tidelog doctor measures the disk by itself; acks wait for it when it is part of a majority"
+              summary: "The p99 fsync latency of broker a:8071 is above 250 ms"
+              act: "Measure the disk with tidelog doctor. It delays acks whenever a quorum needs this broker."
 
-  # A disk that loses 1 GiB an hour and has 10 GiB left.
+  # Free space shrinks by 1 GiB per hour, with 10 GiB left.
   - interval: 5m
     input_series:
       - series: 'tidelog_disk_free_bytes{job="tidelog",instance="a:8071"}'
@@ -180,7 +180,7 @@ tests:
           - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071"}
             exp_annotations:
               summary: "The disk of broker a:8071 will be full within a day at this rate"
-              act: "shorten retention, add a broker and rebalance, or make the disk larger"
+              act: "Shorten retention, add a broker and rebalance, or enlarge the disk."
       - eval_time: 7h
         alertname: TidelogLowOnSpace
         exp_alerts: []

@@ -1,5 +1,5 @@
-# Prometheus for the three brokers of deploy/local and deploy/docker on this machine. For brokers on
-# machines of their own list theirs: the HTTP listener, port 8071.
+# Scrapes the three local brokers of deploy/local or deploy/docker. For other deployments, list each
+# broker's HTTP listener (port 8071 by default).
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -1,4 +1,4 @@
-# Grafana loads the dashboards of this folder: deploy/monitoring/dashboard.json is mounted there.
+# Loads dashboards from the directory where deploy/monitoring/dashboard.json is mounted.
 apiVersion: 1
 
 providers:

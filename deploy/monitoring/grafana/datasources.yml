@@ -1,4 +1,4 @@
-# Where Grafana finds Prometheus; the dashboard asks the source with this uid.
+# The Prometheus data source. The dashboard refers to it by this uid.
 apiVersion: 1
 
 datasources:

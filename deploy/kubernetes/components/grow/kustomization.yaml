@@ -1,6 +1,6 @@
-# For a cluster that has formed: more than three brokers, and brokers whose volume was lost. Pods find the
-# cluster by `seeds` instead of forming it; those that are part of it already are not changed by that.
-# Never with the first start: a broker with seeds waits for a cluster that nobody forms.
+# Switches the pods from `initial_brokers` to `seeds`, to add brokers or replace a lost volume.
+# Existing brokers are unaffected. Never use it for the first start: every broker would wait for an
+# existing cluster.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 

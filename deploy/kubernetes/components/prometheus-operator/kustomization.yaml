@@ -1,4 +1,4 @@
-# What the Prometheus Operator is to scrape and to alert on. Needs its custom resources in the cluster.
+# Scrape targets and alerts for the Prometheus Operator, whose CRDs must be installed.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 

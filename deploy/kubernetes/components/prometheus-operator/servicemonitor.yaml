@@ -1,5 +1,5 @@
-# Every broker by its own name, ready or not. A Prometheus that selects monitors by label (as release: …)
-# needs that label here: add it in an overlay.
+# Scrapes every broker, ready or not. If your Prometheus selects monitors by a label such as
+# `release`, add that label in an overlay.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
