@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::moment::{Zone, parse_duration};
-use crate::output::{Color, Format, Output};
-use crate::{
-    apply, bench, cluster, consume, context, debug, demo, doctor, dump, group, local, man,
-    partition, produce, server, tail, topic,
+use crate::commands::{
+    apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce, server,
+    tail, topic,
 };
+use crate::lab::{bench, demo, local};
+use crate::terminal::moment::{Zone, parse_duration};
+use crate::terminal::output::{Color, Format, Output};
 
 /// A replicated, partitioned log: server, admin tool and local cluster
 #[derive(Debug, Parser)]

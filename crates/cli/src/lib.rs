@@ -33,48 +33,13 @@
 //!   or an error line. Record contents are printed unchanged.
 //! - Without a terminal, a command that needs confirmation fails unless `-y` is set.
 
-mod address;
-mod apply;
 pub mod args;
+mod commands;
+mod connection;
+mod lab;
 #[cfg(test)]
-mod arrows;
-pub mod audit;
-pub mod backup;
-mod bench;
-#[cfg(test)]
-mod cli_page;
-mod cluster;
-mod confirm;
-mod connect;
-mod consume;
-mod context;
-mod debug;
-pub mod demo;
-#[cfg(test)]
-mod docs_test;
-mod doctor;
-mod dump;
-mod epoch;
-mod failure;
-mod group;
-mod interrupt;
-pub mod local;
-mod man;
-mod moment;
-mod offsets;
-mod outcomes;
-mod output;
-mod partition;
-mod position;
-mod produce;
-mod progress;
-mod record;
-mod runtime;
-mod server;
-mod tail;
-mod target;
-mod topic;
-mod version;
+mod repository_tests;
+mod terminal;
 
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
@@ -85,11 +50,18 @@ use clap::{CommandFactory, Parser};
 use tidelog_broker::config::{UnknownVariable, unknown_variables};
 use tidelog_broker::logging::escape_controls;
 
-pub use failure::{Exit, Failure, chain};
-pub use moment::{Zone, parse_duration};
-pub use output::{Color, Column, Format, Output, Page};
+pub use commands::backup;
+pub use lab::{audit, demo, local};
+pub use terminal::failure::{Exit, Failure, chain};
+pub use terminal::moment::{Zone, parse_duration};
+pub use terminal::output::{Color, Column, Format, Output, Page};
 
 use args::{Cli, Command, TopicSubcommand};
+use commands::{
+    apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce, server,
+    tail, topic, version,
+};
+use lab::bench;
 
 /// Parses this process's arguments, runs the command, and returns its exit code.
 #[must_use]

@@ -1,0 +1,290 @@
+//! Compares a declared topic with the cluster's, and finds the changes that `apply` cannot make.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::file::Declared;
+use super::reset::{Inherited, Reset};
+use crate::commands::topic::or_dash;
+use crate::{Column, Failure};
+
+/// A topic's current state in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Found {
+    pub(super) partitions: u32,
+    pub(super) replication_factor: u32,
+    /// The configs that the topic overrides.
+    pub(super) configs: BTreeMap<String, String>,
+    /// The value of each config if the topic doesn't set it.
+    pub(super) inherited: BTreeMap<String, Inherited>,
+}
+
+/// A topic as declared in the file, and its current state in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Pair {
+    pub(super) declared: Declared,
+    /// `None` if the topic does not exist.
+    pub(super) found: Option<Found>,
+}
+
+/// One setting that differs between the file and the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Difference {
+    topic: String,
+    /// `topic` if the topic is missing, `partitions`, `replication_factor`, or a config name.
+    setting: String,
+    /// The cluster's value, or `None` if it is not set.
+    cluster: Option<String>,
+    /// The file's value, or `None` if the config is to be reset.
+    file: Option<String>,
+    /// The value that takes effect when the file omits the config.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    effective: Option<Inherited>,
+    /// Whether the change was applied. `diff` omits this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    applied: Option<bool>,
+}
+
+pub(super) const COLUMNS: &[Column] = &[
+    Column::text("TOPIC"),
+    Column::text("SETTING"),
+    Column::text("CLUSTER"),
+    Column::text("FILE"),
+];
+
+impl Pair {
+    /// Returns all settings that differ.
+    pub(super) fn differences(&self) -> Vec<Difference> {
+        let mut all = self.creation();
+        if self.found.is_some() {
+            all.extend(self.more_partitions().map(|(from, to)| self.of_partitions(from, to)));
+            all.extend(self.fewer_partitions().map(|(from, to)| self.of_partitions(from, to)));
+            all.extend(
+                self.other_replication_factor()
+                    .map(|(from, to)| self.difference("replication_factor", Some(from), Some(to))),
+            );
+            all.extend(self.of_configs());
+        }
+        all
+    }
+
+    /// Returns the settings that creating the topic would apply, or nothing if the topic exists.
+    pub(super) fn creation(&self) -> Vec<Difference> {
+        if self.found.is_some() {
+            return Vec::new();
+        }
+        let mut all = vec![self.difference("topic", Some("absent"), Some("present"))];
+        let Declared { partitions, replication_factor, .. } = &self.declared;
+        for (setting, number) in
+            [("partitions", partitions), ("replication_factor", replication_factor)]
+        {
+            all.extend(number.iter().map(|n| self.difference(setting, None::<u32>, Some(n))));
+        }
+        all.extend(self.of_configs());
+        all
+    }
+
+    /// Returns the current and the declared partition count, if partitions must be added.
+    pub(super) fn more_partitions(&self) -> Option<(u32, u32)> {
+        self.partitions().filter(|(there, wanted)| wanted > there)
+    }
+
+    fn fewer_partitions(&self) -> Option<(u32, u32)> {
+        self.partitions().filter(|(there, wanted)| wanted < there)
+    }
+
+    fn partitions(&self) -> Option<(u32, u32)> {
+        Some((self.found.as_ref()?.partitions, self.declared.partitions?))
+    }
+
+    fn other_replication_factor(&self) -> Option<(u32, u32)> {
+        let there = self.found.as_ref()?.replication_factor;
+        self.declared.replication_factor.map(|wanted| (there, wanted)).filter(|(a, b)| a != b)
+    }
+
+    /// Returns the configs to set, and with `None` those to reset.
+    pub(super) fn config_changes(&self) -> Vec<(String, Option<String>)> {
+        let there = self.found.as_ref().map(|found| found.configs.clone()).unwrap_or_default();
+        let wanted = &self.declared.configs;
+        let keys: BTreeSet<&String> = there.keys().chain(wanted.keys()).collect();
+        let differs = |key: &&String| there.get(*key) != wanted.get(*key);
+        keys.into_iter()
+            .filter(differs)
+            .map(|key| (key.clone(), wanted.get(key).cloned()))
+            .collect()
+    }
+
+    /// Returns the configs that differ.
+    pub(super) fn of_configs(&self) -> Vec<Difference> {
+        let there = |key: &str| self.found.as_ref().and_then(|found| found.configs.get(key));
+        let one = |(key, wanted): (String, Option<String>)| {
+            let effective = self.inherited(&key).filter(|_| wanted.is_none()).cloned();
+            Difference { effective, ..self.difference(&key, there(&key), wanted) }
+        };
+        self.config_changes().into_iter().map(one).collect()
+    }
+
+    /// The configs whose effective value changes because the file omits them.
+    pub(super) fn resets(&self) -> Vec<Reset<'_>> {
+        let own = self.found.iter().flat_map(|found| &found.configs);
+        own.filter(|(key, _)| !self.declared.configs.contains_key(*key))
+            .map(|(key, from)| Reset { key, from, to: self.inherited(key) })
+            .filter(|reset| reset.to.is_none_or(|to| to.value != reset.from))
+            .collect()
+    }
+
+    fn inherited(&self, key: &str) -> Option<&Inherited> {
+        self.found.as_ref()?.inherited.get(key)
+    }
+
+    /// Describes a difference in the partition count.
+    pub(super) fn of_partitions(&self, from: u32, to: u32) -> Difference {
+        self.difference("partitions", Some(from), Some(to))
+    }
+
+    fn difference(
+        &self,
+        setting: &str,
+        cluster: Option<impl ToString>,
+        file: Option<impl ToString>,
+    ) -> Difference {
+        Difference {
+            topic: self.declared.name.to_string(),
+            setting: setting.to_owned(),
+            cluster: cluster.map(|value| value.to_string()),
+            file: file.map(|value| value.to_string()),
+            effective: None,
+            applied: None,
+        }
+    }
+
+    /// The differences that `apply` cannot resolve, one line each.
+    pub(super) fn refusal(&self) -> Option<Failure> {
+        let at = |reason: String| {
+            Failure::new(format!("{}: topic {} {reason}", self.declared.place, self.declared.name))
+        };
+        let fewer = self.fewer_partitions().map(|(there, wanted)| {
+            at(format!(
+                "has {there} partitions, but the file says {wanted}, and partitions cannot be \
+                 removed"
+            ))
+            .next_step(format!("nothing was changed: set partitions = {there}, or omit it"))
+        });
+        let other = self.other_replication_factor().map(|(there, wanted)| {
+            at(format!("has {there} replicas of each partition, but the file says {wanted}"))
+                .next_step(format!(
+                    "nothing was changed: set replication_factor = {there}, or first run: \
+                     tidelog topic set-replication-factor {} {wanted}",
+                    self.declared.name
+                ))
+        });
+        fewer.into_iter().chain(other).reduce(Failure::and)
+    }
+}
+
+impl Difference {
+    /// Records whether the change was applied.
+    pub(super) fn applied(mut self, applied: bool) -> Self {
+        self.applied = Some(applied);
+        self
+    }
+
+    /// Returns the table row.
+    pub(super) fn cells(&self) -> Vec<String> {
+        let Self { topic, setting, cluster, file, effective, .. } = self;
+        let file = file.clone().or_else(|| effective.as_ref().map(ToString::to_string));
+        vec![topic.clone(), setting.clone(), or_dash(cluster.as_ref()), or_dash(file)]
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use tidelog_client::admin::ConfigSource;
+
+    use super::*;
+    use crate::commands::apply::file::parse;
+
+    pub(crate) type There<'a> = (u32, u32, &'a [(&'a str, &'a str)]);
+
+    pub(crate) fn pair(file: &str, found: Option<There>) -> Pair {
+        let text = format!("[[topic]]\nname = \"a\"\n{file}");
+        let declared = parse("f", &text).unwrap().remove(0);
+        let found = found.map(|(partitions, replication_factor, configs)| Found {
+            partitions,
+            replication_factor,
+            configs: configs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(),
+            inherited: BTreeMap::new(),
+        });
+        Pair { declared, found }
+    }
+
+    /// `setting cluster file`, with dashes for what is absent.
+    fn rows(pair: &Pair) -> Vec<String> {
+        pair.differences().iter().map(|difference| difference.cells()[1..].join(" ")).collect()
+    }
+
+    #[test]
+    fn what_is_equal_or_not_named_does_not_differ() {
+        let there = Some((3, 3, &[("x", "1")][..]));
+        assert!(rows(&pair("partitions = 3\nconfigs = { x = 1 }", there)).is_empty());
+        assert!(rows(&pair("configs = { x = \"1\" }", there)).is_empty());
+        assert!(rows(&pair("", Some((9, 1, &[])))).is_empty());
+    }
+
+    #[test]
+    fn a_missing_topic_differs_in_all_that_the_file_says() {
+        let new = pair("partitions = 2\nconfigs = { x = 1 }", None);
+        assert_eq!(rows(&new), ["topic absent present", "partitions - 2", "x - 1"]);
+        assert_eq!(new.refusal().map(|failure| failure.to_string()), None);
+        assert_eq!(new.more_partitions(), None, "the partitions are created with the topic");
+    }
+
+    #[test]
+    fn configs_are_set_changed_and_taken_away() {
+        let there = Some((1, 1, &[("a", "1"), ("b", "2"), ("c", "3")][..]));
+        let pair = pair("configs = { b = 5, c = 3, d = 4 }", there);
+        assert_eq!(rows(&pair), ["a 1 -", "b 2 5", "d - 4"]);
+        let set = |key: &str, value: Option<&str>| (key.to_owned(), value.map(str::to_owned));
+        let expected = [set("a", None), set("b", Some("5")), set("d", Some("4"))];
+        assert_eq!(pair.config_changes(), expected);
+    }
+
+    #[test]
+    fn an_omitted_config_shows_its_effective_value_and_is_a_reset_if_that_differs() {
+        let mut pair = pair("", Some((1, 1, &[("retention.ms", "-1"), ("segment.ms", "9")])));
+        let inherited = |value: &str, source| Inherited { value: value.to_owned(), source };
+        pair.found.as_mut().unwrap().inherited = BTreeMap::from([
+            ("retention.ms".to_owned(), inherited("1000", ConfigSource::Cluster)),
+            ("segment.ms".to_owned(), inherited("9", ConfigSource::Default)),
+        ]);
+        assert_eq!(
+            rows(&pair),
+            ["retention.ms -1 1000 (cluster default)", "segment.ms 9 9 (default)"]
+        );
+        let [reset] = &pair.resets()[..] else { panic!("{:?}", pair.resets()) };
+        let warning = reset.to_string();
+        assert!(
+            warning.contains("from -1 to 1000 (cluster default), which can delete"),
+            "{warning}"
+        );
+    }
+
+    #[test]
+    fn partitions_grow_and_never_shrink() {
+        let grown = pair("partitions = 5", Some((3, 3, &[])));
+        assert_eq!(
+            (rows(&grown), grown.more_partitions()),
+            (vec!["partitions 3 5".into()], Some((3, 5)))
+        );
+        assert!(grown.refusal().is_none());
+        let shrunk = pair("partitions = 2\nreplication_factor = 1", Some((3, 3, &[])));
+        assert_eq!(rows(&shrunk), ["partitions 3 2", "replication_factor 3 1"]);
+        assert_eq!(shrunk.more_partitions(), None);
+        let lines = shrunk.refusal().unwrap().lines();
+        assert_eq!(lines.len(), 2, "{lines:?}");
+        assert!(lines[0].starts_with("f line 2: topic a has 3 partitions"), "{lines:?}");
+        assert!(lines[1].contains("has 3 replicas") && lines[1].contains("nothing was changed"));
+        assert!(lines[1].ends_with("tidelog topic set-replication-factor a 1"), "{lines:?}");
+    }
+}

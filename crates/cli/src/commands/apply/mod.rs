@@ -1,0 +1,134 @@
+//! `tidelog apply` and `tidelog diff`: manage topics declaratively from a file.
+//!
+//! `file` parses the declared topics, `cluster` fetches their current state, and `difference`
+//! compares the two. `apply` validates everything before it changes anything: first the file alone,
+//! then the file against the current state, and finally each change with a validate-only request to
+//! the cluster.
+
+mod args;
+mod cluster;
+mod configs;
+mod difference;
+mod file;
+mod reset;
+
+use std::io::{self, IsTerminal};
+use std::process::ExitCode;
+
+pub(crate) use args::{ApplyArgs, DiffArgs};
+
+use difference::{COLUMNS, Difference, Pair};
+
+use crate::args::Globals;
+use crate::commands::topic::warn_if_ignored;
+use crate::connection::connect;
+use crate::terminal::confirm::confirm;
+use crate::terminal::output::plural;
+use crate::terminal::runtime::block_on;
+use crate::{Exit, Failure, Page};
+
+/// Shows the differences between the file and the cluster.
+pub(crate) fn diff(globals: &Globals, args: &DiffArgs) -> Result<ExitCode, Failure> {
+    let declared = file::read(&args.file)?;
+    block_on(async {
+        let client = connect(globals).await?;
+        let pairs = cluster::pairs(&client, declared).await?;
+        let differences: Vec<_> = pairs.iter().flat_map(Pair::differences).collect();
+        print(globals, "diff", None, &differences)?;
+        Ok(if differences.is_empty() { ExitCode::SUCCESS } else { Exit::Differs.into() })
+    })
+}
+
+/// Makes the cluster match the file. Asks before it adds partitions or resets configs.
+pub(crate) fn apply(globals: &Globals, args: &ApplyArgs) -> Result<ExitCode, Failure> {
+    let declared = file::read(&args.file)?;
+    block_on(async {
+        let client = connect(globals).await?;
+        let pairs = cluster::pairs(&client, declared).await?;
+        if let Some(failure) = pairs.iter().filter_map(Pair::refusal).reduce(Failure::and) {
+            return Err(failure);
+        }
+        cluster::check(&client, &pairs).await?;
+        warn(&pairs);
+        if args.dry_run {
+            let differences = pairs.iter().flat_map(Pair::differences);
+            let differences: Vec<_> = differences.map(|one| one.applied(false)).collect();
+            let title = "Planned changes (dry run)";
+            print(globals, "apply", Some(title), &differences)?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
+        if let Some(consequence) = consequence(&pairs, is_interactive) {
+            confirm(globals, &consequence)?;
+        }
+        let (differences, outcomes) = cluster::change(&client, &pairs).await?;
+        print(globals, "apply", None, &differences)?;
+        outcomes.finish()
+    })
+}
+
+fn print(
+    globals: &Globals,
+    kind: &'static str,
+    title: Option<&str>,
+    differences: &[Difference],
+) -> Result<(), Failure> {
+    let page = |_| match differences.is_empty() {
+        true => Page::new().verdict(true, "nothing differs"),
+        false => {
+            let page = title.into_iter().fold(Page::new(), Page::heading);
+            page.table(COLUMNS, differences.iter().map(Difference::cells))
+        }
+    };
+    Ok(globals.output().items(kind, differences, page)?)
+}
+
+/// Prints a warning for each config that is reset, and one for configs that have no effect.
+fn warn(pairs: &[Pair]) {
+    for pair in pairs {
+        for reset in pair.resets() {
+            eprintln!("warning: {}: topic {}: {reset}", pair.declared.place, pair.declared.name);
+        }
+    }
+    warn_if_ignored(pairs.iter().flat_map(|pair| pair.declared.configs.keys()));
+}
+
+/// Describes the changes that need confirmation. Resets need it only on a terminal: scripts rely on
+/// removing a config by deleting its line, without `-y`.
+fn consequence(pairs: &[Pair], is_interactive: bool) -> Option<String> {
+    let resets = reset_configs(pairs).filter(|_| is_interactive);
+    let effects: Vec<String> = resets.into_iter().chain(added_partitions(pairs)).collect();
+    (!effects.is_empty()).then(|| format!("this {}", effects.join(", and ")))
+}
+
+fn reset_configs(pairs: &[Pair]) -> Option<String> {
+    let count = pairs.iter().map(|pair| pair.resets().len() as u64).sum();
+    (count > 0).then(|| format!("resets {} that the file omits", plural(count, "config")))
+}
+
+fn added_partitions(pairs: &[Pair]) -> Option<String> {
+    let grown = |pair: &Pair| {
+        let (there, wanted) = pair.more_partitions()?;
+        let more = plural(u64::from(wanted - there), "partition");
+        Some(format!("{more} to {}", pair.declared.name))
+    };
+    let grown: Vec<String> = pairs.iter().filter_map(grown).collect();
+    let moves = "permanently, so existing keys may map to different partitions";
+    (!grown.is_empty()).then(|| format!("adds {} {moves}", grown.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::difference::tests::pair;
+    use super::*;
+
+    #[test]
+    fn a_reset_needs_confirmation_only_on_a_terminal() {
+        let pairs = [pair("", Some((1, 1, &[("retention.ms", "-1")])))];
+        assert_eq!(consequence(&pairs, true).unwrap(), "this resets 1 config that the file omits");
+        assert_eq!(consequence(&pairs, false), None);
+        let pairs = [pair("partitions = 2", Some((1, 1, &[("retention.ms", "-1")])))];
+        assert!(consequence(&pairs, true).unwrap().contains("omits, and adds 1 partition to a"));
+        assert!(consequence(&pairs, false).unwrap().starts_with("this adds 1 partition to a"));
+    }
+}

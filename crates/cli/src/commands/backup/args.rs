@@ -1,0 +1,60 @@
+//! The arguments of `tidelog topic export` and `tidelog topic import`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use tidelog_types::TopicName;
+
+use crate::commands::produce::Codec;
+
+/// Arguments of `topic export`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Exports each partition up to the end offset it had when the export began. The file holds \
+     the records with their offsets and timestamps, the topic's configs and partition count, and \
+     checksums. It appears under its final name only when complete. Restore it with `tidelog \
+     topic import`."
+)]
+pub(crate) struct ExportArgs {
+    /// Topics to export
+    #[arg(required = true, value_name = "TOPIC")]
+    pub(super) topics: Vec<TopicName>,
+    /// File to write, or - for stdout. If the path is a directory, ends with a slash, or several
+    /// topics are given, each topic is written to TOPIC.backup.jsonl in that directory
+    #[arg(long, value_name = "DIR|FILE")]
+    pub(super) to: PathBuf,
+    /// Include the committed offsets of consumer groups
+    #[arg(long)]
+    pub(super) groups: bool,
+}
+
+/// Arguments of `topic import`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "The whole file is verified before anything is written, and the topic is read back and \
+     compared with it at the end. Offsets in the new topic start at 0, and committed offsets are \
+     translated to match. Retention and compaction are disabled until the import completes."
+)]
+pub(crate) struct ImportArgs {
+    /// File written by `topic export`, or - for stdin
+    #[arg(value_name = "FILE")]
+    pub(super) file: PathBuf,
+    /// Name of the topic to create [default: the name in the file]
+    #[arg(long, value_name = "NAME")]
+    pub(super) into: Option<TopicName>,
+    /// Replication factor [default: the value in the file]
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) replication_factor: Option<u32>,
+    /// Compression codec for the imported batches
+    #[arg(short = 'z', long, value_name = "CODEC", default_value = "none")]
+    pub(super) compression: Codec,
+    /// Resume an interrupted import of this file
+    #[arg(long)]
+    pub(super) resume: bool,
+    /// Do not import the committed offsets of consumer groups
+    #[arg(long)]
+    pub(super) no_groups: bool,
+    /// Overwrite offsets that groups have already committed for the topic
+    #[arg(long, conflicts_with = "no_groups")]
+    pub(super) overwrite_groups: bool,
+}

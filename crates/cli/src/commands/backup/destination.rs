@@ -1,0 +1,191 @@
+//! The destination topic of an import: either new, or left by an interrupted import.
+
+use std::collections::BTreeMap;
+
+use tidelog_client::admin::{NewTopic, OffsetAt};
+use tidelog_client::{Client, Error, ErrorCode};
+use tidelog_types::TopicName;
+
+use super::args::ImportArgs;
+use super::contents::Contents;
+use super::stored;
+use crate::Failure;
+use crate::connection::offsets;
+
+/// Config overrides for the duration of an import. They keep retention and compaction from deleting
+/// records before verification. They also admit records that were compressed or written under a
+/// higher size limit, and keyless records from before the topic was compacted. The topic's real
+/// configs are applied at the end.
+const IMPORT_OVERRIDES: [(&str, &str); 4] = [
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+    ("max.message.bytes", "16777216"),
+];
+
+/// The state of the destination topic before the import.
+#[derive(Debug)]
+pub(super) enum Destination {
+    /// The topic does not exist.
+    Missing,
+    /// The topic exists, with this many records in each partition, starting at offset 0.
+    Partial(Vec<u64>),
+}
+
+/// Inspects the destination topic and checks that the import can proceed.
+///
+/// # Errors
+/// Fails if the topic exists and `--resume` was not given or the topic does not match the file.
+pub(super) async fn find(
+    client: &Client,
+    args: &ImportArgs,
+    contents: &Contents,
+    name: &TopicName,
+) -> Result<Destination, Failure> {
+    let described = client.admin().describe_topics([name.clone()]).await?;
+    let facts = match described.into_iter().next() {
+        Some((_, Err(Error::UnknownTopic { .. }))) | None => {
+            check(client, args, contents, name).await?;
+            return Ok(Destination::Missing);
+        }
+        Some((_, facts)) => facts?,
+    };
+    if !args.resume {
+        return Err(Failure::new(format!("topic {name} already exists")).next_step(
+            "nothing was written: choose another name with --into, or pass --resume to continue \
+             an interrupted import of this file",
+        ));
+    }
+    count_imported(client, contents, name, facts.partitions.len()).await.map(Destination::Partial)
+}
+
+/// Asks the cluster to validate the topic with its final configs, without creating it.
+async fn check(
+    client: &Client,
+    args: &ImportArgs,
+    contents: &Contents,
+    name: &TopicName,
+) -> Result<(), Failure> {
+    let topics = [new_topic(args, contents, name)];
+    for (_, checked) in client.admin().check_topics(topics).await? {
+        let refused = |error| {
+            let failure = Failure::from(error).at(|why| format!("topic {name}: {why}"));
+            let replicas = failure.is(ErrorCode::InvalidReplicationFactor);
+            failure.next_step(match replicas {
+                true => "nothing was written: set the replication factor with -r",
+                false => "nothing was written",
+            })
+        };
+        checked.map_err(refused)?;
+    }
+    Ok(())
+}
+
+/// Returns each partition's record count, if the topic could be a partial import of the file.
+async fn count_imported(
+    client: &Client,
+    contents: &Contents,
+    name: &TopicName,
+    count: usize,
+) -> Result<Vec<u64>, Failure> {
+    let wanted = contents.end.partitions.len();
+    if count != wanted {
+        return Err(not_resumable(
+            name,
+            &format!("it has {count} partitions, but the file has {wanted}"),
+        ));
+    }
+    let partitions = stored::partitions(name, count);
+    let starts = offsets::list(client, &partitions, OffsetAt::Earliest).await?;
+    let ends = offsets::list(client, &partitions, OffsetAt::Latest).await?;
+    let bounds = starts.iter().zip(&ends).zip(&contents.end.partitions);
+    for ((start, end), partition) in bounds {
+        let (number, records) = (partition.partition, partition.records());
+        if start.0 > 0 {
+            return Err(not_resumable(
+                name,
+                &format!("partition {number} begins at offset {start}"),
+            ));
+        }
+        if end.0 > records {
+            let holds =
+                format!("partition {number} holds {end} records, but the file has {records}");
+            return Err(not_resumable(name, &holds));
+        }
+    }
+    Ok(ends.into_iter().map(|end| end.0).collect())
+}
+
+/// The error for an existing topic that is not a partial import of this file.
+pub(super) fn not_resumable(name: &TopicName, why: &str) -> Failure {
+    Failure::new(format!("topic {name} is not a partial import of this file: {why}"))
+        .next_step("nothing was written: choose another name with --into")
+}
+
+/// Creates the topic with the temporary config overrides.
+pub(super) async fn create(
+    client: &Client,
+    args: &ImportArgs,
+    contents: &Contents,
+    name: &TopicName,
+) -> Result<(), Failure> {
+    let new = new_topic(args, contents, name);
+    let new = IMPORT_OVERRIDES.iter().fold(new, |new, (key, value)| new.config(*key, *value));
+    for (_, created) in client.admin().create_topics([new]).await? {
+        let advice = format!(
+            "check whether the topic exists before retrying: tidelog topic describe {name}"
+        );
+        created.map_err(|error| Failure::from(error).next_step(advice))?;
+    }
+    Ok(())
+}
+
+/// Replaces the temporary overrides with the configs from the file.
+pub(super) async fn complete(
+    client: &Client,
+    contents: &Contents,
+    name: &TopicName,
+) -> Result<(), Failure> {
+    let configs = accepted(&contents.head.configs);
+    let own = |key: &str| configs.get(key).cloned();
+    let changes = IMPORT_OVERRIDES.map(|(key, _)| (key.to_owned(), own(key)));
+    Ok(client.admin().alter_configs(name, changes).await?)
+}
+
+fn new_topic(args: &ImportArgs, contents: &Contents, name: &TopicName) -> NewTopic {
+    let head = &contents.head;
+    let new = NewTopic::new(name.clone())
+        .partitions(head.partitions)
+        .replication_factor(args.replication_factor.unwrap_or(head.replication_factor));
+    accepted(&head.configs).iter().fold(new, |new, (key, value)| new.config(key, value))
+}
+
+/// The configs of a file, in a form that brokers accept. The first release allowed a max compaction
+/// lag below the min. The min took precedence then, so raising the max to it changes nothing.
+fn accepted(configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    const MAX: &str = "max.compaction.lag.ms";
+    let lag = |key: &str| configs.get(key)?.parse::<u64>().ok();
+    let mut accepted = configs.clone();
+    if let (Some(min), Some(max)) = (lag("min.compaction.lag.ms"), lag(MAX))
+        && min > max
+    {
+        accepted.insert(MAX.to_owned(), min.to_string());
+    }
+    accepted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lags(min: &str, max: &str) -> BTreeMap<String, String> {
+        let lags = [("min.compaction.lag.ms", min), ("max.compaction.lag.ms", max)];
+        lags.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+    }
+
+    #[test]
+    fn a_max_compaction_lag_below_the_min_is_raised_to_it() {
+        assert_eq!(accepted(&lags("5000", "1000")), lags("5000", "5000"));
+        assert_eq!(accepted(&lags("1000", "5000")), lags("1000", "5000"));
+    }
+}

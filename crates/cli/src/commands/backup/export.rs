@@ -1,0 +1,236 @@
+//! `tidelog topic export`.
+
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use serde::Serialize;
+use tidelog_client::admin::{ConfigSource, OffsetAt, TopicFacts};
+use tidelog_client::{Client, ErrorCode, Position};
+use tidelog_types::{Offset, TopicName, TopicPartition};
+
+use super::args::ExportArgs;
+use super::format::{End, Head, PartitionEnd, VERSION};
+use super::progress::Progress;
+use super::target::{Draft, files, is_stdio, write_error};
+use super::writer::Writer;
+use super::{groups, stored};
+use crate::args::Globals;
+use crate::commands::consume::consumed;
+use crate::connection::{connect, offsets};
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::moment::{Zone, now};
+use crate::terminal::outcomes::Outcomes;
+use crate::{Column, Failure, Page};
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// The result of exporting one topic.
+#[derive(Debug, Serialize)]
+struct Exported {
+    topic: String,
+    file: PathBuf,
+    bytes: u64,
+    records: u64,
+    /// The number of committed offsets in the file.
+    groups: u64,
+    partitions: Vec<PartitionEnd>,
+}
+
+const COLUMNS: &[Column] = &[
+    Column::text("TOPIC"),
+    Column::number("PARTITIONS"),
+    Column::number("RECORDS"),
+    Column::number("GROUP-OFFSETS"),
+    Column::number("BYTES"),
+    Column::text("FILE"),
+];
+
+/// Writes a file for each topic.
+pub(crate) async fn run(globals: &Globals, args: &ExportArgs) -> Result<ExitCode, Failure> {
+    let mut topics = args.topics.clone();
+    topics.sort();
+    topics.dedup();
+    let client = connect(globals).await?;
+    let files = files(&args.to, &topics)?;
+    let mut interrupt = Interrupt::listen()?;
+    let mut outcomes = Outcomes::default();
+    let mut all = Vec::new();
+    for (topic, file) in topics.iter().zip(files) {
+        let export = Export { client: &client, topic, groups: args.groups, file: &file };
+        match export.run(&mut interrupt).await {
+            Ok(exported) => {
+                all.push(exported);
+                outcomes.succeed();
+            }
+            Err(failure) => {
+                let named = |why: &str| format!("export of {topic}: {why}");
+                outcomes.fail(failure.at(named));
+            }
+        }
+        if interrupt.was_asked() {
+            break;
+        }
+    }
+    // With `--to -`, stdout holds the backup and nothing else.
+    if !all.is_empty() && !is_stdio(&args.to) {
+        let page = |_| Page::new().table(COLUMNS, all.iter().map(Exported::cells));
+        globals.output().items("topic.export", &all, page)?;
+    }
+    outcomes.finish()
+}
+
+/// The export of one topic.
+struct Export<'a> {
+    client: &'a Client,
+    topic: &'a TopicName,
+    groups: bool,
+    file: &'a Path,
+}
+
+impl Export<'_> {
+    async fn run(&self, interrupt: &mut Interrupt) -> Result<Exported, Failure> {
+        let draft = if is_stdio(self.file) { None } else { Some(Draft::create(self.file)?) };
+        let out: Box<dyn Write> = match &draft {
+            Some(draft) => Box::new(draft.file()),
+            None => Box::new(io::stdout()),
+        };
+        let interrupted = match draft {
+            Some(_) => "interrupted, no file was created",
+            None => "interrupted, the output is incomplete",
+        };
+        let (end, bytes) = tokio::select! {
+            biased;
+            () = interrupt.asked() => return Err(Failure::new(interrupted)),
+            written = self.write(BufWriter::with_capacity(BUFFER_BYTES, out)) => written?,
+        };
+        if let Some(draft) = draft {
+            draft.publish(&end)?;
+        }
+        Ok(Exported::new(self, end, bytes))
+    }
+
+    /// Writes the whole backup, and returns its end marker and its size in bytes.
+    async fn write(&self, out: impl Write) -> Result<(End, u64), Failure> {
+        let facts = self.client.admin().describe_topic(self.topic).await?;
+        let name = |at: &tidelog_client::admin::PartitionFacts| TopicPartition {
+            topic: self.topic.clone(),
+            partition: at.partition,
+        };
+        let partitions: Vec<_> = facts.partitions.iter().map(name).collect();
+        // Fetch committed offsets before end offsets, so that no commit points past the backup.
+        let commits = match self.groups {
+            true => groups::committed(self.client, self.topic).await?,
+            false => Vec::new(),
+        };
+        let starts = offsets::list(self.client, &partitions, OffsetAt::Earliest).await?;
+        let mut ends = offsets::list(self.client, &partitions, OffsetAt::Latest).await?;
+        let write_error = write_error(self.file);
+
+        let head = head(&facts, &self.client.cluster_id());
+        let mut writer = Writer::begin(out, &head).map_err(&write_error)?;
+        commits.iter().try_for_each(|commit| writer.commit(commit)).map_err(&write_error)?;
+        let total = ends.iter().zip(&starts).map(|(end, start)| end.0.saturating_sub(start.0));
+        let mut progress = Progress::new("exporting", total.sum());
+        let bounds = starts.into_iter().zip(ends.clone()).enumerate();
+        let mut passes: Vec<Pass> = bounds
+            .map(|(index, (start, end))| Pass { index, from: Position::Earliest, start, end })
+            .collect();
+        while !passes.is_empty() {
+            let mut counts = vec![0; partitions.len()];
+            let ranges =
+                passes.iter().map(|pass| (partitions[pass.index].clone(), pass.from, pass.end));
+            let mut reader = stored::reader(self.client, ranges).await?;
+            while let Some(record) =
+                reader.recv().await.map_err(|error| explain_read_error(error.into()))?
+            {
+                counts[record.partition.0 as usize] += 1;
+                writer.record(&consumed(record)).map_err(&write_error)?;
+                if progress.step() {
+                    // Records may arrive without a pause, and an interrupt must still be noticed.
+                    tokio::task::yield_now().await;
+                }
+            }
+            passes.retain(|pass| counts[pass.index] < pass.end.0.saturating_sub(pass.start.0));
+            passes = self.follow_up(&partitions, passes).await?;
+            passes.iter().for_each(|pass| ends[pass.index] = pass.end);
+        }
+        let (_, end, bytes) = writer.finish(&ends).map_err(&write_error)?;
+        Ok((end, bytes))
+    }
+
+    /// Returns extra passes over the records produced since the `sparse` passes, which had gaps.
+    ///
+    /// Compaction may have removed a record during the export because a newer one, beyond the end of
+    /// the pass, has the same key. Without the newer record, the backup would lose the key.
+    async fn follow_up(
+        &self,
+        partitions: &[TopicPartition],
+        sparse: Vec<Pass>,
+    ) -> Result<Vec<Pass>, Failure> {
+        let names: Vec<_> = sparse.iter().map(|pass| partitions[pass.index].clone()).collect();
+        let ends = offsets::list(self.client, &names, OffsetAt::Latest).await?;
+        let grown = sparse.into_iter().zip(ends).filter(|(pass, end)| *end > pass.end);
+        let next = |(Pass { index, end: start, .. }, end)| Pass {
+            index,
+            from: Position::Offset(start),
+            start,
+            end,
+        };
+        Ok(grown.map(next).collect())
+    }
+}
+
+/// One read of the offsets `start..end` of a partition.
+struct Pass {
+    /// The number of the partition.
+    index: usize,
+    /// Where the reader starts. The first pass uses `Earliest`, in case the log start has just
+    /// moved.
+    from: Position,
+    start: Offset,
+    end: Offset,
+}
+
+/// Adds advice to the error if records were deleted before the export could read them.
+fn explain_read_error(failure: Failure) -> Failure {
+    match failure.is(ErrorCode::OffsetOutOfRange) {
+        true => failure.next_step(
+            "records were deleted during the export: try again, or raise retention.ms temporarily",
+        ),
+        false => failure,
+    }
+}
+
+fn head(facts: &TopicFacts, cluster: &str) -> Head {
+    let own = facts.configs.iter().filter(|config| config.source != ConfigSource::Default);
+    Head {
+        tidelog_backup: VERSION,
+        topic: facts.name.to_string(),
+        cluster: cluster.to_owned(),
+        exported: Zone::Utc.show(now()),
+        // The cast is safe because partition counts are 32-bit.
+        partitions: facts.partitions.len() as u32,
+        replication_factor: facts.replication_factor(),
+        configs: own.map(|config| (config.name.clone(), config.value.clone())).collect(),
+    }
+}
+
+impl Exported {
+    fn new(export: &Export<'_>, end: End, bytes: u64) -> Self {
+        let End { records, groups, partitions } = end;
+        let (topic, file) = (export.topic.to_string(), export.file.to_owned());
+        Self { topic, file, bytes, records, groups, partitions }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.topic.clone(),
+            self.partitions.len().to_string(),
+            self.records.to_string(),
+            self.groups.to_string(),
+            self.bytes.to_string(),
+            self.file.display().to_string(),
+        ]
+    }
+}

@@ -1,0 +1,200 @@
+//! `tidelog topic import`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use tidelog_client::{Client, Compression};
+use tidelog_types::{PartitionId, TopicName};
+
+use super::args::ImportArgs;
+use super::contents::Contents;
+use super::destination::{self, Destination};
+use super::groups::{self, Moved};
+use super::imported::Imported;
+use super::reader::{Damage, Item, Reader};
+use super::restore::Restore;
+use super::source::Source;
+use super::stored;
+use super::sums::Sums;
+use super::target::{failed, is_stdio};
+use crate::args::Globals;
+use crate::connection::connect;
+use crate::terminal::interrupt::Interrupt;
+use crate::{Failure, chain};
+
+/// How long to wait for a new topic to elect its leaders.
+const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
+/// The minimum size of the producer's buffer for unacked records.
+const PRODUCER_BYTES: usize = 32 << 20;
+/// The largest batch that a topic can accept. A larger record was stored compressed.
+const BATCH_BYTES_MAX: usize = 16 << 20;
+
+/// Creates a topic from a backup file, then verifies the topic against the file.
+///
+/// The file, the topic and the groups are all validated before the topic is created. Offsets are
+/// committed after the records, so that no group resumes on an incomplete topic.
+pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode, Failure> {
+    let file = Source::open(&args.file)?;
+    let contents = file.lines().map_err(Damage::from).and_then(Contents::check);
+    let contents = contents.map_err(|damage| damaged(args, &damage))?;
+    let client = connect(globals).await?;
+    let topic = args.into.clone().unwrap_or_else(|| contents.topic.clone());
+    let groups = match args.no_groups {
+        true => BTreeMap::new(),
+        false => groups::moved(&contents.commits, &contents.positions),
+    };
+    let destination = destination::find(&client, args, &contents, &topic).await?;
+    groups::check(&client, &topic, &groups, args.overwrite_groups).await?;
+    let import = Import { client: &client, args, file: &file, contents: &contents, topic: &topic };
+    let mut interrupt = Interrupt::listen()?;
+    let held = match destination {
+        Destination::Missing => {
+            // A failure here is not a partial import: another client may have created the topic.
+            destination::create(&client, args, &contents, &topic).await?;
+            None
+        }
+        Destination::Partial(held) => {
+            tokio::select! {
+                biased;
+                () = interrupt.asked() => return Err(Failure::new("interrupted, nothing was written")),
+                compared = import.compare_beginning(&held) => compared?,
+            }
+            Some(held)
+        }
+    };
+    let filled = tokio::select! {
+        biased;
+        () = interrupt.asked() => Err(Failure::new("interrupted")),
+        filled = import.fill(held.as_deref(), &groups) => filled,
+    };
+    filled.map_err(|failure| partial_import(globals, args, &topic, &failure))?;
+    let imported = Imported::new(&topic, args, &contents, held, groups);
+    globals.output().item("topic.import", &imported, |_| imported.page())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn damaged(args: &ImportArgs, damage: &Damage) -> Failure {
+    let name = if is_stdio(&args.file) { Path::new("stdin") } else { &args.file };
+    Failure::new(format!("{} {}", name.display(), chain(damage)))
+        .next_step("nothing was written: use another copy of the backup")
+}
+
+/// Wraps an error that left the topic partially imported, and says how to resume.
+fn partial_import(
+    globals: &Globals,
+    args: &ImportArgs,
+    topic: &TopicName,
+    failure: &Failure,
+) -> Failure {
+    let lines = failure.lines().join(", ");
+    let file = shell_word(&args.file.to_string_lossy());
+    let into = args.into.as_ref().map(|name| format!(" --into {name}")).unwrap_or_default();
+    let groups = match (args.no_groups, args.overwrite_groups) {
+        (true, _) => " --no-groups",
+        (_, true) => " --overwrite-groups",
+        _ => "",
+    };
+    // Include the cluster flags, so that a copied command runs against the same cluster.
+    let at = globals.place();
+    Failure::new(format!("topic {topic} is only partially imported: {lines}")).next_step(format!(
+        "resume with `tidelog topic import {file}{into}{groups} --resume{at}`, or delete the \
+         topic: tidelog topic delete {topic}{at}"
+    ))
+}
+
+/// Quotes `text` if a shell would split or expand it.
+fn shell_word(text: &str) -> String {
+    if text.chars().all(|c| c.is_alphanumeric() || "/._-+=:,@".contains(c)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// An import that has passed validation.
+struct Import<'a> {
+    client: &'a Client,
+    args: &'a ImportArgs,
+    file: &'a Source,
+    contents: &'a Contents,
+    topic: &'a TopicName,
+}
+
+impl Import<'_> {
+    async fn fill(
+        &self,
+        held: Option<&[u64]>,
+        groups: &BTreeMap<String, Vec<Moved>>,
+    ) -> Result<(), Failure> {
+        let Self { client, args, contents, topic, .. } = *self;
+        client.admin().wait_for_leaders(topic, LEADERS_TIMEOUT).await?;
+        let nothing = vec![0; contents.end.partitions.len()];
+        let largest = contents.record_bytes_max;
+        let compression = match args.compression.into() {
+            Compression::None if largest > BATCH_BYTES_MAX => Compression::Zstd,
+            chosen => chosen,
+        };
+        let producer = client
+            .producer()
+            .compression(compression)
+            .record_bytes_max(largest.max(1))
+            .buffer_bytes(largest.max(PRODUCER_BYTES))
+            .build()
+            .await?;
+        let restore = Restore::new(producer, topic, contents, held.unwrap_or(&nothing));
+        restore.run(self.file.lines().map_err(|error| failed("read", &args.file, &error))?).await?;
+        self.compare().await?;
+        groups::commit(client, topic, groups, args.overwrite_groups).await?;
+        destination::complete(client, contents, topic).await
+    }
+
+    /// Reads the topic back and compares its record counts and checksums with the file.
+    async fn compare(&self) -> Result<(), Failure> {
+        let partitions = &self.contents.end.partitions;
+        let counts: Vec<u64> = partitions.iter().map(|at| at.records()).collect();
+        let stored = stored::sums(self.client, self.topic, &counts, "comparing").await?;
+        for (wanted, records) in partitions.iter().zip(counts) {
+            let sum = stored.of(PartitionId(wanted.partition));
+            let found = sum.map_or((0, 0, 0), |sum| (sum.first.0, sum.records, sum.crc));
+            if found != (0, records, wanted.crc.0) {
+                let number = wanted.partition;
+                let (_, count, _) = found;
+                return Err(Failure::new(format!(
+                    "partition {number} does not match the file after the import (read {count} \
+                     records, the file has {records})"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the records left by an interrupted import match the start of the file.
+    async fn compare_beginning(&self, held: &[u64]) -> Result<(), Failure> {
+        let wanted = self.beginning(held).map_err(|damage| damaged(self.args, &damage))?;
+        let stored = stored::sums(self.client, self.topic, held, "comparing").await?;
+        let same = |sums: &Sums, partition| sums.of(partition).map(|sum| (sum.records, sum.crc));
+        for partition in (0..held.len() as u32).map(PartitionId) {
+            if same(&wanted, partition) != same(&stored, partition) {
+                let differ = format!("partition {partition} holds different records");
+                return Err(destination::not_resumable(self.topic, &differ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Computes the checksums of the first `held` records of each partition in the file.
+    fn beginning(&self, held: &[u64]) -> Result<Sums, Damage> {
+        let mut reader = Reader::open(self.file.lines()?)?;
+        let mut sums = Sums::default();
+        while let Some(item) = reader.next()? {
+            let Item::Record(record) = item else { continue };
+            let taken = sums.of(record.partition).map_or(0, |sum| sum.records);
+            if taken < held[record.partition.0 as usize] {
+                // This cannot fail: the reader has already checked that offsets increase.
+                let _ = sums.add(&record);
+            }
+        }
+        Ok(sums)
+    }
+}

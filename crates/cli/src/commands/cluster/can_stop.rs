@@ -1,0 +1,121 @@
+//! `tidelog cluster can-stop`: checks whether a broker can be stopped safely right now.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use serde::Serialize;
+use tidelog_client::admin::{CanStop, StopRisk};
+use tidelog_types::{BrokerId, TopicPartition};
+use tokio::time::{Instant, sleep};
+
+use crate::args::Globals;
+use crate::connection::connect;
+use crate::terminal::moment::parse_duration;
+use crate::{Column, Exit, Failure, Page};
+
+/// How often `--wait` repeats the check.
+const PAUSE: Duration = Duration::from_millis(500);
+const KIND: &str = "cluster.can-stop";
+/// The name shown for the metadata Raft group.
+const METADATA: &str = "(metadata)";
+
+const COLUMNS: &[Column] = &[Column::text("PARTITION"), Column::text("REASON")];
+
+/// Arguments of `cluster can-stop`.
+#[derive(Args, Debug)]
+pub(crate) struct CanStopArgs {
+    /// ID of the broker to stop
+    // The broker reads its ID from the same variable, so a pre-stop hook in the broker's container
+    // needs no shell to pass the ID.
+    #[arg(value_name = "ID", env = "TIDELOG_BROKER_ID")]
+    broker: u32,
+    /// Keep checking for up to this long, until the broker can be stopped
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    wait: Option<Duration>,
+}
+
+/// The result of the check.
+#[derive(Debug, Serialize)]
+struct Answer {
+    broker: u32,
+    can_stop: bool,
+    summary: String,
+    risk_count: u32,
+    risks: Vec<Risk>,
+}
+
+#[derive(Debug, Serialize)]
+struct Risk {
+    partition: String,
+    reason: String,
+}
+
+fn name(partition: Option<&TopicPartition>) -> String {
+    partition.map_or_else(|| METADATA.to_owned(), TopicPartition::to_string)
+}
+
+fn said(risk: &StopRisk) -> String {
+    format!("{}: {}", name(risk.partition.as_ref()), risk.reason)
+}
+
+pub(super) async fn run(globals: &Globals, args: &CanStopArgs) -> Result<ExitCode, Failure> {
+    let told = ask(globals, args).await?;
+    let risks = told.risks.into_iter();
+    let answer = Answer {
+        broker: args.broker,
+        can_stop: told.can_stop,
+        summary: told.summary,
+        risk_count: told.risk_count,
+        risks: risks
+            .map(|risk| Risk { partition: name(risk.partition.as_ref()), reason: risk.reason })
+            .collect(),
+    };
+    globals.output().item(KIND, &answer, |_| answer.page())?;
+    Ok(if answer.can_stop { ExitCode::SUCCESS } else { Exit::Unhealthy.into() })
+}
+
+async fn ask(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure> {
+    let deadline = Instant::now() + args.wait.unwrap_or_default();
+    let client = loop {
+        match connect(globals).await {
+            // With `--wait`, retry: the broker may only be busy, and a pre-stop hook that fails
+            // early would let it be stopped unchecked.
+            Err(_) if args.wait.is_some() && Instant::now() + PAUSE < deadline => {
+                sleep(PAUSE).await;
+            }
+            connected => break connected?,
+        }
+    };
+    let admin = client.admin();
+    let mut reason = String::new();
+    loop {
+        let told = admin.can_stop(BrokerId(args.broker)).await;
+        let is_over = Instant::now() + PAUSE >= deadline;
+        match told {
+            Ok(told) if told.can_stop || is_over => return Ok(told),
+            Err(error) if is_over || !error.is_retriable() => return Err(error.into()),
+            Ok(told) => {
+                // Print the reason whenever it changes, so the user can tell if waiting will help.
+                let now = told.risks.first().map_or(told.summary, said);
+                if now != reason {
+                    eprintln!("waiting: {now}");
+                    reason = now;
+                }
+            }
+            Err(_) => {}
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+impl Answer {
+    fn page(&self) -> Page {
+        let page = Page::new().verdict(self.can_stop, self.summary.clone());
+        if self.risks.is_empty() {
+            return page;
+        }
+        let rows = self.risks.iter().map(|risk| vec![risk.partition.clone(), risk.reason.clone()]);
+        page.table(COLUMNS, rows)
+    }
+}

@@ -1,0 +1,134 @@
+//! `tidelog cluster drain`: moves all replicas off a broker and shows the progress.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use serde::Serialize;
+use tidelog_client::admin::Admin;
+use tidelog_types::BrokerId;
+use tokio::time::{Instant, sleep};
+
+use crate::args::Globals;
+use crate::connection::connect;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::moment::parse_duration;
+use crate::terminal::output::plural;
+use crate::terminal::progress::Teller;
+use crate::{Exit, Failure, Page};
+
+/// How often to poll the drain's progress.
+const PAUSE: Duration = Duration::from_millis(300);
+const KIND: &str = "cluster.drain";
+
+/// Arguments of `cluster drain`.
+#[derive(Args, Debug)]
+pub(crate) struct DrainArgs {
+    /// ID of the broker
+    #[arg(value_name = "ID")]
+    broker: u32,
+    /// Cancel the drain: the broker keeps its remaining replicas and can receive new ones
+    #[arg(long, conflicts_with_all = ["wait", "detach"])]
+    cancel: bool,
+    /// Wait at most this long for the drain to finish; the default is no limit
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    wait: Option<Duration>,
+    /// Return immediately while the drain continues in the background
+    #[arg(long, conflicts_with = "wait")]
+    detach: bool,
+}
+
+/// The drain's status.
+#[derive(Debug, Serialize)]
+struct Drained {
+    broker: u32,
+    draining: bool,
+    /// The number of replicas still on the broker.
+    replicas: u32,
+    drained: bool,
+}
+
+pub(super) async fn run(globals: &Globals, args: &DrainArgs) -> Result<ExitCode, Failure> {
+    let client = connect(globals).await?;
+    let (admin, broker) = (client.admin(), BrokerId(args.broker));
+    let id = args.broker;
+    if args.cancel {
+        let replicas = admin.cancel_drain(broker).await?;
+        let told = Drained { broker: id, draining: false, replicas, drained: false };
+        let there = plural(replicas.into(), "partition");
+        let sentence = format!("cancelled the drain of broker {id}, which still hosts {there}");
+        globals.output().item(KIND, &told, |_| Page::new().sentence(sentence))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let mut replicas = admin.drain_broker(broker).await?;
+    if !args.detach {
+        replicas = wait(&admin, args, replicas).await?;
+    }
+    let drained = replicas == 0 && !args.detach;
+    let told = Drained { broker: id, draining: true, replicas, drained };
+    let page = match drained {
+        true => Page::new()
+            .verdict(true, format!("broker {id} is drained"))
+            .sentence(format!("remove it from the cluster: tidelog cluster remove {id}")),
+        false => Page::new()
+            .sentence(format!(
+                "broker {id} is draining: {} left",
+                plural(replicas.into(), "partition")
+            ))
+            .sentence("follow the progress: tidelog cluster brokers"),
+    };
+    globals.output().item(KIND, &told, |_| page)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Waits until the broker has no replicas left, and then returns 0.
+async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Failure> {
+    let id = args.broker;
+    let mut interrupt = Interrupt::listen()?;
+    let deadline = args.wait.map(|wait| Instant::now() + wait);
+    let mut step = Teller::new().step("draining", replicas.into());
+    let mut left = replicas;
+    // The responding broker may have stale metadata, so only treat a missing drain as cancelled
+    // after seeing it once.
+    let mut was_seen = false;
+    loop {
+        match admin.cluster().await {
+            Ok(cluster) => {
+                let known = cluster.brokers.iter().find(|known| known.id == BrokerId(id));
+                let draining = known.filter(|known| known.draining);
+                if was_seen && draining.is_none() {
+                    return Err(Failure::new(format!("the drain of broker {id} was cancelled")));
+                }
+                if let Some(draining) = draining {
+                    was_seen = true;
+                    left = draining.replicas;
+                }
+            }
+            Err(error) if error.is_retriable() => step.say(&error.to_string()),
+            Err(error) => return Err(error.into()),
+        }
+        step.reach(replicas.saturating_sub(left).into());
+        if was_seen && left == 0 {
+            step.end(replicas.into());
+            return Ok(0);
+        }
+        let rest = format!("{} left on broker {id}", plural(left.into(), "partition"));
+        if deadline.is_some_and(|deadline| Instant::now() + PAUSE >= deadline) {
+            return Err(goes_on(Failure::new(format!("timed out with {rest}")), id));
+        }
+        tokio::select! {
+            biased;
+            () = interrupt.asked() => {
+                return Err(goes_on(Failure::new(format!("interrupted with {rest}")), id));
+            }
+            () = sleep(PAUSE) => {}
+        }
+    }
+}
+
+fn goes_on(failure: Failure, id: u32) -> Failure {
+    failure.exit(Exit::Failed).next_step(format!(
+        "the drain continues: run this again to wait, or cancel it: tidelog cluster drain {id} \
+         --cancel"
+    ))
+}

@@ -1,0 +1,246 @@
+//! `tidelog cluster health`: reports dead brokers and offline or under-replicated partitions.
+
+use std::io;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use serde::Serialize;
+use tidelog_client::Client;
+use tidelog_client::admin::{Health, HealthStatus};
+use tidelog_types::{Timestamp, TopicPartition};
+use tokio::time::sleep;
+
+use super::outage::Outage;
+use crate::args::Globals;
+use crate::connection::connect;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::moment::{Zone, now};
+use crate::{Exit, Failure, Output, Page};
+
+/// How often `--watch` polls.
+const PAUSE: Duration = Duration::from_millis(500);
+const KIND: &str = "cluster.health";
+/// The maximum number of partitions named in text output. JSON lists all that the broker returns.
+const NAMES_MAX: usize = 10;
+
+/// Arguments of `cluster health`.
+#[derive(Args, Debug)]
+pub(crate) struct HealthArgs {
+    /// Keep checking and print every change, until Ctrl-C
+    #[arg(short, long)]
+    watch: bool,
+    /// Keep checking, and exit with 0 once the cluster is healthy
+    #[arg(long)]
+    exit_when_healthy: bool,
+}
+
+/// The cluster's health, as one of its brokers sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct HealthView {
+    healthy: bool,
+    /// `healthy`, `degraded`, `unavailable`, or `unreachable` if no broker responded.
+    status: &'static str,
+    summary: String,
+    answered_by: Option<u32>,
+    controller: Option<u32>,
+    dead_brokers: Vec<u32>,
+    /// The rebuild status of each dead broker's replicas.
+    outages: Vec<Outage>,
+    /// How long a broker may be down before its replicas are rebuilt elsewhere, or 0 if automatic
+    /// rebuilds are off. `null` if no broker is dead or the value is unknown.
+    rebuild_after_ms: Option<u64>,
+    low_on_space: Vec<u32>,
+    clocks_off: Vec<u32>,
+    one_way_links: Vec<OneWayLink>,
+    partitions: u32,
+    leaderless_count: u32,
+    under_replicated_count: u32,
+    leaderless: Vec<String>,
+    under_replicated: Vec<String>,
+}
+
+/// Broker `from` cannot connect to broker `to`, although the opposite direction works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+struct OneWayLink {
+    from: u32,
+    to: u32,
+}
+
+pub(super) async fn run(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure> {
+    if args.watch || args.exit_when_healthy {
+        return watch(globals, args).await;
+    }
+    let health = look(&connect(globals).await?).await?;
+    health.print(globals.output())?;
+    Ok(health.exit())
+}
+
+/// Prints the health whenever it changes. An unreachable cluster counts as unhealthy, not as an
+/// error, so that scripts can wait for a cluster to start.
+async fn watch(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure> {
+    let mut interrupt = Interrupt::listen_to_reader()?;
+    let mut shown = None;
+    let mut client = None;
+    loop {
+        let health = match look_again(globals, &mut client).await {
+            Ok(health) => health,
+            Err(failure) => HealthView::unreachable(&failure),
+        };
+        let exit = health.exit();
+        let healthy = health.healthy;
+        if shown.as_ref().is_none_or(|shown| !health.tells_the_same(shown)) {
+            health.print(globals.output())?;
+            shown = Some(health);
+        }
+        if healthy && args.exit_when_healthy {
+            return Ok(ExitCode::SUCCESS);
+        }
+        tokio::select! {
+            biased;
+            () = interrupt.asked() => return Ok(exit),
+            () = sleep(PAUSE) => {}
+        }
+    }
+}
+
+async fn look_again(globals: &Globals, client: &mut Option<Client>) -> Result<HealthView, Failure> {
+    let connected = match client.take() {
+        Some(client) => client,
+        None => connect(globals).await?,
+    };
+    let health = look(&connected).await?;
+    *client = Some(connected);
+    Ok(health)
+}
+
+/// Fetches the cluster's health.
+pub(crate) async fn look(client: &Client) -> Result<HealthView, Failure> {
+    Ok(client.admin().health().await?.into())
+}
+
+impl From<Health> for HealthView {
+    fn from(health: Health) -> Self {
+        let status = match health.status {
+            HealthStatus::Healthy => "healthy",
+            HealthStatus::Degraded => "degraded",
+            _ => "unavailable",
+        };
+        let names = |list: &[TopicPartition]| list.iter().map(ToString::to_string).collect();
+        let links = health.one_way_links.iter();
+        Self {
+            healthy: health.status == HealthStatus::Healthy,
+            status,
+            summary: health.summary,
+            answered_by: Some(health.answered_by.0),
+            controller: health.controller.map(|broker| broker.0),
+            dead_brokers: health.dead_brokers.into_iter().map(|broker| broker.0).collect(),
+            outages: health.outages.into_iter().map(Outage::from).collect(),
+            rebuild_after_ms: health.rebuild_after.map(|after| after.as_millis() as u64),
+            low_on_space: health.low_on_space.into_iter().map(|broker| broker.0).collect(),
+            clocks_off: health.clocks_off.into_iter().map(|broker| broker.0).collect(),
+            one_way_links: links
+                .map(|link| OneWayLink { from: link.from.0, to: link.to.0 })
+                .collect(),
+            partitions: health.partitions,
+            leaderless_count: health.leaderless_count,
+            under_replicated_count: health.under_replicated_count,
+            leaderless: names(&health.leaderless),
+            under_replicated: names(&health.under_replicated),
+        }
+    }
+}
+
+impl HealthView {
+    fn unreachable(failure: &Failure) -> Self {
+        Self { status: "unreachable", summary: failure.to_string(), ..Self::default() }
+    }
+
+    /// Compares two reports, ignoring elapsed time and which broker responded.
+    fn tells_the_same(&self, other: &Self) -> bool {
+        let at_rest = |view: &Self| Self {
+            answered_by: None,
+            outages: view.outages.iter().map(Outage::at_rest).collect(),
+            ..view.clone()
+        };
+        at_rest(self) == at_rest(other)
+    }
+
+    fn exit(&self) -> ExitCode {
+        if self.healthy { ExitCode::SUCCESS } else { Exit::Unhealthy.into() }
+    }
+
+    fn print(&self, output: Output) -> io::Result<()> {
+        output.item(KIND, self, |zone| self.page(now(), zone))
+    }
+
+    fn page(&self, now: Timestamp, zone: Zone) -> Page {
+        let names = |ids: &[u32]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+        let facts = [
+            ("dead brokers", names(&self.dead_brokers)),
+            ("full or hanging disks", names(&self.low_on_space)),
+            ("clock skew", names(&self.clocks_off)),
+            ("without leader", shortened(&self.leaderless, self.leaderless_count)),
+            ("under-replicated", shortened(&self.under_replicated, self.under_replicated_count)),
+        ];
+        let page = Page::new()
+            .verdict(self.healthy, format!("{}: {}", self.status, self.summary))
+            .facts(facts.into_iter().filter(|(_, names)| !names.is_empty()));
+        let page = self.one_way_links.iter().fold(page, |page, link| page.sentence(link.line()));
+        self.outages
+            .iter()
+            .fold(page, |page, outage| page.sentence(outage.line(self.rebuild_after_ms, now, zone)))
+    }
+}
+
+impl OneWayLink {
+    fn line(self) -> String {
+        let Self { from, to } = self;
+        format!(
+            "broker {from} cannot connect to broker {to}, but the opposite direction works: check \
+             firewalls and the internal address of broker {to}"
+        )
+    }
+}
+
+/// Lists the first few names and counts the rest.
+fn shortened(names: &[String], count: u32) -> String {
+    let shown = names.len().min(NAMES_MAX);
+    let more = (count as usize).saturating_sub(shown);
+    let names = names[..shown].join(" ");
+    if more == 0 { names } else { format!("{names} and {more} more") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_wrong_is_named_and_only_that() {
+        let good = HealthView { healthy: true, status: "healthy", ..HealthView::default() };
+        let shown = format!("{:?}", good.page(now(), Zone::Utc));
+        assert!(!shown.contains("dead brokers"), "{shown}");
+        let bad = HealthView { healthy: false, dead_brokers: vec![2, 3], ..good };
+        let shown = format!("{:?}", bad.page(now(), Zone::Utc));
+        assert!(shown.contains("dead brokers") && shown.contains("\"2 3\""), "{shown}");
+        assert_eq!(bad.exit(), ExitCode::from(10));
+    }
+
+    #[test]
+    fn a_broken_direction_is_named_in_text_and_json() {
+        let one_way_links = vec![OneWayLink { from: 1, to: 2 }];
+        let health = HealthView { status: "degraded", one_way_links, ..HealthView::default() };
+        let text = health.page(now(), Zone::Utc).to_plain();
+        assert!(text.contains("\nbroker 1 cannot connect to broker 2, "), "{text}");
+        let json = serde_json::to_value(&health).unwrap();
+        assert_eq!(json["one_way_links"], serde_json::json!([{"from": 1, "to": 2}]));
+    }
+
+    #[test]
+    fn long_lists_are_shortened() {
+        let names: Vec<String> = (0..12).map(|number| format!("t/{number}")).collect();
+        assert!(shortened(&names, 1200).ends_with("t/9 and 1190 more"));
+        assert_eq!(shortened(&names[..2], 2), "t/0 t/1");
+        assert_eq!(shortened(&[], 0), "");
+    }
+}

@@ -1,0 +1,67 @@
+//! `tidelog cluster`: inspects the cluster, and drains, removes and upgrades brokers.
+
+mod brokers;
+mod can_stop;
+mod drain;
+mod finalize_upgrade;
+mod health;
+mod info;
+mod log_level;
+mod outage;
+mod rebalance;
+mod remove;
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+
+pub(crate) use brokers::look as brokers;
+pub(crate) use health::look as health;
+pub(crate) use info::look as info;
+pub(crate) use rebalance::{MOVES, Move};
+
+use crate::Failure;
+use crate::args::Globals;
+use crate::terminal::runtime::block_on;
+
+/// Inspect the cluster and manage its brokers.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// Show the cluster's ID, controller and size
+    Info,
+    /// Check the cluster's health; exit with 10 if it is unhealthy
+    Health(health::HealthArgs),
+    /// Check whether a broker can be stopped safely; exit with 10 if not
+    CanStop(can_stop::CanStopArgs),
+    /// List the brokers
+    #[command(visible_alias = "ls")]
+    Brokers,
+    /// Move all replicas off a broker while its partitions stay online
+    Drain(drain::DrainArgs),
+    /// Permanently remove a drained broker from the cluster
+    #[command(visible_alias = "rm")]
+    Remove(remove::RemoveArgs),
+    /// Spread replicas and leaders evenly across the brokers
+    Rebalance(rebalance::RebalanceArgs),
+    /// Raise the feature level after upgrading all brokers; this cannot be undone
+    FinalizeUpgrade(finalize_upgrade::FinalizeUpgradeArgs),
+    /// Change the log filter of running brokers
+    LogLevel(log_level::LogLevelArgs),
+}
+
+/// Runs a `cluster` subcommand.
+pub(crate) fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode, Failure> {
+    block_on(async {
+        match command {
+            ClusterCommand::Info => info::run(globals).await,
+            ClusterCommand::Health(args) => health::run(globals, &args).await,
+            ClusterCommand::CanStop(args) => can_stop::run(globals, &args).await,
+            ClusterCommand::Brokers => brokers::run(globals).await,
+            ClusterCommand::Drain(args) => drain::run(globals, &args).await,
+            ClusterCommand::Remove(args) => remove::run(globals, &args).await,
+            ClusterCommand::Rebalance(args) => rebalance::run(globals, &args).await,
+            ClusterCommand::FinalizeUpgrade(args) => finalize_upgrade::run(globals, &args).await,
+            ClusterCommand::LogLevel(args) => log_level::run(globals, &args).await,
+        }
+    })
+}

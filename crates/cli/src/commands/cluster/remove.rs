@@ -1,0 +1,42 @@
+//! `tidelog cluster remove`.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use serde::Serialize;
+use tidelog_types::BrokerId;
+
+use crate::args::Globals;
+use crate::connection::connect;
+use crate::terminal::confirm::confirm;
+use crate::{Failure, Page};
+
+/// Arguments of `cluster remove`.
+#[derive(Args, Debug)]
+pub(crate) struct RemoveArgs {
+    /// ID of the broker, which must be drained first
+    #[arg(value_name = "ID")]
+    broker: u32,
+}
+
+#[derive(Debug, Serialize)]
+struct Removed {
+    broker: u32,
+}
+
+pub(super) async fn run(globals: &Globals, args: &RemoveArgs) -> Result<ExitCode, Failure> {
+    let client = connect(globals).await?;
+    let id = args.broker;
+    confirm(
+        globals,
+        &format!(
+            "this permanently removes broker {id}, and its data directory can never rejoin the \
+             cluster"
+        ),
+    )?;
+    client.admin().remove_broker(BrokerId(id)).await?;
+    let removed = Removed { broker: id };
+    let sentence = format!("removed broker {id} from the cluster; its process will exit");
+    globals.output().item("cluster.remove", &removed, |_| Page::new().sentence(sentence))?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,64 @@
+//! Arguments of `tidelog consume` and `tidelog tail`.
+
+use clap::Args;
+use tidelog_types::TopicName;
+
+use crate::terminal::position::{From, Until};
+use crate::terminal::record::Template;
+
+/// Arguments of `tidelog consume`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Positions apply to each partition: -5 selects the last five records of each, and \
+        @-1h the records of the last hour. Without --until, the command follows new records until \
+        Ctrl-C or the -n limit, and reads newly added partitions from their beginning.\n\n\
+        With -g, the group's members share the partitions. Offsets of printed records are \
+        committed every 5 seconds and on exit, including on SIGTERM and Ctrl-C. The group resumes \
+        from its committed offsets. --from (start, end or @TIME) only applies to partitions that \
+        have no committed offset and existed when the group subscribed; newer partitions start at \
+        their beginning. --until waits until the whole group has reached the position. A record \
+        counts as consumed once it is printed: if the reader of a pipe dies, records still in the \
+        pipe are committed anyway."
+)]
+pub(crate) struct ConsumeArgs {
+    /// Topics to read
+    #[arg(required = true, value_name = "TOPIC")]
+    pub(crate) topics: Vec<TopicName>,
+    /// Join this consumer group, and commit the offsets of printed records
+    #[arg(short, long, value_name = "GROUP")]
+    pub(crate) group: Option<String>,
+    /// With -g: static membership ID (Kafka's group.instance.id). A member that restarts with the
+    /// same ID within the 10 s session timeout keeps its partitions
+    #[arg(long, value_name = "ID")]
+    pub(crate) instance: Option<String>,
+    /// Start position: start (or earliest), end (or latest), an offset, -N, @TIME or @-1h
+    #[arg(long, value_name = "POSITION", default_value = "start", allow_hyphen_values = true)]
+    pub(crate) from: From,
+    /// The same as --from start
+    #[arg(long, conflicts_with = "from")]
+    from_beginning: bool,
+    /// End position, exclusive: end, an offset, @TIME or @-1h
+    #[arg(long, value_name = "POSITION")]
+    pub(crate) until: Option<Until>,
+    /// Exit after printing this many records
+    #[arg(short = 'n', long = "number", value_name = "N")]
+    pub(crate) number: Option<u64>,
+    /// Read only these partitions; repeatable or comma-separated
+    #[arg(short, long = "partition", value_name = "N", value_delimiter = ',')]
+    pub(crate) partitions: Vec<u32>,
+    /// The output format of records.
+    #[command(flatten)]
+    pub(crate) shown: Shown,
+}
+
+/// The output format of records.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Shown {
+    /// Print each record using a template: %t topic, %p partition, %o offset, %k key, %v value, %h
+    /// headers, %T timestamp, %K key size, %V value size, \n newline
+    #[arg(short, long, value_name = "TEMPLATE", conflicts_with = "json")]
+    pub(crate) format: Option<Template>,
+    /// Print one JSON object per record, in the format that `produce --json` reads
+    #[arg(long)]
+    pub(crate) json: bool,
+}

@@ -1,0 +1,115 @@
+//! Builds a reader from `--from`, `--until` and `-p`.
+
+use tidelog_client::admin::OffsetAt;
+use tidelog_client::{Client, Position, Until as ReadUntil};
+use tidelog_types::{Offset, PartitionId, Timestamp, TopicPartition};
+
+use super::args::ConsumeArgs;
+use super::bounded::Bounded;
+use crate::Failure;
+use crate::args::Globals;
+use crate::commands::topic::{partition_count, unknown_partition};
+use crate::connection::offsets;
+use crate::connection::offsets::last_records;
+use crate::terminal::moment::{Moment, Zone, now};
+use crate::terminal::position::{From, Until};
+
+/// Builds a reader for the partitions and range that `args` selects.
+pub(super) async fn reader(
+    client: &Client,
+    args: &ConsumeArgs,
+    globals: &Globals,
+) -> Result<Bounded, Failure> {
+    let zone = globals.zone();
+    let partitions = partitions(client, args).await?;
+    let starts = starts(client, &args.from, &partitions, zone).await?;
+    let mut builder = client.reader();
+    if let Some(within) = globals.timeout {
+        builder = builder.unavailable_timeout(within);
+    }
+    if args.partitions.is_empty() && args.until.is_none() {
+        // This covers partitions that are added later. The loop below overrides the existing ones.
+        for topic in &args.topics {
+            builder = builder.topic(topic, Position::Earliest);
+        }
+    }
+    for (name, start) in partitions.iter().zip(starts) {
+        builder = builder.partition(&name.topic, name.partition, start);
+    }
+    let (builder, ends) = match &args.until {
+        None => (builder, None),
+        Some(Until::End) => (builder.until(ReadUntil::End), None),
+        Some(Until::Offset(offset)) => (builder.until(ReadUntil::Offset(*offset)), None),
+        Some(Until::Time(moment)) => {
+            let ends = ends(client, moment, &partitions, zone).await?;
+            // Also stop at the log end: a partition may have no record at or after its end offset.
+            (builder.until(ReadUntil::End), Some(ends))
+        }
+    };
+    Ok(Bounded::new(builder.build().await?, ends))
+}
+
+/// Returns the partitions selected with `-p`, or all partitions of the topics.
+pub(super) async fn partitions(
+    client: &Client,
+    args: &ConsumeArgs,
+) -> Result<Vec<TopicPartition>, Failure> {
+    let mut all = Vec::new();
+    for topic in &args.topics {
+        let count = partition_count(client, topic).await?;
+        let named: Vec<u32> = match args.partitions.is_empty() {
+            true => (0..count).collect(),
+            false => args.partitions.clone(),
+        };
+        for partition in named.into_iter().map(PartitionId) {
+            let name = TopicPartition { topic: topic.clone(), partition };
+            if partition.0 >= count {
+                return Err(unknown_partition(&name, count));
+            }
+            all.push(name);
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the start position of each partition, in the order of `partitions`.
+async fn starts(
+    client: &Client,
+    from: &From,
+    partitions: &[TopicPartition],
+    zone: Zone,
+) -> Result<Vec<Position>, Failure> {
+    let same = match from {
+        From::Start => Position::Earliest,
+        From::End => Position::Latest,
+        From::Offset(offset) => Position::Offset(*offset),
+        From::Time(moment) => Position::Timestamp(resolve(moment, zone)?),
+        From::Last(count) => {
+            let ranges = last_records(client, partitions, *count).await?;
+            return Ok(ranges.iter().map(|range| Position::Offset(range.start)).collect());
+        }
+    };
+    Ok(vec![same; partitions.len()])
+}
+
+/// Returns each partition's first offset at or after `moment`, which must not be in the future.
+pub(super) async fn ends(
+    client: &Client,
+    moment: &Moment,
+    partitions: &[TopicPartition],
+    zone: Zone,
+) -> Result<Vec<(TopicPartition, Offset)>, Failure> {
+    let time = resolve(moment, zone)?;
+    if time > now() {
+        let problem = format!("--until {} is in the future", zone.show(time));
+        return Err(Failure::usage(problem)
+            .next_step("omit it to follow new records, and stop with Ctrl-C"));
+    }
+    let ends = offsets::list(client, partitions, OffsetAt::Timestamp(time)).await?;
+    Ok(partitions.iter().cloned().zip(ends).collect())
+}
+
+/// Resolves `moment` against the current time.
+pub(super) fn resolve(moment: &Moment, zone: Zone) -> Result<Timestamp, Failure> {
+    moment.resolve(now(), zone).map_err(|error| Failure::usage(error.to_string()))
+}

@@ -1,0 +1,129 @@
+//! Tracks when a consumer group has reached `--until`, so that this member can exit.
+
+use std::collections::BTreeMap;
+
+use tidelog_client::admin::OffsetAt;
+use tidelog_client::{Client, Consumer};
+use tidelog_types::{Offset, TopicPartition};
+
+use super::args::ConsumeArgs;
+use super::begin;
+use crate::Failure;
+use crate::connection::offsets;
+use crate::terminal::moment::Zone;
+use crate::terminal::position::{From, Until};
+
+/// The end offset of each partition. A partition is finished when this member has printed all
+/// records before its end, or when any member has committed that offset.
+#[derive(Debug)]
+pub(super) struct Goal {
+    ends: BTreeMap<TopicPartition, Offset>,
+    /// The partitions that are not known to be finished.
+    open: BTreeMap<TopicPartition, Offset>,
+}
+
+impl Goal {
+    /// Resolves `--until` to offsets, or returns `None` if it is not set.
+    pub(super) async fn of(
+        client: &Client,
+        args: &ConsumeArgs,
+        partitions: Vec<TopicPartition>,
+        zone: Zone,
+    ) -> Result<Option<Self>, Failure> {
+        let ends = match &args.until {
+            None => return Ok(None),
+            Some(Until::End) => {
+                let ends = offsets::list(client, &partitions, OffsetAt::Latest).await?;
+                partitions.into_iter().zip(ends).collect()
+            }
+            Some(Until::Offset(offset)) => {
+                partitions.into_iter().map(|partition| (partition, *offset)).collect()
+            }
+            Some(Until::Time(moment)) => begin::ends(client, moment, &partitions, zone).await?,
+        };
+        Ok(Some(Self::new(ends, &args.from)))
+    }
+
+    fn new(ends: Vec<(TopicPartition, Offset)>, from: &From) -> Self {
+        let ends: BTreeMap<_, _> = ends.into_iter().collect();
+        // An empty partition has nothing to print. But unless the group begins at the start, wait until
+        // its position is committed, or the next run would skip the records written in between.
+        let open = ends.iter().filter(|(_, end)| **end > Offset::ZERO || *from != From::Start);
+        let open = open.map(|(partition, end)| (partition.clone(), *end)).collect();
+        Self { ends, open }
+    }
+
+    /// Returns whether `offset` is before the partition's end.
+    pub(super) fn takes(&self, partition: &TopicPartition, offset: Offset) -> bool {
+        self.ends.get(partition).is_some_and(|end| offset < *end)
+    }
+
+    /// Records that all offsets before `next` have been consumed.
+    pub(super) fn reach(&mut self, partition: &TopicPartition, next: Offset) {
+        if self.open.get(partition).is_some_and(|end| next >= *end) {
+            self.open.remove(partition);
+        }
+    }
+
+    /// Returns whether all partitions are finished.
+    pub(super) fn is_reached(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Records the positions of `consumer`. All records that it returned must have been printed.
+    pub(super) fn see(&mut self, consumer: &Consumer) {
+        for position in consumer.positions() {
+            if let Some(next) = position.next {
+                self.reach(&position.partition, next);
+            }
+        }
+    }
+
+    /// Like [`Goal::see`], but also fetches the offsets that other members have committed.
+    pub(super) async fn look(&mut self, consumer: &Consumer) -> Result<(), Failure> {
+        self.see(consumer);
+        if self.is_reached() {
+            return Ok(());
+        }
+        match consumer.committed(self.open.keys().cloned()).await {
+            Ok(committed) => {
+                for (partition, committed) in committed {
+                    if let Some(committed) = committed {
+                        self.reach(&partition, committed.offset);
+                    }
+                }
+                Ok(())
+            }
+            // Retry at the next poll.
+            Err(error) if error.is_retriable() => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidelog_types::{PartitionId, TopicName};
+
+    use super::*;
+
+    #[test]
+    fn a_goal_is_reached_in_every_partition_or_not_at_all() {
+        let name = |partition| TopicPartition {
+            topic: TopicName::new("orders").unwrap(),
+            partition: PartitionId(partition),
+        };
+        let ends = vec![(name(0), Offset(2)), (name(1), Offset(0)), (name(2), Offset(5))];
+        let mut goal = Goal::new(ends, &From::Start);
+        assert!(goal.takes(&name(0), Offset(1)) && !goal.takes(&name(0), Offset(2)));
+        assert!(!goal.takes(&name(1), Offset(0)), "the end is the start");
+        assert!(!goal.takes(&name(3), Offset(0)), "a partition that came later");
+        goal.reach(&name(0), Offset(2));
+        goal.reach(&name(2), Offset(4));
+        assert!(!goal.is_reached());
+        // The member started past the end, or another member committed the offset.
+        goal.reach(&name(2), Offset(9));
+        assert!(goal.is_reached());
+        assert!(goal.takes(&name(2), Offset(4)), "a redelivered record is printed again");
+    }
+}

@@ -1,0 +1,163 @@
+//! Consumes as a group member: prints records to stdout and commits their offsets.
+
+use std::time::Duration;
+
+use tidelog_client::{Client, CommitError, ConsumeError, Consumer, ConsumerRecord, ReadError};
+use tidelog_types::{ErrorCode, GroupName, TopicPartition};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::args::ConsumeArgs;
+use super::begin;
+use super::goal::Goal;
+use super::membership::Membership;
+use super::sink::Sink;
+use super::stream::consumed;
+use crate::commands::group::shell_word;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::moment::Zone;
+use crate::{Failure, chain};
+
+/// The maximum number of records printed between flushes.
+const BATCH_RECORDS_MAX: usize = 1_000;
+/// How often to check whether the group has reached `--until`.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How long one receive waits for records. It is long because an idle member has nothing to do.
+const RECORDS_WAIT: Duration = Duration::from_secs(3_600);
+
+/// Joins the group, prints records until the requested end or a signal, then commits and leaves.
+///
+/// A record is marked for commit only after stdout is flushed, so a crash of this process causes
+/// redelivery rather than loss. Up to 64 KiB may still be unread in a pipe, and is not redelivered.
+pub(super) async fn run(
+    client: &Client,
+    args: &ConsumeArgs,
+    membership: Membership,
+    sink: Sink,
+    zone: Zone,
+    interrupt: &mut Interrupt,
+) -> Result<(), Failure> {
+    // The client library would wait for a missing topic. Fail instead: it is probably a typo.
+    let partitions = begin::partitions(client, args).await?;
+    let goal = Goal::of(client, args, partitions, zone).await?;
+    let consumer = membership.consumer(client, args).build().await?;
+    let group = membership.group;
+    let left = args.number.unwrap_or(u64::MAX);
+    let mut printer = Printer { consumer, sink, goal, left };
+    let printed = printer.print(interrupt).await.map_err(|stop| stop.failure(&group));
+    // Close even after an error, to commit the printed records and release the partitions.
+    let closed = printer.consumer.close().await.map_err(Failure::from);
+    printed.and(closed)
+}
+
+/// Prints the records that the member receives.
+struct Printer {
+    consumer: Consumer,
+    sink: Sink,
+    goal: Option<Goal>,
+    /// How many records may still be printed.
+    left: u64,
+}
+
+/// Why printing ended too early.
+enum Stop {
+    Consumer(ConsumeError),
+    Other(Failure),
+}
+
+impl Printer {
+    async fn print(&mut self, interrupt: &mut Interrupt) -> Result<(), Stop> {
+        let mut looks = interval(LOOK_EVERY);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while self.left > 0 && !interrupt.was_asked() {
+            let max = usize::try_from(self.left).unwrap_or(usize::MAX).min(BATCH_RECORDS_MAX);
+            let received = tokio::select! {
+                biased;
+                () = interrupt.asked() => break,
+                _ = looks.tick(), if self.goal.is_some() => None,
+                received = self.consumer.recv_batch(max, RECORDS_WAIT) => Some(received),
+            };
+            match received.transpose().map_err(Stop::Consumer)? {
+                Some(Some(batch)) => {
+                    self.write(&batch)?;
+                    self.goal.iter_mut().for_each(|goal| goal.see(&self.consumer));
+                }
+                Some(None) => return Ok(()),
+                None => {
+                    if let Some(goal) = &mut self.goal {
+                        goal.look(&self.consumer).await.map_err(Stop::Other)?;
+                    }
+                }
+            }
+            if self.goal.as_ref().is_some_and(Goal::is_reached) {
+                return Ok(());
+            }
+        }
+        if self.left > 0 && self.goal.is_some() {
+            return Err(Stop::Other(Failure::new("interrupted before reaching --until")));
+        }
+        Ok(())
+    }
+
+    /// Prints one partition's records up to its end offset, if any, and marks them for commit.
+    fn write(&mut self, batch: &[ConsumerRecord]) -> Result<(), Stop> {
+        let Some(first) = batch.first() else { return Ok(()) };
+        let name = TopicPartition { topic: first.topic.clone(), partition: first.partition };
+        let taken = |record: &&ConsumerRecord| {
+            self.goal.as_ref().is_none_or(|goal| goal.takes(&name, record.offset))
+        };
+        let count = batch.iter().take_while(taken).count();
+        let (before, behind) = batch.split_at(count);
+        self.print_all(before).map_err(|error| Stop::Other(error.into()))?;
+        before.iter().for_each(ConsumerRecord::mark);
+        self.left = self.left.saturating_sub(before.len() as u64);
+        if !behind.is_empty() {
+            // Leave records past the end uncommitted for the next run, and stop fetching more.
+            self.consumer.pause([name]);
+        }
+        Ok(())
+    }
+
+    fn print_all(&mut self, records: &[ConsumerRecord]) -> std::io::Result<()> {
+        for record in records {
+            self.sink.write(&consumed(record.clone().into_record()))?;
+        }
+        self.sink.flush()
+    }
+}
+
+impl Stop {
+    fn failure(self, group: &GroupName) -> Failure {
+        let error = match self {
+            Self::Other(failure) => return failure,
+            Self::Consumer(error) => error,
+        };
+        let outer = error.to_string();
+        match error {
+            ConsumeError::Partition(error @ ReadError::OffsetOutOfRange { .. }) => {
+                let group = shell_word(group);
+                let seek =
+                    format!("tidelog group seek {group} --to start --topic {}", error.partition());
+                Failure::from(error)
+                    .next_step(format!("reset the group to the earliest offset: {seek}"))
+            }
+            ConsumeError::Partition(error) => error.into(),
+            ConsumeError::Start { source, .. } | ConsumeError::Group { source, .. } => {
+                Failure::from(*source).at(|message| format!("{outer}: {message}"))
+            }
+            error => Failure::new(chain(&error)),
+        }
+    }
+}
+
+impl From<CommitError> for Failure {
+    fn from(error: CommitError) -> Self {
+        let code: Option<ErrorCode> = error.code();
+        let failure = Self::new(chain(&error)).code(code);
+        failure.next_step(match error {
+            CommitError::Leave(_) => {
+                "this member's partitions are reassigned after the 10 s session timeout"
+            }
+            _ => "records printed since the last commit will be redelivered",
+        })
+    }
+}

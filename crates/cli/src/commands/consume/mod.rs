@@ -1,0 +1,52 @@
+//! `tidelog consume`: prints records.
+
+mod args;
+mod begin;
+mod bounded;
+mod goal;
+mod member;
+mod membership;
+mod sink;
+mod stream;
+
+use std::process::ExitCode;
+
+pub(crate) use args::{ConsumeArgs, Shown};
+pub(crate) use bounded::Bounded;
+pub(crate) use sink::Sink;
+pub(crate) use stream::{consumed, pour};
+
+use membership::Membership;
+
+use crate::Failure;
+use crate::args::Globals;
+use crate::connection::connect;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::runtime::block_on;
+
+/// Prints the records of topics.
+pub(crate) fn run(globals: &Globals, args: ConsumeArgs) -> Result<ExitCode, Failure> {
+    block_on(consume(globals, &args))
+}
+
+async fn consume(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Failure> {
+    let membership = Membership::of(args, globals.zone())?;
+    let client = connect(globals).await?;
+    // With `--until`, a closed stdout must not count as an interrupt: the caller has to learn
+    // whether all records were read.
+    let mut interrupt = match args.until {
+        None => Interrupt::listen_to_reader()?,
+        Some(_) => Interrupt::listen()?,
+    };
+    let sink = Sink::stdout(&args.shown, globals.output().is_json(), globals.zone());
+    match membership {
+        Some(membership) => {
+            member::run(&client, args, membership, sink, globals.zone(), &mut interrupt).await?;
+            Ok(ExitCode::SUCCESS)
+        }
+        None => {
+            let reader = begin::reader(&client, args, globals).await?;
+            pour(reader, sink, args.number, args.until.is_some(), &mut interrupt).await
+        }
+    }
+}

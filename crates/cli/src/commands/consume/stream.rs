@@ -1,0 +1,104 @@
+//! Copies records from a reader to stdout.
+
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::process::ExitCode;
+use std::task::Poll;
+
+use tidelog_client::{ErrorCode, ReadError, ReadRecord};
+
+use super::bounded::Bounded;
+use super::sink::Sink;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::outcomes::Outcomes;
+use crate::terminal::record::{Consumed, Content};
+use crate::{Failure, chain};
+
+/// Prints at most `number` records, until the reader ends or a signal arrives. A partition error
+/// stops the command immediately, unless `to_end` is set: then the other partitions are finished
+/// first.
+///
+/// The sink is flushed only before waiting and at the end, so available records are written in
+/// batches.
+pub(crate) async fn pour(
+    mut reader: Bounded,
+    mut sink: Sink,
+    number: Option<u64>,
+    to_end: bool,
+    interrupt: &mut Interrupt,
+) -> Result<ExitCode, Failure> {
+    let mut outcomes = Outcomes::default();
+    let mut left = number.unwrap_or(u64::MAX);
+    while left > 0 {
+        if interrupt.was_asked() {
+            if to_end {
+                outcomes.fail(Failure::new("interrupted before reaching --until"));
+            }
+            break;
+        }
+        let received = {
+            let mut receive = pin!(reader.recv());
+            match poll_fn(|context| Poll::Ready(receive.as_mut().poll(context))).await {
+                Poll::Ready(received) => received,
+                Poll::Pending => {
+                    sink.flush()?;
+                    tokio::select! {
+                        biased;
+                        () = interrupt.asked() => continue,
+                        received = receive => received,
+                    }
+                }
+            }
+        };
+        match received {
+            Ok(Some(record)) => {
+                sink.write(&consumed(record))?;
+                outcomes.succeed();
+                left -= 1;
+            }
+            Ok(None) => break,
+            Err(error) => {
+                outcomes.fail(error.into());
+                if !to_end {
+                    break;
+                }
+            }
+        }
+    }
+    sink.flush()?;
+    outcomes.finish()
+}
+
+/// Converts a client record for printing.
+pub(crate) fn consumed(record: ReadRecord) -> Consumed {
+    let headers = record.headers.into_iter();
+    Consumed {
+        topic: record.topic,
+        partition: record.partition,
+        offset: record.offset,
+        timestamp: record.timestamp,
+        content: Content {
+            key: record.key,
+            value: record.value,
+            headers: headers.map(|header| (header.name.to_string(), header.value)).collect(),
+        },
+    }
+}
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        let failure = Self::new(chain(&error));
+        match error {
+            ReadError::OffsetOutOfRange { .. } => failure
+                .code(Some(ErrorCode::OffsetOutOfRange))
+                .next_step("read from the earliest offset: --from start"),
+            ReadError::Unavailable { .. } => {
+                failure.next_step("check `tidelog cluster health`, then try again")
+            }
+            ReadError::Gap { .. } | ReadError::Corrupt { .. } => {
+                failure.next_step("this indicates corruption or a bug: check the broker logs")
+            }
+            _ => failure,
+        }
+    }
+}

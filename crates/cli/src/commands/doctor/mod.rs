@@ -1,0 +1,78 @@
+//! `tidelog doctor`: checks whether a broker can run on this machine.
+//!
+//! Each module gathers observations, and a pure `judge` function turns them into a
+//! [`Finding`](finding::Finding). The checks leave no files behind and do not disturb a running
+//! broker: its lock and ports are just reported as in use.
+
+mod addresses;
+mod clock;
+mod data_dir;
+mod disk;
+mod file_system;
+mod finding;
+mod listeners;
+mod peers;
+mod resources;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use tidelog_broker::Config;
+use tidelog_types::BrokerId;
+
+use crate::args::Globals;
+use crate::commands::server;
+use crate::terminal::runtime::block_on;
+use crate::{Exit, Failure};
+use finding::{Finding, Level, page};
+
+const KIND: &str = "doctor";
+const CONFIGURATION: &str = "configuration";
+
+/// Arguments of `tidelog doctor`.
+#[derive(Args, Debug)]
+pub(crate) struct DoctorArgs {
+    /// Broker configuration file. Each key can also be set with a TIDELOG_… environment variable
+    #[arg(short, long, value_name = "FILE")]
+    config: Option<PathBuf>,
+}
+
+/// Runs all checks and prints the findings.
+pub(crate) fn run(globals: &Globals, args: &DoctorArgs) -> Result<ExitCode, Failure> {
+    let findings = match server::load(args.config.as_deref()) {
+        Ok(config) => block_on(async { Ok(inspect(&config).await) })?,
+        Err(error) => {
+            let advice = match args.config {
+                Some(_) => "see docs/config.md for the valid keys; the other checks were skipped",
+                None => "pass a configuration file with -c FILE; the other checks were skipped",
+            };
+            vec![Finding::fail(CONFIGURATION, error.to_string(), advice)]
+        }
+    };
+    globals.output().items(KIND, &findings, |_| page(&findings))?;
+    let failed = findings.iter().any(|finding| finding.level == Level::Fail);
+    Ok(if failed { Exit::Unhealthy.into() } else { ExitCode::SUCCESS })
+}
+
+/// Runs the checks in the order in which a starting broker would hit the problems.
+async fn inspect(config: &Config) -> Vec<Finding> {
+    let who = match config.broker_id {
+        Some(id) => format!("valid for broker {id}"),
+        None => "valid; the cluster will assign the broker id".to_owned(),
+    };
+    let mut findings = vec![Finding::ok(CONFIGURATION, who)];
+    let (found, probe) = data_dir::inspect(&config.data_dir, config.broker_id.map(BrokerId));
+    findings.extend(found);
+    if let Some(probe) = &probe {
+        findings.extend(file_system::inspect(probe.path(), config.storage.free_min.0));
+        findings.push(disk::inspect(probe.file()));
+    }
+    drop(probe);
+    findings.extend(listeners::inspect(config));
+    findings.extend(addresses::inspect(config).await);
+    findings.push(peers::inspect(config).await);
+    findings.extend(resources::inspect(config));
+    findings.extend(clock::inspect());
+    findings
+}

@@ -1,0 +1,173 @@
+//! Arguments of `tidelog group`.
+
+use std::str::FromStr;
+
+use clap::{Args, Subcommand};
+use tidelog_types::{PartitionId, TopicName, TopicPartition};
+
+use crate::commands::partition::topic_partition;
+use crate::terminal::position::To;
+
+/// Inspect and delete consumer groups, and reset their offsets.
+#[derive(Debug, Subcommand)]
+pub(crate) enum GroupCommand {
+    /// List all groups with their lag
+    #[command(visible_alias = "ls")]
+    List,
+    /// Show a group's members, or its lag per partition
+    Describe(DescribeArgs),
+    /// Reset a group's offsets, even while it is running
+    Seek(SeekArgs),
+    /// Delete an empty group and its committed offsets
+    #[command(visible_alias = "rm")]
+    Delete(DeleteArgs),
+    /// Delete a group's committed offsets for topics that no member subscribes to
+    DeleteOffsets(DeleteOffsetsArgs),
+}
+
+/// Arguments of `group describe`.
+#[derive(Args, Debug)]
+#[command(after_help = "LAG counts the retained records that the group has not committed; for a \
+                        compacted topic it is an upper bound. SECONDS is the age of the first of \
+                        them. DELETED (with -o wide) counts records that retention or a trim \
+                        deleted before the group committed them.")]
+pub(crate) struct DescribeArgs {
+    /// ID of the group
+    pub(crate) group: String,
+    /// Show the committed offset and lag of each partition
+    #[arg(long)]
+    pub(crate) lag: bool,
+    /// Refresh every second, until Ctrl-C
+    #[arg(short, long)]
+    pub(crate) watch: bool,
+}
+
+/// Arguments of `group seek`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "You don't need to stop the members. Each one is assigned its partitions again \
+        and resumes from the new offsets; it can no longer commit records that it was processing. \
+        With --topic, a group that does not exist is created."
+)]
+pub(crate) struct SeekArgs {
+    /// ID of the group
+    pub(crate) group: String,
+    /// New position: start (or earliest), end (or latest), an offset, @TIME or @-1h
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    pub(crate) to: To,
+    /// Reset only these topics or partitions, such as orders or orders/0; repeatable or
+    /// comma-separated. The default is every partition that the group is assigned or has an offset
+    /// for
+    #[arg(long = "topic", value_name = "TOPIC[/PARTITION]", value_delimiter = ',')]
+    pub(crate) topics: Vec<Part>,
+    /// Show the new offsets without changing anything
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+/// Arguments of `group delete`.
+#[derive(Args, Debug)]
+pub(crate) struct DeleteArgs {
+    /// ID of the group
+    pub(crate) group: String,
+}
+
+/// Arguments of `group delete-offsets`.
+#[derive(Args, Debug)]
+pub(crate) struct DeleteOffsetsArgs {
+    /// ID of the group
+    pub(crate) group: String,
+    /// Topics or partitions, such as orders or orders/0; repeatable or comma-separated
+    #[arg(
+        long = "topic",
+        value_name = "TOPIC[/PARTITION]",
+        value_delimiter = ',',
+        required = true
+    )]
+    pub(crate) topics: Vec<Part>,
+}
+
+/// A topic with all its partitions, or one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Part {
+    pub(crate) topic: TopicName,
+    /// `None` selects all partitions of the topic.
+    pub(crate) partition: Option<PartitionId>,
+}
+
+impl Part {
+    /// Returns whether `partition` is selected.
+    pub(super) fn contains(&self, partition: &TopicPartition) -> bool {
+        self.topic == partition.topic && self.partition.is_none_or(|one| one == partition.partition)
+    }
+}
+
+impl FromStr for Part {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.contains('/') {
+            let TopicPartition { topic, partition } = topic_partition(text)?;
+            return Ok(Self { topic, partition: Some(partition) });
+        }
+        let topic = TopicName::new(text).map_err(|error| error.to_string())?;
+        Ok(Self { topic, partition: None })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    #[derive(Debug, Parser)]
+    struct Line {
+        #[command(subcommand)]
+        command: GroupCommand,
+    }
+
+    fn seek(words: &[&str]) -> Result<SeekArgs, clap::Error> {
+        let line = ["tidelog", "seek"].iter().chain(words);
+        Line::try_parse_from(line).map(|line| match line.command {
+            GroupCommand::Seek(args) => args,
+            other => panic!("{other:?}"),
+        })
+    }
+
+    #[test]
+    fn a_seek_names_its_place_and_its_partitions() {
+        let args = seek(&["billing", "--to", "@-1h", "--topic", "a,b/2", "--topic", "c"]).unwrap();
+        assert_eq!(args.to, "@-1h".parse().unwrap());
+        let parts = args.topics.iter().map(|part| (part.topic.as_str(), part.partition));
+        let parts: Vec<_> = parts.collect();
+        let expected = [("a", None), ("b", Some(PartitionId(2))), ("c", None)];
+        assert_eq!(parts, expected);
+        assert!(!args.dry_run);
+        // A negative offset parses, so that it can be rejected later with OFFSET_OUT_OF_RANGE.
+        assert_eq!(seek(&["billing", "--to", "-5"]).unwrap().to, To::Offset(-5));
+    }
+
+    #[test]
+    fn what_is_missing_or_no_place_is_refused() {
+        for words in [
+            &["billing"][..],
+            &["--to", "start"],
+            &["billing", "--to", "yesterday"],
+            &["billing", "--to", "start", "--topic", "a/b"],
+            &["billing", "--to", "start", "--topic", "a/-1"],
+        ] {
+            assert!(seek(words).is_err(), "{words:?}");
+        }
+        assert!(Line::try_parse_from(["tidelog", "delete-offsets", "billing"]).is_err());
+    }
+
+    #[test]
+    fn a_topic_contains_its_partitions_and_a_partition_itself() {
+        let of = |text: &str| topic_partition(text).unwrap();
+        let topic: Part = "a".parse().unwrap();
+        assert!(topic.contains(&of("a/0")) && topic.contains(&of("a/7")));
+        assert!(!topic.contains(&of("b/0")));
+        let one: Part = "a/7".parse().unwrap();
+        assert!(one.contains(&of("a/7")) && !one.contains(&of("a/0")));
+    }
+}

@@ -1,0 +1,48 @@
+//! `tidelog group delete`.
+
+use std::process::ExitCode;
+
+use serde::Serialize;
+use tidelog_types::ErrorCode;
+
+use super::args::DeleteArgs;
+use super::name::{group_name, shell_word};
+use crate::args::Globals;
+use crate::connection::connect;
+use crate::terminal::confirm::confirm;
+use crate::terminal::output::plural;
+use crate::{Failure, Page};
+
+/// The JSON result of the command.
+#[derive(Debug, Serialize)]
+struct Deleted {
+    group: String,
+}
+
+/// Deletes a group after confirmation.
+pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode, Failure> {
+    let group = group_name(&args.group)?;
+    let admin = connect(globals).await?.admin();
+    let facts = admin.describe_group(group.as_str()).await?;
+    if !facts.members.is_empty() {
+        // Fail before prompting, since the broker would reject the request.
+        let members = plural(facts.members.len() as u64, "member");
+        let word = shell_word(&group);
+        return Err(Failure::new(format!(
+            "group {group} has {members} ({})",
+            ErrorCode::NonEmptyGroup
+        ))
+        .next_step(format!("stop them first; list them: tidelog group describe {word}")));
+    }
+    let committed = facts.partitions.iter().filter(|partition| partition.committed.is_some());
+    let offsets = plural(committed.count() as u64, "partition");
+    confirm(
+        globals,
+        &format!("this deletes group {group} and its committed offsets for {offsets}"),
+    )?;
+    admin.delete_group(group.as_str()).await?;
+    let deleted = Deleted { group: group.to_string() };
+    let page = |_| Page::new().sentence(format!("deleted group {group}"));
+    globals.output().item("group.delete", &deleted, page)?;
+    Ok(ExitCode::SUCCESS)
+}

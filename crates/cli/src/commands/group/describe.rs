@@ -1,0 +1,105 @@
+//! `tidelog group describe`.
+
+use std::io::{self, IsTerminal, Write};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use tidelog_client::admin::{Admin, GroupFacts};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::args::DescribeArgs;
+use super::lag::Lag;
+use super::name::group_name;
+use super::view::GroupView;
+use crate::args::Globals;
+use crate::connection::connect;
+use crate::connection::offsets::compacted_topics;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::outcomes::Outcomes;
+use crate::{Failure, Output};
+
+/// The refresh interval of `--watch`.
+const PERIOD: Duration = Duration::from_secs(1);
+/// The ANSI sequence that moves the cursor home and clears the screen.
+const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
+
+pub(super) async fn run(globals: &Globals, args: &DescribeArgs) -> Result<ExitCode, Failure> {
+    let group = group_name(&args.group)?;
+    let admin = connect(globals).await?.admin();
+    let facts = admin.describe_group(group.as_str()).await?;
+    if args.watch {
+        return watch(globals.output(), args, &admin, facts).await;
+    }
+    show(globals.output(), args, &admin, facts).await?.finish()
+}
+
+/// Shows the group repeatedly, until it is deleted or a signal arrives. Retriable errors are
+/// printed and retried.
+async fn watch(
+    output: Output,
+    args: &DescribeArgs,
+    admin: &Admin,
+    facts: GroupFacts,
+) -> Result<ExitCode, Failure> {
+    let mut interrupt = Interrupt::listen_to_reader()?;
+    let mut ticks = interval(PERIOD);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks.tick().await;
+    let screen = io::stdout().is_terminal() && !output.is_json();
+    let mut next = Some(facts);
+    loop {
+        if let Some(facts) = next.take() {
+            if screen {
+                io::stdout().write_all(CLEAR)?;
+            }
+            // Ignore partitions whose leader did not respond: they show dashes until a later
+            // refresh.
+            show(output, args, admin, facts).await?;
+        }
+        let look = async {
+            ticks.tick().await;
+            admin.describe_group(&args.group).await
+        };
+        tokio::select! {
+            biased;
+            () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
+            described = look => match described {
+                Ok(facts) => next = Some(facts),
+                Err(error) if error.is_retriable() => {
+                    writeln!(io::stderr(), "{}", Failure::from(error))?;
+                }
+                Err(error) => return Err(error.into()),
+            },
+        }
+    }
+}
+
+/// Prints the group's members, or its lag with `--lag`.
+async fn show(
+    output: Output,
+    args: &DescribeArgs,
+    admin: &Admin,
+    facts: GroupFacts,
+) -> Result<Outcomes, Failure> {
+    let mut outcomes = Outcomes::default();
+    if !args.lag {
+        let group = GroupView::from(&facts);
+        output.item("group.describe", &group, |_| group.page())?;
+        return Ok(outcomes);
+    }
+    let is_upper_bound = lags_in_compacted_topic(admin, &facts).await;
+    let lag = Lag::from(facts);
+    output.items("group.lag", &lag.partitions, |zone| lag.page(zone, is_upper_bound))?;
+    lag.partitions.iter().skip(lag.untold.len()).for_each(|_| outcomes.succeed());
+    lag.untold.into_iter().for_each(|failure| outcomes.fail(failure));
+    Ok(outcomes)
+}
+
+/// Whether the group's lag may include offsets whose records were compacted away.
+async fn lags_in_compacted_topic(admin: &Admin, facts: &GroupFacts) -> bool {
+    let behind =
+        facts.partitions.iter().filter(|it| matches!(it.lag, Some(Ok(lag)) if lag.records > 0));
+    let topics = behind.map(|it| it.partition.topic.clone()).collect();
+    // "At most" is also true when the topics cannot be described.
+    compacted_topics(admin, topics).await.map_or(true, |compacted| !compacted.is_empty())
+}

@@ -1,0 +1,45 @@
+//! `tidelog group`: inspects and deletes consumer groups, and resets their offsets.
+
+mod args;
+mod delete;
+mod delete_offsets;
+mod describe;
+mod lag;
+mod list;
+mod name;
+mod seek;
+mod view;
+
+use std::process::ExitCode;
+
+pub(crate) use args::GroupCommand;
+pub(crate) use lag::PartitionLag;
+pub(crate) use name::{group_name, instance_id, shell_word};
+pub(crate) use view::GroupView;
+
+use lag::Lag;
+use tidelog_client::admin::GroupFacts;
+
+use crate::Failure;
+use crate::args::Globals;
+use crate::terminal::runtime::block_on;
+
+/// Returns a group's description, its lag per partition, and the errors from fetching that lag.
+pub(crate) fn views(facts: GroupFacts) -> (GroupView, Vec<PartitionLag>, Vec<Failure>) {
+    let group = GroupView::from(&facts);
+    let Lag { partitions, untold, .. } = Lag::from(facts);
+    (group, partitions, untold)
+}
+
+/// Runs a `group` subcommand.
+pub(crate) fn run(globals: &Globals, command: GroupCommand) -> Result<ExitCode, Failure> {
+    block_on(async {
+        match command {
+            GroupCommand::List => list::run(globals).await,
+            GroupCommand::Describe(args) => describe::run(globals, &args).await,
+            GroupCommand::Seek(args) => seek::run(globals, &args).await,
+            GroupCommand::Delete(args) => delete::run(globals, &args).await,
+            GroupCommand::DeleteOffsets(args) => delete_offsets::run(globals, &args).await,
+        }
+    })
+}

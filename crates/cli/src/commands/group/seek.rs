@@ -1,0 +1,239 @@
+//! `tidelog group seek`.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+use serde::Serialize;
+use tidelog_client::admin::{Admin, OffsetAt, PerItem, Sought};
+use tidelog_client::{Client, Position};
+use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, TopicPartition};
+
+use super::args::{Part, SeekArgs};
+use super::name::group_name;
+use crate::args::Globals;
+use crate::commands::topic::{or_dash, partition_count, unknown_partition};
+use crate::connection::connect;
+use crate::terminal::confirm::confirm;
+use crate::terminal::moment::{Zone, now};
+use crate::terminal::outcomes::Outcomes;
+use crate::terminal::output::plural;
+use crate::terminal::position::To;
+use crate::{Column, Failure, Page};
+
+/// Tells the user that a validation error left all offsets unchanged.
+const UNMOVED: &str = "no offsets were changed";
+/// The maximum number of partitions named in the prompt. The table lists all of them.
+const NAMED_MAX: usize = 10;
+
+/// The offset reset of one partition.
+#[derive(Debug, Serialize)]
+struct Move {
+    topic: String,
+    partition: u32,
+    /// The previously committed offset, if any.
+    from: Option<u64>,
+    to: u64,
+    /// Whether the reset was applied. It is false with `--dry-run`.
+    moved: bool,
+}
+
+const COLUMNS: &[Column] = &[
+    Column::text("TOPIC"),
+    Column::number("PARTITION"),
+    Column::number("FROM"),
+    Column::number("TO"),
+];
+
+/// Resets a group's offsets after confirmation. Changes nothing unless every partition passes
+/// validation.
+pub(super) async fn run(globals: &Globals, args: &SeekArgs) -> Result<ExitCode, Failure> {
+    let group = group_name(&args.group)?;
+    let position = position(&args.to, globals.zone())?;
+    let client = connect(globals).await?;
+    let partitions = partitions(&client, &group, &args.topics).await?;
+    let admin = client.admin();
+    let targets = partitions.iter().map(|partition| (partition.clone(), position));
+    let plan = plan(admin.seek_group(group.as_str(), targets, true).await?)?;
+    if let Position::Offset(offset) = position {
+        check_starts(&admin, &plan, offset).await?;
+    }
+    if args.dry_run {
+        let moves: Vec<_> = plan.iter().map(|(at, sought)| Move::new(at, *sought, false)).collect();
+        print(globals, &moves)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    confirm(globals, &consequence(&group, &plan))?;
+    // Use the offsets that the user confirmed: `start`, `end` or a time may resolve differently
+    // now.
+    let targets = plan.into_iter().map(|(at, sought)| (at, Position::Offset(sought.offset)));
+    let mut outcomes = Outcomes::default();
+    let mut moves = Vec::new();
+    for (at, sought) in admin.seek_group(group.as_str(), targets, false).await? {
+        match sought {
+            Ok(sought) => {
+                moves.push(Move::new(&at, sought, true));
+                outcomes.succeed();
+            }
+            Err(error) => {
+                outcomes.fail(Failure::from(error).at(|message| format!("{at}: {message}")));
+            }
+        }
+    }
+    print(globals, &moves)?;
+    outcomes.finish()
+}
+
+fn print(globals: &Globals, moves: &[Move]) -> Result<(), Failure> {
+    let page = |_| Page::new().table(COLUMNS, moves.iter().map(Move::cells));
+    Ok(globals.output().items("group.seek", moves, page)?)
+}
+
+/// Converts `--to` to a position, rejecting negative offsets.
+fn position(to: &To, zone: Zone) -> Result<Position, Failure> {
+    Ok(match to {
+        To::Start => Position::Earliest,
+        To::End => Position::Latest,
+        To::Offset(number) => Position::Offset(Offset::from_wire(*number).ok_or_else(|| {
+            let code = ErrorCode::OffsetOutOfRange;
+            Failure::usage(format!("offset {number} is negative ({code})"))
+                .next_step("use --to start for the earliest offset")
+        })?),
+        To::Time(moment) => {
+            let time = moment.resolve(now(), zone);
+            Position::Timestamp(time.map_err(|error| Failure::usage(error.to_string()))?)
+        }
+    })
+}
+
+/// Returns the partitions selected with `--topic`, or all that the group is assigned or has offsets
+/// for.
+async fn partitions(
+    client: &Client,
+    group: &GroupName,
+    parts: &[Part],
+) -> Result<BTreeSet<TopicPartition>, Failure> {
+    if parts.is_empty() {
+        let known = client.admin().describe_group(group.as_str()).await?.partitions;
+        let all: BTreeSet<_> = known.into_iter().map(|partition| partition.partition).collect();
+        if all.is_empty() {
+            let nothing = format!("group {group} has no committed offsets or assigned partitions");
+            return Err(Failure::new(nothing).next_step("name topics with --topic"));
+        }
+        return Ok(all);
+    }
+    let mut named = BTreeSet::new();
+    for Part { topic, partition } in parts {
+        let count = partition_count(client, topic).await?;
+        let partitions = match partition {
+            Some(one) => one.0..one.0.saturating_add(1),
+            None => 0..count,
+        };
+        for partition in partitions.map(PartitionId) {
+            let name = TopicPartition { topic: topic.clone(), partition };
+            if partition.0 >= count {
+                return Err(unknown_partition(&name, count));
+            }
+            named.insert(name);
+        }
+    }
+    Ok(named)
+}
+
+/// Returns the planned resets, or an error if any partition cannot be reset.
+fn plan(sought: PerItem<TopicPartition, Sought>) -> Result<Vec<(TopicPartition, Sought)>, Failure> {
+    let (mut plan, mut first, mut failed) = (Vec::new(), None, 0);
+    for (at, sought) in sought {
+        match sought {
+            Ok(sought) => plan.push((at, sought)),
+            Err(error) => {
+                failed += 1;
+                first.get_or_insert(error);
+            }
+        }
+    }
+    let Some(error) = first else { return Ok(plan) };
+    let out_of_range = error.code() == Some(ErrorCode::OffsetOutOfRange);
+    let failure = Failure::from(error).at(|message| match failed {
+        1 => message.to_owned(),
+        failed => format!("{message}, and {}", plural(failed - 1, "more partition")),
+    });
+    Err(failure.next_step(match out_of_range {
+        true => format!("{UNMOVED}: use --to end, or name other partitions with --topic"),
+        false => format!("{UNMOVED}: check `tidelog cluster health`, then try again"),
+    }))
+}
+
+/// Rejects an offset below a partition's log start, since members could not read from it.
+async fn check_starts(
+    admin: &Admin,
+    plan: &[(TopicPartition, Sought)],
+    offset: Offset,
+) -> Result<(), Failure> {
+    let items = plan.iter().map(|(at, _)| (at.clone(), OffsetAt::Earliest));
+    for (at, listed) in admin.list_offsets(items).await {
+        let start = listed?.offset;
+        if offset < start {
+            let code = ErrorCode::OffsetOutOfRange;
+            let below =
+                format!("offset {offset} is below the log start offset {start} of {at} ({code})");
+            return Err(Failure::new(below).next_step(format!("{UNMOVED}: use --to start")));
+        }
+    }
+    Ok(())
+}
+
+fn consequence(group: &GroupName, plan: &[(TopicPartition, Sought)]) -> String {
+    let one = |(at, sought): &(TopicPartition, Sought)| {
+        format!("{at} {} -> {}", or_dash(sought.before), sought.offset)
+    };
+    let named: Vec<String> = plan.iter().take(NAMED_MAX).map(one).collect();
+    let more = match plan.len().saturating_sub(NAMED_MAX) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    let does = match plan.iter().all(|(_, sought)| sought.before.is_none()) {
+        true => format!("this sets the initial offsets of group {group}"),
+        false => format!("this resets the offsets of group {group}"),
+    };
+    format!("{does}: {}{more}", named.join(", "))
+}
+
+impl Move {
+    fn new(at: &TopicPartition, sought: Sought, moved: bool) -> Self {
+        Self {
+            topic: at.topic.to_string(),
+            partition: at.partition.0,
+            from: sought.before.map(|offset| offset.0),
+            to: sought.offset.0,
+            moved,
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.topic.clone(),
+            self.partition.to_string(),
+            or_dash(self.from),
+            self.to.to_string(),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_are_positions_and_negative_ones_are_none() {
+        let read = |text: &str| position(&text.parse().unwrap(), Zone::Utc);
+        assert_eq!(read("start").unwrap(), Position::Earliest);
+        assert_eq!(read("end").unwrap(), Position::Latest);
+        assert_eq!(read("7").unwrap(), Position::Offset(Offset(7)));
+        let time = Position::Timestamp(tidelog_types::Timestamp(1_700_000_000_123));
+        assert_eq!(read("@1700000000123").unwrap(), time);
+        let negative = read("-5").unwrap_err();
+        assert_eq!(negative.exit_code(), ExitCode::from(2));
+        let text = negative.to_string();
+        assert!(text.contains("offset -5") && text.contains("OFFSET_OUT_OF_RANGE"), "{text}");
+    }
+}

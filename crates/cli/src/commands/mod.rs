@@ -1,0 +1,18 @@
+//! One module per command. Each defines its own arguments and a function that runs it.
+
+pub(crate) mod apply;
+pub mod backup;
+pub(crate) mod cluster;
+pub(crate) mod consume;
+pub(crate) mod context;
+pub(crate) mod debug;
+pub(crate) mod doctor;
+pub(crate) mod dump;
+pub(crate) mod group;
+pub(crate) mod man;
+pub(crate) mod partition;
+pub(crate) mod produce;
+pub(crate) mod server;
+pub(crate) mod tail;
+pub(crate) mod topic;
+pub(crate) mod version;

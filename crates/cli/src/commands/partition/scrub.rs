@@ -1,0 +1,125 @@
+//! `tidelog partition scrub`.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::Serialize;
+use tidelog_client::BrokerId;
+use tidelog_client::admin::{Admin, ScrubFacts};
+
+use super::args::ScrubArgs;
+use crate::args::Globals;
+use crate::commands::topic::unknown_partition;
+use crate::connection::connect;
+use crate::{Column, Exit, Failure, Page, chain};
+
+/// Effectively no timeout: a replica may fill a whole disk, and the user can press Ctrl-C.
+const PATIENCE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+/// One replica's scrub result. `mended` lists repaired corruption, `stepped_out` the corruption
+/// that caused a quarantine, and `left` the corruption that remains.
+#[derive(Debug, Serialize)]
+struct Scrubbed {
+    broker: u32,
+    bytes: u64,
+    mended: Vec<String>,
+    stepped_out: Vec<String>,
+    left: Vec<String>,
+    problem: Option<String>,
+}
+
+/// The scrub results of all replicas.
+#[derive(Debug, Serialize)]
+struct Report {
+    topic: String,
+    partition: u32,
+    replicas: Vec<Scrubbed>,
+}
+
+const COLUMNS: &[Column] =
+    &[Column::number("BROKER"), Column::number("BYTES"), Column::text("DAMAGE")];
+
+pub(super) async fn run(globals: &Globals, args: &ScrubArgs) -> Result<ExitCode, Failure> {
+    let client = connect(globals).await?;
+    let admin = client.admin();
+    let name = &args.partition;
+    let topic = admin.describe_topic(&name.topic).await?;
+    let count = topic.partitions.len();
+    let found = topic.partitions.into_iter().find(|facts| facts.partition == name.partition);
+    let Some(mut facts) = found else {
+        return Err(unknown_partition(name, u32::try_from(count).unwrap_or(u32::MAX)));
+    };
+    facts.replicas.sort_unstable();
+    let asked: Vec<BrokerId> = match args.broker.map(BrokerId) {
+        Some(broker) if facts.replicas.contains(&broker) => vec![broker],
+        Some(broker) => {
+            let has = facts.replicas.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            let failure = Failure::new(format!("broker {broker} has no replica of {name}"));
+            return Err(failure
+                .exit(Exit::Usage)
+                .next_step(format!("its replicas are on brokers {has}")));
+        }
+        None => facts.replicas,
+    };
+    let brokers = admin.cluster().await?.brokers;
+    let address = |id: BrokerId| {
+        brokers.iter().find(|broker| broker.id == id).map(|broker| broker.address.clone())
+    };
+    let asked = asked.into_iter().map(|id| scrub(&admin, id, address(id), args));
+    let report = Report {
+        topic: name.topic.to_string(),
+        partition: name.partition.0,
+        replicas: join_all(asked).await,
+    };
+    let rows = report.replicas.iter().flat_map(Scrubbed::rows);
+    globals.output().item("partition.scrub", &report, |_| Page::new().table(COLUMNS, rows))?;
+    if report.replicas.iter().all(Scrubbed::is_well) {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let failure =
+        Failure::new(format!("some replicas of {name} are corrupt or could not be scrubbed"));
+    Err(failure
+        .exit(Exit::Failed)
+        .next_step(format!("check their status: tidelog partition raft {name}")))
+}
+
+async fn scrub(admin: &Admin, id: BrokerId, address: Option<String>, args: &ScrubArgs) -> Scrubbed {
+    let rate = args.rate.map_or(0, |mb| u64::from(mb) * 1_000_000);
+    let told = match address {
+        Some(address) => admin.scrub_at(&address, &args.partition, rate, PATIENCE).await,
+        None => return Scrubbed::new(id, Err("the broker's address is unknown".to_owned())),
+    };
+    Scrubbed::new(id, told.map_err(|error| chain(&error)))
+}
+
+impl Scrubbed {
+    fn new(id: BrokerId, told: Result<ScrubFacts, String>) -> Self {
+        let (facts, problem) = match told {
+            Ok(facts) => (facts, None),
+            Err(problem) => (ScrubFacts::default(), Some(problem)),
+        };
+        let (bytes, mended) = (facts.bytes, facts.mended);
+        let (stepped_out, left) = (facts.stepped_out, facts.left);
+        Self { broker: id.0, bytes, mended, stepped_out, left, problem }
+    }
+
+    /// Returns whether the replica was scrubbed and has no remaining corruption.
+    fn is_well(&self) -> bool {
+        self.stepped_out.is_empty() && self.left.is_empty() && self.problem.is_none()
+    }
+
+    fn rows(&self) -> Vec<Vec<String>> {
+        let told = |what: &'static str| move |line: &String| format!("{what}: {line}");
+        let mut lines: Vec<String> = Vec::new();
+        lines.extend(self.mended.iter().map(told("repaired")));
+        lines.extend(self.stepped_out.iter().map(told("quarantined until repaired")));
+        lines.extend(self.left.iter().map(told("not repaired")));
+        lines.extend(self.problem.iter().map(told("not scrubbed")));
+        if lines.is_empty() {
+            lines.push("none".to_owned());
+        }
+        let row = |line| vec![self.broker.to_string(), self.bytes.to_string(), line];
+        lines.into_iter().map(row).collect()
+    }
+}

@@ -1,0 +1,243 @@
+//! Arguments of `tidelog produce`.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use tidelog_types::{PartitionId, TopicName};
+
+use crate::terminal::record::{Content, Input};
+
+/// Arguments of `tidelog produce`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Each line of stdin is one value. A BOM and the CR of CRLF are dropped, and \
+        UTF-16 is converted to UTF-8; --raw turns that off. `-K :` reads lines as `consume -f \
+        '%k:%v\\n'` prints them. --json reads records as `consume --json`, rpk or `kcat -J` print \
+        them; only \"value\" is required, and null is a tombstone. -K and --json skip blank lines."
+)]
+pub(crate) struct ProduceArgs {
+    /// Name of the topic
+    pub(crate) topic: TopicName,
+    /// Key for every record; the key determines the partition
+    #[arg(short, long)]
+    pub(crate) key: Option<OsString>,
+    /// Split each line into key and value at the first occurrence of this text
+    #[arg(short = 'K', long, value_name = "TEXT", conflicts_with = "key")]
+    pub(crate) key_separator: Option<OsString>,
+    /// Header for every record; repeatable, and names may repeat
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE")]
+    pub(crate) headers: Vec<OsString>,
+    /// Send every record to this partition instead of partitioning by key
+    #[arg(short, long, value_name = "N")]
+    pub(crate) partition: Option<u32>,
+    /// Split at line feeds only and keep all other bytes, including CR and a BOM
+    #[arg(long, conflicts_with = "json")]
+    pub(crate) raw: bool,
+    /// Read records as JSON objects: one per line, pretty-printed, or in an array
+    #[arg(long, conflicts_with_all = ["key", "key_separator", "headers", "tombstone"])]
+    pub(crate) json: bool,
+    /// Ignore the partitions in the JSON input and partition the records again
+    #[arg(long, requires = "json", conflicts_with = "partition")]
+    pub(crate) repartition: bool,
+    /// Compression codec
+    #[arg(short = 'z', long, value_name = "CODEC", default_value = "none")]
+    pub(crate) compression: Codec,
+    /// Produce one tombstone (a null value) for the key instead of reading stdin
+    #[arg(long, requires = "key")]
+    pub(crate) tombstone: bool,
+}
+
+/// A compression codec.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Codec {
+    /// No compression
+    None,
+    /// Gzip: slow
+    Gzip,
+    /// Snappy: fast
+    Snappy,
+    /// LZ4: fast
+    Lz4,
+    /// Zstandard: high compression ratio
+    Zstd,
+}
+
+/// How the input bytes are decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Encoding {
+    /// Drop a BOM and the CR of CRLF, and convert UTF-16 to UTF-8.
+    Text,
+    /// Keep every byte.
+    Raw,
+}
+
+/// How a line becomes a record.
+#[derive(Clone, Debug)]
+pub(super) enum Shape {
+    /// The line is the value. The other fields come from the template.
+    Value(Input),
+    /// The line is a key, the separator and a value. The other fields come from the template.
+    Keyed(Input, Vec<u8>),
+    /// The input is JSON records. `partition` and `repartition` override their partitions.
+    Json { partition: Option<PartitionId>, repartition: bool },
+}
+
+impl ProduceArgs {
+    /// Returns how the input bytes are decoded.
+    pub(super) const fn encoding(&self) -> Encoding {
+        if self.raw { Encoding::Raw } else { Encoding::Text }
+    }
+
+    /// Returns how lines are converted to records.
+    pub(super) fn shape(&self) -> Result<Shape, String> {
+        let partition = self.partition.map(PartitionId);
+        if self.json {
+            return Ok(Shape::Json { partition, repartition: self.repartition });
+        }
+        let headers = self.headers.iter().map(|text| header(text.clone().into_vec()));
+        let content = Content {
+            key: self.key.clone().map(|key| key.into_vec().into()),
+            value: None,
+            headers: headers.collect::<Result<_, _>>()?,
+        };
+        let input = Input { content, partition, timestamp: None };
+        Ok(match self.key_separator.clone().map(OsString::into_vec) {
+            None => Shape::Value(input),
+            Some(separator) if separator.is_empty() => {
+                return Err("--key-separator is empty".to_owned());
+            }
+            Some(separator) => Shape::Keyed(input, separator),
+        })
+    }
+}
+
+impl Shape {
+    /// Whether `line` is a blank line between keyed records. Without a key, it is an empty value.
+    pub(super) fn skips(&self, line: &[u8]) -> bool {
+        let Self::Keyed(_, separator) = self else { return false };
+        line.trim_ascii().is_empty() && find(line, separator).is_none()
+    }
+
+    /// Parses `line` as a record.
+    pub(super) fn read(&self, line: Vec<u8>) -> Result<Input, String> {
+        match self {
+            Self::Value(template) => {
+                let mut input = template.clone();
+                input.content.value = Some(line.into());
+                Ok(input)
+            }
+            Self::Keyed(template, separator) => {
+                let at = find(&line, separator).ok_or_else(|| not_found(separator))?;
+                let mut line = Bytes::from(line);
+                let mut input = template.clone();
+                input.content.key = Some(line.split_to(at));
+                input.content.value = Some(line.slice(separator.len()..));
+                Ok(input)
+            }
+            Self::Json { partition, repartition } => {
+                let mut input = crate::terminal::record::parse(&line)?;
+                match repartition {
+                    true => input.partition = None,
+                    false => input.partition = partition.or(input.partition),
+                }
+                Ok(input)
+            }
+        }
+    }
+}
+
+fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
+    line.windows(separator.len()).position(|part| part == separator)
+}
+
+fn not_found(separator: &[u8]) -> String {
+    let hint = if separator == br"\t" { r"; for a tab, write -K $'\t'" } else { "" };
+    format!("key separator {:?} not found{hint}", String::from_utf8_lossy(separator))
+}
+
+/// Parses `NAME=VALUE`, splitting at the first equals sign. The value may be any bytes.
+fn header(text: Vec<u8>) -> Result<(String, Option<Bytes>), String> {
+    let shown = String::from_utf8_lossy(&text).into_owned();
+    let at = text.iter().position(|byte| *byte == b'=').filter(|at| *at > 0);
+    let at = at.ok_or_else(|| format!("header {shown:?} is not NAME=VALUE"))?;
+    let mut text = Bytes::from(text);
+    let name = text.split_to(at);
+    let name = std::str::from_utf8(&name)
+        .map_err(|_| format!("header {shown:?} has a name that is not valid UTF-8"))?;
+    Ok((name.to_owned(), Some(text.slice(1..))))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: ProduceArgs,
+    }
+
+    fn shape(words: &[&str]) -> Result<Shape, String> {
+        let words = ["produce", "orders"].iter().chain(words);
+        Line::try_parse_from(words).map_err(|error| error.to_string())?.args.shape()
+    }
+
+    #[test]
+    fn raw_lines_share_key_and_headers() {
+        let shape = shape(&["-k", "", "-H", "a=1", "-H", "a=", "-p", "2"]).unwrap();
+        let input = shape.read(vec![0xff, b'\r']).unwrap();
+        let expected = Content {
+            key: Some(Bytes::new()),
+            value: Some(vec![0xff, b'\r'].into()),
+            headers: vec![("a".into(), Some("1".into())), ("a".into(), Some(Bytes::new()))],
+        };
+        assert_eq!(input.content, expected);
+        assert_eq!(input.partition, Some(PartitionId(2)));
+    }
+
+    #[test]
+    fn the_first_separator_ends_the_key() {
+        let shape = shape(&["-K", "::", "-H", "a=1"]).unwrap();
+        let read = |line: &str| shape.read(line.into()).map(|input| input.content);
+        let content = |key: &'static str, value: &'static str| Content {
+            key: Some(key.into()),
+            value: Some(value.into()),
+            headers: vec![("a".into(), Some("1".into()))],
+        };
+        assert_eq!(read("k:1::v::w"), Ok(content("k:1", "v::w")));
+        assert_eq!(read("::"), Ok(content("", "")));
+        assert_eq!(read("k:v"), Err("key separator \"::\" not found".to_owned()));
+    }
+
+    #[test]
+    fn json_lines_say_their_partition_unless_told_otherwise() {
+        let read = |words: &[&str]| {
+            let line = br#"{"value":"v","partition":5}"#;
+            shape(words).unwrap().read(line.to_vec()).unwrap().partition
+        };
+        assert_eq!(read(&["--json"]), Some(PartitionId(5)));
+        assert_eq!(read(&["--json", "-p", "1"]), Some(PartitionId(1)));
+        assert_eq!(read(&["--json", "--repartition"]), None);
+    }
+
+    #[test]
+    fn wrong_words_are_refused() {
+        for words in [
+            &["-H", "novalue"][..],
+            &["-H", "=x"],
+            &["--json", "-k", "x"],
+            &["--json", "-K", ":"],
+            &["--json", "--raw"],
+            &["-k", "x", "-K", ":"],
+            &["-K", ""],
+            &["--tombstone"],
+            &["--repartition"],
+        ] {
+            assert!(shape(words).is_err(), "{words:?}");
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! `tidelog server`: runs one broker until it receives a signal.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tidelog_broker::config::{ConfigError, LogFormat};
+use tidelog_broker::{Broker, Config, Environment, LogFilter, StartError, logging};
+use tracing::{error, warn};
+
+use crate::commands::version::COMMIT;
+use crate::lab::local;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::runtime;
+use crate::{Failure, chain, parse_duration};
+
+/// Arguments of `tidelog server`.
+#[derive(Args, Debug)]
+pub(crate) struct ServerArgs {
+    /// Configuration file; every key can also be set with a TIDELOG_* environment variable
+    #[arg(short, long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Validate the configuration and exit
+    #[arg(long)]
+    check: bool,
+    /// Print the effective configuration and exit
+    #[arg(long)]
+    print_config: bool,
+    /// Format of the log on stderr
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<LogForm>,
+    /// Log filter, such as info or info,tidelog_raft=debug
+    #[arg(long, value_name = "FILTER")]
+    log_level: Option<String>,
+    /// Number of worker threads; the default is 2 with up to 4 cores, and half the cores otherwise
+    #[arg(long, value_name = "N")]
+    worker_threads: Option<usize>,
+    /// Time limit for a graceful shutdown, which first transfers partition leadership
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "10s")]
+    stop_timeout: Duration,
+    /// Exit when stdin closes
+    #[arg(long, hide = true)]
+    exit_with_parent: bool,
+}
+
+/// How log lines are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LogForm {
+    /// Human-readable text
+    Text,
+    /// One JSON object per line
+    Json,
+}
+
+/// How long the process waits for blocking tasks after the broker has stopped.
+const LAST_WRITES: Duration = Duration::from_secs(2);
+
+/// macOS reports no hard limit on open files, but may refuse a soft limit above `OPEN_MAX`.
+const MACOS_OPEN_MAX: u64 = 10_240;
+
+/// Runs a broker, or only validates or prints its configuration.
+pub(crate) fn run(args: &ServerArgs) -> Result<ExitCode, Failure> {
+    let config = args.load()?;
+    if !args.starts_broker() {
+        let shown = if args.print_config { config.print() } else { "configuration ok\n".into() };
+        io::stdout().write_all(shown.as_bytes())?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let filter = logging::install(&config.log).map_err(Failure::new)?;
+    if let Some(level) = &args.log_level {
+        filter.set(level).map_err(Failure::usage)?;
+    }
+    for unknown in crate::ignored_variables() {
+        let did_you_mean = unknown.suggestion.as_deref();
+        warn!(variable = unknown.name, did_you_mean, "ignoring unknown environment variable");
+    }
+    if args.exit_with_parent {
+        local::parent_watch();
+    }
+    allow_open_files();
+    let runtime = runtime::server(args.worker_threads)?;
+    let ended = runtime.block_on(serve(config, filter, args.stop_timeout));
+    // Let pending disk writes finish, but don't wait for a DNS lookup that may hang forever.
+    runtime.shutdown_timeout(LAST_WRITES);
+    ended
+}
+
+/// Raises the soft limit on open files to the hard limit. The soft limit is often only 1,024, for
+/// programs that use `select()`.
+fn allow_open_files() {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
+    let raised = raise(maximum).or_else(|err| match current {
+        Some(current) if current < MACOS_OPEN_MAX => raise(Some(MACOS_OPEN_MAX)),
+        _ => Err(err),
+    });
+    if let Err(err) = raised {
+        warn!(%err, "cannot raise the open file limit");
+    }
+}
+
+impl ServerArgs {
+    /// Whether the command runs a broker, rather than only checking its configuration.
+    pub(crate) const fn starts_broker(&self) -> bool {
+        !self.check && !self.print_config
+    }
+
+    /// Loads the configuration. Flags override the environment, which overrides the file.
+    fn load(&self) -> Result<Config, Failure> {
+        let mut config = load(self.config.as_deref())
+            .map_err(|error| self.with_hint(Failure::usage(chain(&error))))?;
+        match self.log_format {
+            Some(LogForm::Text) => config.log.format = LogFormat::Text,
+            Some(LogForm::Json) => config.log.format = LogFormat::Json,
+            None => {}
+        }
+        Ok(config)
+    }
+
+    fn with_hint(&self, failure: Failure) -> Failure {
+        match self.config {
+            Some(_) => failure,
+            None => failure.next_step(
+                "pass a configuration file with -c FILE, or set the key's environment variable \
+                 (see docs/config.md)",
+            ),
+        }
+    }
+}
+
+/// Loads the configuration from `file` and this process's environment.
+pub(crate) fn load(file: Option<&Path>) -> Result<Config, ConfigError> {
+    // Skip variables that are not UTF-8: Tidelog's keys and values are ASCII.
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    Config::load(file, variables)
+}
+
+async fn serve(
+    config: Config,
+    filter: Arc<dyn LogFilter>,
+    stop_timeout: Duration,
+) -> Result<ExitCode, Failure> {
+    let mut interrupt = Interrupt::listen()?;
+    let mut environment = Environment::system(&config)
+        .map_err(|error| Failure::because("cannot start the broker's threads", &error))?;
+    environment.log_filter = Some(filter);
+    environment.software = tidelog_broker::software(COMMIT);
+    // A broker without a configured ID blocks here until the cluster assigns one.
+    let broker = tokio::select! {
+        biased;
+        () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
+        started = Broker::start(config, environment) => started.map_err(|error| not_started(&error))?,
+    };
+    tokio::select! {
+        biased;
+        () = interrupt.asked() => {}
+        ended = broker.wait() => {
+            let failure = match ended {
+                Ok(()) => Failure::new("the broker stopped unexpectedly"),
+                Err(error) => Failure::because("the broker failed", &error),
+            };
+            error!(err = %failure, "broker terminated");
+            return Err(failure);
+        }
+    }
+    broker.stop(stop_timeout).await;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn not_started(error: &StartError) -> Failure {
+    let failure = Failure::because("cannot start the broker", error);
+    match error {
+        StartError::Bind { .. } => failure.next_step(
+            "stop the process that uses the address, or change the listener's bind address",
+        ),
+        StartError::Locked(_) => failure.next_step("stop that process, or choose another data_dir"),
+        StartError::DataDir { .. } => {
+            failure.next_step("make it writable, or choose another data_dir")
+        }
+        _ => failure,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: ServerArgs,
+    }
+
+    fn load(words: &[&str]) -> Result<Config, String> {
+        let line = Line::parse_from(["server"].iter().chain(words));
+        line.args.load().map_err(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn flags_beat_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("node.toml");
+        let text = "broker_id = 1\ndata_dir = \"d\"\ninitial_brokers = [\"1@127.0.0.1:7171\"]\n";
+        std::fs::write(&file, text).unwrap();
+        let file = file.to_str().unwrap();
+        assert_eq!(load(&["-c", file]).unwrap().log.format, LogFormat::Text);
+        let config = load(&["-c", file, "--log-format", "json"]).unwrap();
+        assert_eq!(config.log.format, LogFormat::Json);
+    }
+
+    #[test]
+    fn a_configuration_that_is_missing_or_wrong_is_one_line() {
+        let error = load(&["-c", "/nowhere/x.toml"]).unwrap_err();
+        assert!(error.starts_with("/nowhere/x.toml: ") && !error.contains('\n'), "{error}");
+        let error = load(&[]).unwrap_err();
+        assert!(error.contains("data_dir") && error.contains("-c FILE, or set"), "{error}");
+    }
+}

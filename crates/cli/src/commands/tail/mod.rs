@@ -1,0 +1,104 @@
+//! `tidelog tail`: prints the last records of a topic, then follows new ones.
+
+mod newest;
+
+use std::process::ExitCode;
+
+use clap::Args;
+use tidelog_client::{Client, Position, Until};
+use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
+
+use crate::Failure;
+use crate::args::Globals;
+use crate::commands::consume::{Bounded, Shown, Sink, consumed, pour};
+use crate::commands::topic::partition_count;
+use crate::connection::connect;
+use crate::connection::offsets::last_records;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::record::Consumed;
+use crate::terminal::runtime::block_on;
+
+/// The maximum for `-n`. The records are kept in memory until all partitions have been read.
+const NUMBER_MAX: u64 = 10_000;
+
+/// Arguments of `tidelog tail`.
+#[derive(Args, Debug)]
+pub(crate) struct TailArgs {
+    /// Name of the topic
+    topic: TopicName,
+    /// Number of existing records to print first: the newest by timestamp across all partitions
+    #[arg(
+        short = 'n',
+        long = "number",
+        value_name = "N",
+        default_value_t = 20,
+        value_parser = clap::value_parser!(u64).range(..=NUMBER_MAX)
+    )]
+    number: u64,
+    /// The output format of records.
+    #[command(flatten)]
+    shown: Shown,
+}
+
+/// Prints the last records of a topic and follows it.
+pub(crate) fn run(globals: &Globals, args: TailArgs) -> Result<ExitCode, Failure> {
+    block_on(tail(globals, &args))
+}
+
+async fn tail(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
+    let client = connect(globals).await?;
+    let mut interrupt = Interrupt::listen_to_reader()?;
+    let count = partition_count(&client, &args.topic).await?;
+    let name = |partition| TopicPartition { topic: args.topic.clone(), partition };
+    let partitions: Vec<_> = (0..count).map(|number| name(PartitionId(number))).collect();
+    let ranges = tokio::select! {
+        biased;
+        () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
+        ranges = last_records(&client, &partitions, args.number) => ranges?,
+    };
+
+    let number = usize::try_from(args.number).unwrap_or(usize::MAX);
+    let mut last = Vec::new();
+    for (partition, range) in partitions.iter().zip(&ranges) {
+        let read = tokio::select! {
+            biased;
+            () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
+            read = read(&client, partition, range.start, range.end) => read?,
+        };
+        // Merge after each partition to bound memory: a record dropped here cannot be among the
+        // newest overall.
+        last = newest::newest(vec![last, read], number);
+    }
+    let mut sink = Sink::stdout(&args.shown, globals.output().is_json(), globals.zone());
+    for record in &last {
+        sink.write(record)?;
+    }
+    // Partitions that are added later start at their beginning, the existing ones at their end.
+    let mut follow = client.reader().topic(&args.topic, Position::Earliest);
+    for (partition, range) in partitions.iter().zip(ranges) {
+        let end = Position::Offset(range.end);
+        follow = follow.partition(&partition.topic, partition.partition, end);
+    }
+    let follow = Bounded::new(follow.build().await?, None);
+    pour(follow, sink, None, false, &mut interrupt).await
+}
+
+/// Reads the records of a partition in `start..end`.
+async fn read(
+    client: &Client,
+    partition: &TopicPartition,
+    start: Offset,
+    end: Offset,
+) -> Result<Vec<Consumed>, Failure> {
+    if start == end {
+        return Ok(Vec::new());
+    }
+    let reader = client.reader().until(Until::Offset(end));
+    let reader = reader.partition(&partition.topic, partition.partition, Position::Offset(start));
+    let mut reader = reader.build().await?;
+    let mut records = Vec::new();
+    while let Some(record) = reader.recv().await? {
+        records.push(consumed(record));
+    }
+    Ok(records)
+}

@@ -1,0 +1,32 @@
+//! `tidelog topic describe`.
+
+use std::process::ExitCode;
+
+use super::args::DescribeArgs;
+use super::load::describe_with_offsets;
+use crate::args::Globals;
+use crate::connection::connect;
+use crate::terminal::outcomes::Outcomes;
+use crate::{Failure, Page};
+
+/// Describes the given topics. An unknown topic is reported without hiding the others.
+pub(super) async fn run(globals: &Globals, args: &DescribeArgs) -> Result<ExitCode, Failure> {
+    let client = connect(globals).await?;
+    let mut outcomes = Outcomes::default();
+    let mut found = Vec::new();
+    for (_, topic) in describe_with_offsets(&client, &args.topics).await? {
+        match topic {
+            Ok(topic) => {
+                found.push(topic);
+                outcomes.succeed();
+            }
+            Err(failure) => outcomes.fail(failure),
+        }
+    }
+    if !found.is_empty() {
+        globals.output().items("topic.describe", &found, |zone| {
+            found.iter().fold(Page::new(), |page, topic| topic.describe(page, zone))
+        })?;
+    }
+    outcomes.finish()
+}

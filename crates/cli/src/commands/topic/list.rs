@@ -1,0 +1,126 @@
+//! `tidelog topic list`.
+
+use std::collections::HashMap;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use indicatif::HumanBytes;
+use serde::Serialize;
+use tidelog_client::admin::{Admin, BrokerFacts};
+use tokio::time::timeout;
+
+use super::load::describe_all;
+use super::view::{TopicView, or_dash};
+use crate::args::Globals;
+use crate::connection::connect;
+use crate::{Column, Failure, Page};
+
+/// How long a broker may take to report its replicas. A hung broker must not block the list.
+const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
+
+const COLUMNS: &[Column] = &[
+    Column::text("NAME"),
+    Column::number("PARTITIONS"),
+    Column::number("REPLICAS"),
+    Column::number("UNDER-REPLICATED"),
+    Column::number("SIZE").not_in_plain(),
+    Column::number("ALL-REPLICAS").only_wide(),
+    Column::text("ID").only_wide(),
+];
+
+/// The reported replica sizes in bytes, by topic name and partition.
+type ReplicaSizes = HashMap<(String, u32), Vec<u64>>;
+
+/// A topic with its size. The sizes are absent if no replica of some partition reported one.
+#[derive(Debug, Serialize)]
+struct Row {
+    #[serde(flatten)]
+    topic: TopicView,
+    /// The size of one copy: the sum of the largest replica of each partition.
+    size_bytes: Option<u64>,
+    /// The sum of all replicas on live brokers.
+    all_replicas_bytes: Option<u64>,
+}
+
+/// Lists all topics.
+pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
+    let client = connect(globals).await?;
+    let topics = describe_all(&client).await?;
+    let sizes = replica_sizes(&client.admin()).await?;
+    let rows: Vec<Row> = topics.into_iter().map(|topic| Row::new(topic, &sizes)).collect();
+    globals
+        .output()
+        .items("topic.list", &rows, |_| Page::new().table(COLUMNS, rows.iter().map(Row::cells)))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Asks all live brokers at once, and skips those that fail: other replicas stand in for theirs.
+async fn replica_sizes(admin: &Admin) -> Result<ReplicaSizes, Failure> {
+    let ask = async |broker: BrokerFacts| {
+        let response = timeout(SIZES_TIMEOUT, admin.replica_sizes(&broker.address)).await;
+        response.ok().and_then(Result::ok).unwrap_or_default()
+    };
+    let live = admin.cluster().await?.brokers.into_iter().filter(|broker| broker.alive);
+    let mut sizes = ReplicaSizes::new();
+    for (name, bytes) in join_all(live.map(ask)).await.into_iter().flatten() {
+        sizes.entry((name.topic.to_string(), name.partition.0)).or_default().push(bytes);
+    }
+    Ok(sizes)
+}
+
+impl Row {
+    fn new(topic: TopicView, sizes: &ReplicaSizes) -> Self {
+        let partitions =
+            || topic.partitions.iter().map(|one| sizes.get(&(topic.name.clone(), one.partition)));
+        let size_bytes = partitions().map(|replicas| replicas?.iter().max().copied()).sum();
+        let all_replicas_bytes =
+            partitions().map(|replicas| Some(replicas?.iter().sum::<u64>())).sum();
+        Self { topic, size_bytes, all_replicas_bytes }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let topic = &self.topic;
+        let under_replicated = topic.partitions.iter().filter(|one| one.is_under_replicated());
+        vec![
+            topic.name.clone(),
+            topic.partitions.len().to_string(),
+            topic.replication_factor.to_string(),
+            under_replicated.count().to_string(),
+            or_dash(self.size_bytes.map(HumanBytes)),
+            or_dash(self.all_replicas_bytes.map(HumanBytes)),
+            topic.id.clone(),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::topic::PartitionView;
+
+    fn row(reported: &[&[u64]]) -> Row {
+        let partition = |partition| PartitionView { partition, ..PartitionView::default() };
+        let topic = TopicView {
+            name: "orders".to_owned(),
+            partitions: vec![partition(0), partition(1)],
+            ..TopicView::default()
+        };
+        let entry =
+            |(number, sizes): (u32, &&[u64])| (("orders".to_owned(), number), sizes.to_vec());
+        Row::new(topic, &(0..).zip(reported).map(entry).collect())
+    }
+
+    #[test]
+    fn the_size_counts_the_largest_replica_of_each_partition() {
+        let row = row(&[&[1024, 1000, 1024], &[1024]]);
+        assert_eq!((row.size_bytes, row.all_replicas_bytes), (Some(2048), Some(4072)));
+        assert_eq!(row.cells()[4], "2.00 KiB");
+    }
+
+    #[test]
+    fn the_size_is_unknown_while_a_partition_is_not_reported() {
+        let row = row(&[&[1024]]);
+        assert_eq!((row.size_bytes, row.cells()[4].as_str()), (None, "-"));
+    }
+}

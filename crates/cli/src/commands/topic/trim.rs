@@ -1,0 +1,153 @@
+//! `tidelog topic trim`.
+
+use std::process::ExitCode;
+
+use serde::Serialize;
+use tidelog_client::Client;
+use tidelog_client::admin::OffsetAt;
+use tidelog_types::{ErrorCode, Offset, PartitionId, TopicPartition};
+
+use super::args::TrimArgs;
+use super::load::{partition_count, unknown_partition};
+use crate::args::Globals;
+use crate::connection::{connect, offsets};
+use crate::terminal::confirm::confirm;
+use crate::terminal::moment::now;
+use crate::terminal::outcomes::Outcomes;
+use crate::terminal::output::plural;
+use crate::terminal::position::To;
+use crate::{Column, Failure, Page};
+
+/// The planned trim of one partition.
+struct Plan {
+    partition: TopicPartition,
+    log_start: Offset,
+    end: Offset,
+    before: Offset,
+}
+
+impl Plan {
+    /// Builds the error for a trim past the partition's end offset.
+    fn ends_below(&self) -> Failure {
+        let (Self { partition, end, before, .. }, code) = (self, ErrorCode::OffsetOutOfRange);
+        let why = format!("the partition ends at offset {end}");
+        let failure =
+            Failure::new(format!("cannot trim {partition} to offset {before}: {why} ({code})"));
+        failure.code(Some(code)).next_step(ALL_OF_IT)
+    }
+}
+
+/// A partition that was trimmed.
+#[derive(Debug, Serialize)]
+struct Trimmed {
+    topic: String,
+    partition: u32,
+    log_start: u64,
+    deleted: u64,
+}
+
+const ALL_OF_IT: &str = "pass --before end to delete all of its records";
+
+const COLUMNS: &[Column] =
+    &[Column::text("PARTITION"), Column::number("LOG START"), Column::number("DELETED")];
+
+/// Deletes the oldest records, after showing how many and asking for confirmation.
+pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, Failure> {
+    let client = connect(globals).await?;
+    let partitions = partitions(&client, args).await?;
+    let plans = plan(&client, globals, partitions, &args.before).await?;
+    // Validate every partition before trimming any, because a trim cannot be undone.
+    if let Some(short) = plans.iter().find(|plan| plan.before > plan.end) {
+        return Err(short.ends_below());
+    }
+    let plans: Vec<_> = plans.into_iter().filter(|plan| plan.before > plan.log_start).collect();
+    if !plans.is_empty() {
+        confirm(globals, &consequence(args, &plans))?;
+    }
+    let starts: Vec<_> = plans.iter().map(|plan| plan.log_start).collect();
+    let items = plans.into_iter().map(|plan| (plan.partition, Some(plan.before)));
+    let answers = client.admin().trim_partitions(items).await;
+    let mut outcomes = Outcomes::default();
+    let mut trimmed = Vec::new();
+    for ((partition, answer), before) in answers.into_iter().zip(starts) {
+        match answer {
+            Ok(log_start) => {
+                trimmed.push(Trimmed {
+                    topic: partition.topic.to_string(),
+                    partition: partition.partition.0,
+                    log_start: log_start.0,
+                    deleted: log_start.0.saturating_sub(before.0),
+                });
+                outcomes.succeed();
+            }
+            Err(error) => {
+                let mut failure = Failure::from(error).at(|why| format!("{partition}: {why}"));
+                if failure.is(ErrorCode::OffsetOutOfRange) {
+                    failure = failure.next_step(ALL_OF_IT);
+                }
+                outcomes.fail(failure);
+            }
+        }
+    }
+    let row = |done: &Trimmed| {
+        let name = format!("{}/{}", done.topic, done.partition);
+        vec![name, done.log_start.to_string(), done.deleted.to_string()]
+    };
+    let page = |_| Page::new().table(COLUMNS, trimmed.iter().map(row));
+    globals.output().items("topic.trim", &trimmed, page)?;
+    outcomes.finish()
+}
+
+/// Returns the partitions selected with `-p`, or all partitions of the topic.
+async fn partitions(client: &Client, args: &TrimArgs) -> Result<Vec<TopicPartition>, Failure> {
+    let count = partition_count(client, &args.topic).await?;
+    let named =
+        |number| TopicPartition { topic: args.topic.clone(), partition: PartitionId(number) };
+    if args.partitions.is_empty() {
+        return Ok((0..count).map(named).collect());
+    }
+    let mut numbers = args.partitions.clone();
+    numbers.sort_unstable();
+    numbers.dedup();
+    match numbers.iter().find(|number| **number >= count) {
+        Some(number) => Err(unknown_partition(&named(*number), count)),
+        None => Ok(numbers.into_iter().map(named).collect()),
+    }
+}
+
+/// Resolves `before` to a new log start offset for each partition.
+async fn plan(
+    client: &Client,
+    globals: &Globals,
+    partitions: Vec<TopicPartition>,
+    before: &To,
+) -> Result<Vec<Plan>, Failure> {
+    let starts = offsets::list(client, &partitions, OffsetAt::Earliest).await?;
+    let ends = offsets::list(client, &partitions, OffsetAt::Latest).await?;
+    let before = match before {
+        To::Start => starts.clone(),
+        To::End => ends.clone(),
+        To::Offset(number) => {
+            let offset = Offset::from_wire(*number);
+            let negative = || Failure::usage(format!("offset {number} is negative"));
+            vec![offset.ok_or_else(negative)?; partitions.len()]
+        }
+        To::Time(moment) => {
+            let time = moment.resolve(now(), globals.zone());
+            let time = time.map_err(|error| Failure::usage(error.to_string()))?;
+            offsets::list(client, &partitions, OffsetAt::Timestamp(time)).await?
+        }
+    };
+    let plans = partitions.into_iter().zip(starts.into_iter().zip(ends)).zip(before);
+    Ok(plans
+        .map(|((partition, (log_start, end)), before)| Plan { partition, log_start, end, before })
+        .collect())
+}
+
+fn consequence(args: &TrimArgs, plans: &[Plan]) -> String {
+    let records: u64 =
+        plans.iter().map(|plan| plan.before.min(plan.end).0.saturating_sub(plan.log_start.0)).sum();
+    let partitions = plural(plans.len() as u64, "partition");
+    let records = plural(records, "record");
+    format!("this permanently deletes up to {records} from {partitions} of {}", args.topic)
+}

@@ -1,0 +1,184 @@
+//! The JSON and table output for topics.
+
+use serde::Serialize;
+use tidelog_types::Timestamp;
+
+use crate::terminal::output::plural;
+use crate::{Column, Page, Zone};
+
+/// A topic with its partitions and configuration.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct TopicView {
+    pub(crate) name: String,
+    pub(crate) id: String,
+    pub(crate) created_ms: i64,
+    pub(crate) replication_factor: u32,
+    pub(crate) partitions: Vec<PartitionView>,
+    pub(crate) configs: Vec<ConfigView>,
+}
+
+/// A partition. The offsets are `None` if the leader did not report them.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct PartitionView {
+    pub(crate) partition: u32,
+    pub(crate) leader: Option<u32>,
+    pub(crate) leader_epoch: Option<i32>,
+    pub(crate) replicas: Vec<u32>,
+    pub(crate) live_replicas: Vec<u32>,
+    /// Replicas on live brokers that are quarantined until they are repaired.
+    pub(crate) out_of_service: Vec<u32>,
+    pub(crate) joining: Vec<u32>,
+    pub(crate) leaving: Vec<u32>,
+    pub(crate) log_start: Option<u64>,
+    pub(crate) high_watermark: Option<u64>,
+}
+
+/// An effective config value and where it was set.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct ConfigView {
+    pub(crate) key: String,
+    pub(crate) value: String,
+    pub(crate) source: &'static str,
+}
+
+const PARTITION_COLUMNS: &[Column] = &[
+    Column::number("PARTITION"),
+    Column::text("LEADER"),
+    Column::number("EPOCH"),
+    Column::text("REPLICAS"),
+    Column::text("LIVE"),
+    Column::number("LOG-START"),
+    Column::number("HIGH-WATERMARK"),
+    Column::number("RECORDS"),
+];
+
+const CONFIG_COLUMNS: &[Column] =
+    &[Column::text("KEY"), Column::text("VALUE"), Column::text("SOURCE")];
+
+impl TopicView {
+    /// Appends the topic's description to `page`.
+    pub(super) fn describe(&self, page: Page, zone: Zone) -> Page {
+        let page = page
+            .heading(format!("Topic {}", self.name))
+            .facts([
+                ("id", self.id.clone()),
+                ("created", zone.show(Timestamp(self.created_ms))),
+                ("replicas", self.replication_factor.to_string()),
+            ])
+            .table(PARTITION_COLUMNS, self.partitions.iter().map(PartitionView::cells));
+        config_table(page, &self.configs)
+    }
+
+    /// Formats the number of records. It is a lower bound if some leaders did not report offsets.
+    pub(super) fn records(&self) -> String {
+        let known =
+            plural(self.partitions.iter().filter_map(PartitionView::records).sum(), "record");
+        match self.partitions.iter().filter(|partition| partition.records().is_none()).count() {
+            0 => known,
+            silent => {
+                format!(
+                    "at least {known}, not counting {} that did not respond",
+                    plural(silent as u64, "partition")
+                )
+            }
+        }
+    }
+}
+
+impl PartitionView {
+    /// Returns whether any replica is unavailable.
+    pub(crate) fn is_under_replicated(&self) -> bool {
+        self.live_replicas.len() < self.replicas.len()
+    }
+
+    /// Formats the live replicas, followed by the quarantined ones: `1,2 (3 out)`.
+    pub(crate) fn live(&self) -> String {
+        match &self.out_of_service[..] {
+            [] => ids(&self.live_replicas),
+            out => format!("{} ({} out)", ids(&self.live_replicas), ids(out)),
+        }
+    }
+
+    /// Returns whether no replica is being added or removed.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.joining.is_empty() && self.leaving.is_empty()
+    }
+
+    /// Formats the replicas being added and removed, such as `+4 -1`, or a dash if there are none.
+    pub(crate) fn moving(&self) -> String {
+        if self.is_settled() {
+            return "-".to_owned();
+        }
+        let joining = self.joining.iter().map(|id| format!("+{id}"));
+        let leaving = self.leaving.iter().map(|id| format!("-{id}"));
+        joining.chain(leaving).collect::<Vec<_>>().join(" ")
+    }
+
+    fn records(&self) -> Option<u64> {
+        Some(self.high_watermark?.saturating_sub(self.log_start?))
+    }
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.partition.to_string(),
+            or_dash(self.leader),
+            or_dash(self.leader_epoch),
+            ids(&self.replicas),
+            self.live(),
+            or_dash(self.log_start),
+            or_dash(self.high_watermark),
+            or_dash(self.records()),
+        ]
+    }
+}
+
+impl ConfigView {
+    fn cells(&self) -> Vec<String> {
+        vec![self.key.clone(), self.value.clone(), self.source.to_owned()]
+    }
+}
+
+/// Appends a table of configs to `page`.
+pub(super) fn config_table(page: Page, configs: &[ConfigView]) -> Page {
+    page.table(CONFIG_COLUMNS, configs.iter().map(ConfigView::cells))
+}
+
+/// Formats IDs as a comma-separated list, or a dash if there are none.
+pub(crate) fn ids(ids: &[u32]) -> String {
+    if ids.is_empty() {
+        return "-".to_owned();
+    }
+    let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
+    ids.join(",")
+}
+
+/// Formats the value, or a dash for `None`.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_not_known_is_a_dash() {
+        let mut partition = PartitionView {
+            partition: 0,
+            leader: None,
+            leader_epoch: None,
+            replicas: vec![1, 2, 3],
+            live_replicas: vec![2],
+            out_of_service: Vec::new(),
+            joining: Vec::new(),
+            leaving: Vec::new(),
+            log_start: Some(5),
+            high_watermark: None,
+        };
+        assert!(partition.is_under_replicated());
+        assert_eq!(partition.cells(), ["0", "-", "-", "1,2,3", "2", "5", "-", "-"]);
+        assert_eq!(ids(&[]), "-");
+        partition.out_of_service = vec![1, 3];
+        assert_eq!(partition.live(), "2 (1,3 out)");
+    }
+}

@@ -1,0 +1,154 @@
+//! `tidelog bench partitions`: measures the cost of many idle partitions.
+//!
+//! The benchmark starts a local cluster and measures, in order: the time to create the topic; each
+//! broker's idle CPU and memory; disk space and open files per replica; the latency of the first
+//! write to a quiesced partition; and the recovery time when a broker is killed and restarted.
+
+mod scenario;
+mod usage;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Args;
+use serde::Serialize;
+
+use super::latency::Percentiles;
+use super::nodes;
+use super::quantity::{self, Unit};
+use crate::Failure;
+use crate::args::Globals;
+use crate::terminal::output::{Column, Page};
+
+/// Arguments of `tidelog bench partitions`.
+#[derive(Args, Debug)]
+pub(crate) struct PartitionsArgs {
+    /// Number of partitions, each with three replicas
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    count: u32,
+    /// Seconds to wait before measuring idle usage
+    #[arg(long, default_value_t = 120, value_name = "SECONDS", value_parser = quantity::parser(Unit::Seconds, 0..=u32::MAX))]
+    settle: u32,
+    /// Seconds over which to measure idle usage
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = quantity::parser(Unit::Seconds, 1..=u32::MAX))]
+    idle: u32,
+    /// Number of brokers to start
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]
+    nodes: u32,
+    /// Directory for data and logs, kept afterwards [default: a temporary directory, kept only on
+    /// failure]
+    #[arg(long)]
+    dir: Option<PathBuf>,
+}
+
+/// The benchmark's results.
+#[derive(Debug, Serialize)]
+struct Report {
+    nodes: u32,
+    partitions: u32,
+    replicas_per_partition: u32,
+    settle_s: u32,
+    idle_s: u32,
+    /// The startup time of a single broker with no topics.
+    empty_ready_ms: f64,
+    /// That broker's resident memory, in MiB.
+    empty_rss_mib: f64,
+    /// The time from the create request until the topic exists.
+    create_ms: f64,
+    /// The time from the create request until every partition has a serving leader.
+    ready_ms: f64,
+    /// Each broker's resource usage while idle.
+    brokers: Vec<Idle>,
+    /// The disk space that the topic uses per replica.
+    disk_bytes_per_replica: f64,
+    /// The files and sockets that the topic keeps open per replica.
+    open_files_per_replica: f64,
+    /// The number of quiesced partitions that were written to, one at a time.
+    first_writes: u32,
+    /// The latency of those writes.
+    #[serde(flatten)]
+    first_write: Percentiles,
+    killed_broker: u32,
+    /// The number of partitions that the killed broker led.
+    leaders_lost: u32,
+    /// The time from SIGKILL until all of those partitions have a new serving leader.
+    leaders_again_ms: f64,
+    /// The time from the broker's restart until it is ready and all its replicas are in sync.
+    in_sync_ms: f64,
+}
+
+/// A broker's resource usage while idle.
+#[derive(Debug, Serialize)]
+struct Idle {
+    broker: u32,
+    /// CPU usage as a percentage of one core.
+    cpu_percent: f64,
+    /// Resident memory in MiB.
+    rss_mib: f64,
+    open_files: u64,
+    disk_bytes: u64,
+}
+
+/// Runs the benchmark on a new local cluster.
+pub(crate) async fn run(globals: &Globals, args: PartitionsArgs) -> Result<ExitCode, Failure> {
+    if !Path::new("/proc/self/stat").exists() {
+        return Err(Failure::new(
+            "bench partitions needs /proc to measure resource usage, but this system does not \
+             have it",
+        ));
+    }
+    nodes::in_work_dir(args.dir.as_deref(), "tidelog-partitions-", async |dir| {
+        let report = scenario::measure(globals, &args, dir).await?;
+        globals.output().item("bench", &report, |_| report.page())?;
+        Ok(ExitCode::SUCCESS)
+    })
+    .await
+}
+
+const COLUMNS: &[Column] = &[
+    Column::number("BROKER"),
+    Column::number("CPU %"),
+    Column::number("RSS MIB"),
+    Column::number("OPEN FILES"),
+    Column::number("DISK BYTES"),
+];
+
+impl Report {
+    fn page(&self) -> Page {
+        let rows = self.brokers.iter().map(Idle::cells);
+        let ms = |ms: f64| format!("{ms:.0}");
+        Page::new()
+            .facts([
+                ("empty broker ready ms", ms(self.empty_ready_ms)),
+                ("empty broker MiB", format!("{:.1}", self.empty_rss_mib)),
+                ("partitions", self.partitions.to_string()),
+                ("created ms", ms(self.create_ms)),
+                ("all ready ms", ms(self.ready_ms)),
+                ("disk bytes per replica", ms(self.disk_bytes_per_replica)),
+                ("open files per replica", format!("{:.2}", self.open_files_per_replica)),
+            ])
+            .table(COLUMNS, rows)
+            .sentence(format!("first writes to {} quiesced partitions", self.first_writes))
+            .facts(self.first_write.facts())
+            .sentence(format!(
+                "killed broker {}, leader of {} partitions",
+                self.killed_broker, self.leaders_lost
+            ))
+            .facts([
+                ("new leaders elected ms", ms(self.leaders_again_ms)),
+                ("in sync again ms", ms(self.in_sync_ms)),
+            ])
+    }
+}
+
+impl Idle {
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.broker.to_string(),
+            format!("{:.2}", self.cpu_percent),
+            format!("{:.1}", self.rss_mib),
+            self.open_files.to_string(),
+            self.disk_bytes.to_string(),
+        ]
+    }
+}

@@ -1,0 +1,100 @@
+//! The topic that a measurement uses.
+
+use std::time::Duration;
+
+use rand::RngCore;
+use tidelog_client::admin::{NewTopic, OffsetAt};
+use tidelog_client::{Client, Error, Offset, PartitionId, TopicName, TopicPartition};
+
+use super::options::LoadArgs;
+use crate::Failure;
+use crate::commands::topic::partition_count;
+use crate::connection::offsets;
+use crate::terminal::interrupt::Interrupt;
+
+/// How long to wait for a new topic to elect its leaders.
+pub(super) const LEADERS_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A topic and its number of partitions.
+#[derive(Clone, Debug)]
+pub(super) struct Topic {
+    pub(super) name: TopicName,
+    pub(super) partitions: u32,
+}
+
+impl Topic {
+    /// All partitions, in order.
+    pub(super) fn all(&self) -> Vec<TopicPartition> {
+        let name = |partition| TopicPartition { topic: self.name.clone(), partition };
+        (0..self.partitions).map(PartitionId).map(name).collect()
+    }
+
+    /// Lists the offset `at` for each partition.
+    pub(super) async fn offsets(
+        &self,
+        client: &Client,
+        at: OffsetAt,
+    ) -> Result<Vec<Offset>, Failure> {
+        offsets::list(client, &self.all(), at).await
+    }
+}
+
+/// Runs `work` on the topic given with `--topic`, or else on a temporary topic. A temporary topic
+/// is deleted afterwards, even after an error or Ctrl-C.
+pub(super) async fn with_topic<T>(
+    client: &Client,
+    args: &LoadArgs,
+    work: impl AsyncFnOnce(&Topic) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut interrupt = Interrupt::listen()?;
+    let (name, created) = match &args.topic {
+        Some(name) => (name.clone(), false),
+        None => (new_name(), true),
+    };
+    let whole = async {
+        let partitions = match created {
+            true => create(client, NewTopic::new(name.clone()).partitions(args.partitions)).await?,
+            false => partition_count(client, &name).await?,
+        };
+        work(&Topic { name: name.clone(), partitions }).await
+    };
+    let done = tokio::select! {
+        biased;
+        () = interrupt.asked() => Err(Failure::new("interrupted, nothing was measured")),
+        done = whole => done,
+    };
+    if !created {
+        return done;
+    }
+    match (done, delete(client, &name).await) {
+        (done, Ok(())) => done,
+        (Ok(_), Err(failure)) => Err(failure),
+        // The topic may never have been created, so report the original failure.
+        (Err(failure), Err(undeleted)) if undeleted.is_unknown_topic() => Err(failure),
+        (Err(failure), Err(_)) => Err(failure.next_step(format!(
+            "topic {name} could not be deleted; remove it with: tidelog topic delete {name}"
+        ))),
+    }
+}
+
+/// Creates a topic, waits for its leaders, and returns its partition count.
+pub(super) async fn create(client: &Client, topic: NewTopic) -> Result<u32, Failure> {
+    let name = topic.name.clone();
+    let mut partitions = 0;
+    for (_, created) in client.admin().create_topics([topic]).await? {
+        partitions = created?.partitions;
+    }
+    client.admin().wait_for_leaders(&name, LEADERS_TIMEOUT).await?;
+    Ok(partitions)
+}
+
+async fn delete(client: &Client, name: &TopicName) -> Result<(), Failure> {
+    let deleted = client.admin().delete_topics([name.clone()]).await?;
+    let each = deleted.into_iter().map(|(_, deleted)| deleted);
+    Ok(each.collect::<Result<(), Error>>()?)
+}
+
+fn new_name() -> TopicName {
+    let name = format!("bench-{:016x}", rand::rng().next_u64());
+    TopicName::new(&name).expect("hexadecimal digits make a topic name")
+}

@@ -1,0 +1,135 @@
+//! `tidelog demo --existing`: produces to a temporary topic on an existing cluster and audits it,
+//! without killing any broker.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_client::admin::NewTopic;
+use tidelog_client::{Client, ErrorCode, TopicName};
+
+use super::load::{Load, LoadSetup, in_flight_max};
+use super::report::{Report, Shape};
+use super::verifier::{Verifier, run_verifier};
+use super::{Args, Error, PARTITIONS, audit_failed, failed, kept, print};
+use crate::Failure;
+use crate::args::Globals;
+use crate::connection::connect;
+use crate::lab::local::WorkDir;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::progress::Teller;
+use crate::terminal::target::Target;
+
+/// How long to wait for the new topic to elect its leaders.
+const LEADERS_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs the demo on the cluster given on the command line.
+pub(super) async fn run(globals: &Globals, args: &Args) -> Result<ExitCode, Failure> {
+    let work_dir =
+        WorkDir::new(args.dir.as_deref(), "tidelog-demo-").map_err(|err| failed(err.into()))?;
+    let mut interrupt = Interrupt::listen()?;
+    let bootstrap = Target::find(globals)?.bootstrap;
+    let client = connect(globals).await?;
+    let name = create(&client, args).await?;
+    let result = tokio::select! {
+        biased;
+        () = interrupt.asked() => None,
+        result = run_scenario(&client, bootstrap, &name, args, work_dir.path()) => Some(result.map_err(failed)),
+    };
+    if let Some(Ok(report)) = &result {
+        print(globals, report);
+    }
+    // Keep the topic if the audit failed, so that the user can investigate.
+    let keep = args.keep || matches!(&result, Some(Ok(report)) if !report.holds);
+    let left = if keep || !delete(&client, &name).await {
+        format!("; topic {name} still exists, remove it with: tidelog topic delete {name}")
+    } else {
+        String::new()
+    };
+    match result {
+        Some(Ok(report)) if report.holds && (left.is_empty() || args.keep) => Ok(ExitCode::SUCCESS),
+        Some(Ok(report)) if report.holds => Err(Failure::new(format!("the audit passed{left}"))),
+        Some(Ok(_)) => Err(audit_failed(work_dir, &left)),
+        Some(Err(failure)) => Err(failure.next_step(kept(work_dir) + &left)),
+        // The ack files of an interrupted run are useless, so they are not kept.
+        None => Err(Failure::new(format!("interrupted before the audit{left}"))),
+    }
+}
+
+/// Deletes the demo's topic, and returns whether that succeeded.
+async fn delete(client: &Client, name: &TopicName) -> bool {
+    let deleted = client.admin().delete_topics([name.clone()]).await;
+    deleted.is_ok_and(|deleted| deleted.into_iter().all(|(_, deleted)| deleted.is_ok()))
+}
+
+/// Creates the demo's topic. Fails if the name is already in use.
+async fn create(client: &Client, args: &Args) -> Result<TopicName, Failure> {
+    let name = args.topic.clone().unwrap_or_else(new_name);
+    let mut new = NewTopic::new(name.clone()).partitions(args.partitions.unwrap_or(PARTITIONS));
+    if let Some(replicas) = args.replicas {
+        new = new.replication_factor(replicas);
+    }
+    for (_, created) in client.admin().create_topics([new]).await? {
+        created.map_err(|error| {
+            let failure = Failure::from(error);
+            match failure.is(ErrorCode::TopicAlreadyExists) {
+                true => failure.next_step(
+                    "the demo creates and deletes its own topic: choose an unused name with \
+                     --topic",
+                ),
+                false => failure,
+            }
+        })?;
+    }
+    Ok(name)
+}
+
+fn new_name() -> TopicName {
+    let name = format!("orders-demo-{:08x}", rand::random::<u32>());
+    TopicName::new(&name).expect("letters, hyphens and digits make a topic name")
+}
+
+/// Produces the orders, reads them back and audits them.
+async fn run_scenario(
+    client: &Client,
+    bootstrap: Vec<String>,
+    name: &TopicName,
+    args: &Args,
+    dir: &Path,
+) -> Result<Report, Error> {
+    let teller = Teller::new();
+    let seed = args.seed.unwrap_or_else(rand::random);
+    teller.say(&format!("recording the acks for topic {name} in {} (seed {seed})", dir.display()));
+    client.admin().wait_for_leaders(name, LEADERS_TIMEOUT).await?;
+    let partitions = client.admin().describe_topic(name).await?.partitions;
+    let shape = Shape {
+        brokers: client.admin().cluster().await?.brokers.len() as u32,
+        topic: name.to_string(),
+        partitions: partitions.len() as u32,
+        replicas: partitions.first().map_or(0, |partition| partition.replicas.len() as u32),
+        producers: args.producers,
+    };
+    let load = LoadSetup {
+        bootstrap: bootstrap.clone(),
+        topic: name.to_string(),
+        partitions: shape.partitions,
+        producers: args.producers,
+        records: Some(args.records),
+        in_flight_max: in_flight_max(args),
+        pause: Duration::ZERO,
+        seed,
+        dir: dir.to_owned(),
+    };
+    let step = teller.step("producing", args.records);
+    let mut load = Load::start(load).await?;
+    let stats = Arc::clone(load.stats());
+    (0..shape.partitions).for_each(|partition| stats.watch(partition));
+    load.join_with_progress(step).await?;
+    let binary = std::env::current_exe().map_err(Error::at("find", Path::new("this binary")))?;
+    let verifier = Verifier { binary, bootstrap, topic: name.to_string() };
+    let verdict = run_verifier(args, &verifier, dir).await?;
+    let pauses = (0..shape.partitions).map(|partition| stats.longest_pause(partition));
+    let pause = pauses.max().unwrap_or_default();
+    Ok(Report::new(verdict, &stats, pause, seed, shape))
+}

@@ -1,0 +1,182 @@
+//! `tidelog demo`: produces 200,000 orders to three brokers, kills a leader under load, then kills
+//! and restarts all brokers and audits the topic.
+//!
+//! The brokers are real processes and are killed with SIGKILL. The producers record every ack in a
+//! file, and a separate process reads the topic and compares it with those files. With
+//! `--existing`, the demo uses an existing cluster and kills no brokers.
+
+mod error;
+mod existing;
+mod load;
+pub mod order;
+mod read_back;
+mod report;
+mod scenario;
+mod stats;
+mod syncs;
+mod verifier;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+pub use error::Error;
+pub use load::{Load, LoadSetup, connect};
+pub use read_back::{ledger_of, read_all, reduce};
+pub use report::{BrokerReport, Kill, Report, Shape};
+pub use scenario::leader_now;
+pub use stats::LoadStats;
+use tidelog_types::TopicName;
+
+use crate::Failure;
+use crate::args::Globals;
+use crate::lab::local::WorkDir;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::runtime;
+use crate::terminal::target::Target;
+
+/// The former name of [`LoadStats`].
+#[deprecated(note = "renamed to `LoadStats`")]
+pub type Tide = LoadStats;
+
+/// The topic of the orders.
+pub const TOPIC: &str = "orders";
+const PARTITIONS: u32 = 3;
+const BROKERS: u32 = 3;
+
+/// Arguments of `tidelog demo`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    /// Number of order events to produce
+    #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(100..))]
+    pub records: u64,
+    /// Number of concurrent producers
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub producers: u32,
+    /// Directory for data, logs and acks, kept afterwards [default: a temporary directory, kept
+    /// only on failure]
+    #[arg(long)]
+    pub dir: Option<PathBuf>,
+    /// Use the cluster given by --bootstrap, --context or the environment. No brokers are killed
+    #[arg(long)]
+    pub existing: bool,
+    /// With --existing: name of the temporary topic [default: orders-demo-…]
+    #[arg(long, value_name = "TOPIC")]
+    pub topic: Option<TopicName>,
+    /// With --existing: number of partitions [default: 3]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub partitions: Option<u32>,
+    /// With --existing: replication factor [default: the cluster's default]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub replicas: Option<u32>,
+    /// With --existing: do not delete the topic afterwards
+    #[arg(long)]
+    pub keep: bool,
+    /// Seed for generating the orders [default: random]
+    #[arg(long)]
+    pub seed: Option<u64>,
+    /// Audit the topic against the ack files in this directory (used internally by the demo)
+    #[arg(long, hide = true, value_name = "DIR")]
+    pub read_back: Option<PathBuf>,
+}
+
+/// Runs the demo or, with `--read-back`, its verification process.
+///
+/// # Errors
+/// Fails if the demo cannot finish or the audit fails.
+pub fn run(globals: &Globals, args: Args) -> Result<ExitCode, Failure> {
+    let runtime = runtime::server(None)?;
+    if let Some(dir) = &args.read_back {
+        return runtime.block_on(run_read_back(globals, &args, dir));
+    }
+    args.check(globals)?;
+    match args.existing {
+        true => runtime.block_on(existing::run(globals, &args)),
+        false => runtime.block_on(run_local(globals, &args)),
+    }
+}
+
+impl Args {
+    /// Rejects flags that need `--existing`. Ignoring them could make users think that their own
+    /// cluster was tested.
+    fn check(&self, globals: &Globals) -> Result<(), Failure> {
+        if self.existing {
+            return Ok(());
+        }
+        let of_a_topic = [
+            ("--topic", self.topic.is_some()),
+            ("--partitions", self.partitions.is_some()),
+            ("--replicas", self.replicas.is_some()),
+            ("--keep", self.keep),
+        ];
+        if let Some((flag, _)) = of_a_topic.iter().find(|(_, given)| *given) {
+            let failure = Failure::usage(format!("{flag} requires --existing"));
+            return Err(failure.next_step("add --existing, and select the cluster with -b"));
+        }
+        let of_a_cluster = [
+            ("--bootstrap", !globals.bootstrap.is_empty()),
+            ("--context", globals.context.is_some()),
+        ];
+        if let Some((flag, _)) = of_a_cluster.iter().find(|(_, given)| *given) {
+            let failure = Failure::usage(format!(
+                "{flag} requires --existing: by default the demo starts its own brokers"
+            ));
+            return Err(failure.next_step("add --existing to use that cluster, or remove the flag"));
+        }
+        Ok(())
+    }
+}
+
+async fn run_local(globals: &Globals, args: &Args) -> Result<ExitCode, Failure> {
+    let work_dir = WorkDir::new(args.dir.as_deref(), "tidelog-demo-");
+    let work_dir = work_dir.map_err(|err| failed(err.into()))?;
+    let mut interrupt = Interrupt::listen()?;
+    let result = tokio::select! {
+        biased;
+        // Returning drops the cluster, which kills the brokers, and removes temporary data.
+        () = interrupt.asked() => return Err(Failure::new("interrupted before the audit")),
+        result = scenario::run_scenario(args, work_dir.path()) => result,
+    };
+    let report = match result {
+        Ok(report) => report,
+        Err(err) => return Err(failed(err).next_step(kept(work_dir))),
+    };
+    print(globals, &report);
+    if report.holds { Ok(ExitCode::SUCCESS) } else { Err(audit_failed(work_dir, "")) }
+}
+
+#[expect(clippy::print_stdout, reason = "the report is the result of the command")]
+fn print(globals: &Globals, report: &Report) {
+    if globals.output().is_json() {
+        println!("{}", report.to_json());
+    } else {
+        println!("{report}");
+    }
+}
+
+/// The error for a failed audit. `more` is appended to the note about the files that were kept.
+fn audit_failed(work_dir: WorkDir, more: &str) -> Failure {
+    let failure =
+        Failure::new("the audit failed: the cluster violated a durability or ordering guarantee");
+    failure.next_step(kept(work_dir) + more)
+}
+
+#[expect(clippy::print_stdout, reason = "the verdict is the result of the command")]
+async fn run_read_back(
+    globals: &Globals,
+    args: &Args,
+    dir: &std::path::Path,
+) -> Result<ExitCode, Failure> {
+    let verdict =
+        verifier::read_back(&Target::find(globals)?.bootstrap, args, dir).await.map_err(failed)?;
+    println!("{}", serde_json::to_string(&verdict).expect("a verdict serializes to JSON"));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Keeps the working directory, and returns a message with its path.
+fn kept(work_dir: WorkDir) -> String {
+    format!("data, logs and acks are kept in {}", work_dir.keep().display())
+}
+
+fn failed(err: Error) -> Failure {
+    Failure::because("the demo did not finish", &err)
+}

@@ -1,0 +1,211 @@
+//! `tidelog dev`: runs a local cluster in the foreground until Ctrl-C.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::ports::listen_once;
+use super::{Broker, BrokerPorts, Error, LocalCluster, Setup};
+use crate::Failure;
+use crate::terminal::runtime;
+
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// The interval between checks for brokers that have exited.
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Arguments of `tidelog dev`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct DevArgs {
+    /// Number of brokers
+    #[arg(
+        long,
+        default_value_t = 3,
+        value_parser = PossibleValuesParser::new(["1", "3", "5"]).try_map(|nodes| nodes.parse::<u32>())
+    )]
+    pub nodes: u32,
+    /// Directory for persistent data [default: a temporary directory, removed on exit]
+    #[arg(long)]
+    pub dir: Option<PathBuf>,
+    /// Use any free ports instead of the defaults, which start at 7071, 7171 and 8071
+    #[arg(long)]
+    pub free_ports: bool,
+}
+
+/// Runs a cluster in the foreground and prints how to connect to it.
+///
+/// # Errors
+/// Fails if the cluster cannot be started or stopped, or if all brokers exit.
+pub fn dev(args: DevArgs) -> Result<ExitCode, Failure> {
+    if !args.free_ports {
+        reject_taken_ports(&default_ports(args.nodes))?;
+    }
+    runtime::block_on(async move {
+        let ended = run(args).await;
+        ended.map_err(|err| Failure::because("the local cluster failed", &err))
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+#[expect(clippy::print_stdout, reason = "the addresses are the result of the command")]
+async fn run(args: DevArgs) -> Result<(), Error> {
+    let mut interrupts =
+        signal(SignalKind::interrupt()).map_err(Error::at("watch", Path::new("signals")))?;
+    let mut terminations =
+        signal(SignalKind::terminate()).map_err(Error::at("watch", Path::new("signals")))?;
+    let temporary = match &args.dir {
+        Some(_) => None,
+        None => Some(tempfile::Builder::new().prefix("tidelog-dev-").tempdir())
+            .transpose()
+            .map_err(Error::at("create", &std::env::temp_dir()))?,
+    };
+    let dir = match (&args.dir, &temporary) {
+        (Some(dir), _) => std::path::absolute(dir).map_err(Error::at("find", dir))?,
+        (None, Some(temporary)) => temporary.path().to_owned(),
+        (None, None) => unreachable!("without a directory a temporary one was made"),
+    };
+    reject_other_size(&dir, args.nodes)?;
+
+    let mut setup = Setup::new(&dir, args.nodes)?;
+    if !args.free_ports {
+        setup.ports = default_ports(args.nodes);
+    }
+    let mut cluster = LocalCluster::create(&setup)?;
+    cluster.start_all()?;
+    tokio::select! {
+        biased;
+        _ = interrupts.recv() => return cluster.stop_all(STOP_TIMEOUT).await,
+        _ = terminations.recv() => return cluster.stop_all(STOP_TIMEOUT).await,
+        ready = cluster.ready(READY_TIMEOUT) => ready?,
+    }
+    println!("{}", welcome(&cluster, &dir));
+    let ended = tokio::select! {
+        biased;
+        _ = interrupts.recv() => None,
+        _ = terminations.recv() => None,
+        last = watch(&mut cluster) => Some(last),
+    };
+    match ended {
+        Some(error) => Err(error),
+        None => {
+            eprintln!("stopping");
+            cluster.stop_all(STOP_TIMEOUT).await
+        }
+    }
+}
+
+/// Reports brokers that crash or are killed, and returns when none is left.
+///
+/// The cluster keeps running after losing a broker, so that users can try out failover.
+async fn watch(cluster: &mut LocalCluster) -> Error {
+    let mut ticks = interval(WATCH_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let ids: Vec<u32> = cluster.brokers().iter().map(Broker::id).collect();
+        for id in ids {
+            let broker = cluster.broker_mut(id);
+            if broker.was_started()
+                && let Err(error) = broker.still_running()
+            {
+                if let Err(error) = broker.reap() {
+                    return error;
+                }
+                if cluster.brokers().iter().all(|b| !b.was_started()) {
+                    return error;
+                }
+                eprintln!("{error}\nthe other brokers are still running");
+            }
+        }
+    }
+}
+
+fn default_ports(nodes: u32) -> Vec<BrokerPorts> {
+    (1..=nodes).map(BrokerPorts::default_of).collect()
+}
+
+/// Fails if a port is in use. The process on it could receive the new brokers' requests or form a
+/// cluster with them.
+fn reject_taken_ports(ports: &[BrokerPorts]) -> Result<(), Failure> {
+    for address in ports.iter().flat_map(BrokerPorts::addresses) {
+        if let Err(error) = listen_once(address) {
+            let failure = Failure::because(format!("cannot listen on {address}"), &error);
+            return Err(
+                failure.next_step("stop the process that uses the port, or pass --free-ports")
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a directory created for a different number of brokers, whose stored membership would not
+/// match the configuration.
+fn reject_other_size(dir: &Path, nodes: u32) -> Result<(), Error> {
+    let has = (1..=9).filter(|id| dir.join(format!("node{id}")).exists()).count();
+    if has == 0 || has == nodes as usize {
+        return Ok(());
+    }
+    let problem = format!("holds a cluster of {has} brokers, not {nodes}: use --nodes {has}");
+    Err(Error::Unfit { dir: dir.to_owned(), problem })
+}
+
+fn welcome(cluster: &LocalCluster, dir: &Path) -> String {
+    use std::fmt::Write;
+    let mut text = format!("a cluster of {} brokers is up\n\n", cluster.brokers().len());
+    for broker in cluster.brokers() {
+        let (id, ports) = (broker.id(), broker.ports());
+        let pid = broker.pid().unwrap_or_default();
+        let (client, http) = (ports.client_address(), ports.http_address());
+        writeln!(text, "  broker {id}  clients {client}  http {http}  pid {pid}")
+            .expect("writing to a String cannot fail");
+    }
+    // Commands connect to the default ports automatically, so `-b` is only needed for other ports.
+    let first = cluster.broker(1).ports();
+    let at = match first == BrokerPorts::default_of(1) {
+        true => String::new(),
+        false => format!(" -b {}", first.client_address()),
+    };
+    write!(
+        text,
+        "\ndata and logs are in {}\n\ntry in another terminal:\n\n  \
+         tidelog topic create orders --partitions 3{at}\n  \
+         echo 'hello tide' | tidelog produce orders{at}\n  \
+         tidelog consume orders --until end{at}\n\nCtrl-C stops it",
+        dir.display()
+    )
+    .expect("writing to a String cannot fail");
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn ports_in_use_are_rejected() {
+        let mut ports = Setup::new(Path::new("/nowhere"), 1).unwrap().ports;
+        reject_taken_ports(&ports).unwrap();
+        let other = TcpListener::bind("127.0.0.1:0").unwrap();
+        ports[0].http = other.local_addr().unwrap().port();
+        let refused = reject_taken_ports(&ports).unwrap_err().to_string();
+        assert!(refused.contains(&ports[0].http_address().to_string()), "{refused}");
+    }
+
+    #[test]
+    fn a_directory_for_another_broker_count_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        reject_other_size(dir.path(), 3).unwrap();
+        for id in 1..=3 {
+            std::fs::create_dir(dir.path().join(format!("node{id}"))).unwrap();
+        }
+        reject_other_size(dir.path(), 3).unwrap();
+        let error = reject_other_size(dir.path(), 5).unwrap_err().to_string();
+        assert!(error.ends_with("holds a cluster of 3 brokers, not 5: use --nodes 3"), "{error}");
+    }
+}

@@ -1,0 +1,5 @@
+//! Tests of the repository rather than of the binary: the crate layering and the documentation.
+
+mod arrows;
+mod cli_page;
+mod docs;

@@ -1,0 +1,221 @@
+//! Parses and formats times and durations.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use jiff::SignedDuration;
+use jiff::civil;
+use jiff::tz::TimeZone;
+use tidelog_broker::config::{self, DURATION_UNITS};
+use tidelog_types::Timestamp;
+
+use crate::terminal::epoch;
+
+/// The time zone for printing and parsing times.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Zone {
+    /// Coordinated universal time.
+    #[default]
+    Utc,
+    /// The machine's local time zone.
+    Local,
+}
+
+impl Zone {
+    /// Formats a timestamp as RFC 3339 with milliseconds, or as a number if its year is out of
+    /// range.
+    #[must_use]
+    pub fn show(self, timestamp: Timestamp) -> String {
+        let Ok(time) = jiff::Timestamp::from_millisecond(timestamp.0) else {
+            return timestamp.to_string();
+        };
+        let zoned = time.to_zoned_datetime(self.time_zone());
+        // RFC 3339 years have four digits and no sign, so a negative year could not be parsed back.
+        if zoned.year() < 0 {
+            return timestamp.to_string();
+        }
+        match self {
+            Self::Utc => format!("{time:.3}"),
+            Self::Local => zoned.strftime("%Y-%m-%dT%H:%M:%S%.3f%:z").to_string(),
+        }
+    }
+
+    fn time_zone(self) -> TimeZone {
+        match self {
+            Self::Utc => TimeZone::UTC,
+            Self::Local => TimeZone::system(),
+        }
+    }
+}
+
+/// Returns the current system time.
+#[must_use]
+pub(crate) fn now() -> Timestamp {
+    Timestamp(jiff::Timestamp::now().as_millisecond())
+}
+
+/// A time on the command line, after the `@`.
+///
+/// Accepts RFC 3339 (`2026-11-02T10:00:00Z`), the same without a zone or time of day (interpreted
+/// as UTC, or local time with `--local`), Unix time (see [`epoch`]), `now`, or a relative time
+/// (`-1h`, `+5m`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Moment {
+    /// An absolute time.
+    At(Timestamp),
+    /// A date and time without a zone.
+    Clock(civil::DateTime),
+    /// A time relative to now.
+    Shifted(SignedDuration),
+}
+
+impl Moment {
+    /// Converts the moment to a timestamp.
+    ///
+    /// # Errors
+    /// If the year is out of range.
+    pub(crate) fn resolve(&self, now: Timestamp, zone: Zone) -> Result<Timestamp, InvalidMoment> {
+        let out_of_range = |_| InvalidMoment { message: format!("{self:?} is out of range") };
+        match self {
+            Self::At(timestamp) => Ok(*timestamp),
+            Self::Clock(clock) => {
+                let time = zone.time_zone().to_timestamp(*clock).map_err(out_of_range)?;
+                Ok(Timestamp(time.as_millisecond()))
+            }
+            Self::Shifted(shift) => {
+                let shift = i64::try_from(shift.as_millis()).unwrap_or(i64::MIN);
+                Ok(Timestamp(now.0.saturating_add(shift)))
+            }
+        }
+    }
+}
+
+impl FromStr for Moment {
+    type Err = InvalidMoment;
+
+    fn from_str(text: &str) -> Result<Self, InvalidMoment> {
+        let invalid = || InvalidMoment {
+            message: format!(
+                "{text:?} is not a time: write 2026-11-02T10:00:00Z, 2026-11-02, Unix seconds or \
+                 milliseconds, now, or - or + with a duration in {DURATION_UNITS}"
+            ),
+        };
+        if text == "now" {
+            return Ok(Self::Shifted(SignedDuration::ZERO));
+        }
+        // Times before the year 0 are shown as numbers. Any other `-5` is a duration without a unit.
+        if let Ok(ms @ ..0) = text.parse()
+            && Zone::Utc.show(Timestamp(ms)) == text
+        {
+            return Ok(Self::At(Timestamp(ms)));
+        }
+        if let Some(span) = text.strip_prefix('-') {
+            return Ok(Self::Shifted(-signed(span).ok_or_else(invalid)?));
+        }
+        if let Some(span) = text.strip_prefix('+') {
+            return Ok(Self::Shifted(signed(span).ok_or_else(invalid)?));
+        }
+        if let Some(timestamp) = epoch::parse(text) {
+            return timestamp.map(Self::At).map_err(|message| InvalidMoment { message });
+        }
+        if let Ok(time) = text.parse::<jiff::Timestamp>() {
+            return Ok(Self::At(Timestamp(time.as_millisecond())));
+        }
+        text.parse().map(Self::Clock).map_err(|_| invalid())
+    }
+}
+
+/// A time that could not be parsed or is out of range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct InvalidMoment {
+    message: String,
+}
+
+impl fmt::Display for InvalidMoment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for InvalidMoment {}
+
+/// Parses a duration such as `5s`, `1m30s`, `250ms` or `7d`. A day has 24 hours.
+///
+/// # Errors
+/// A message for the user, if `text` is not a duration.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    config::parse_duration(text).map_err(|error| error.to_string())
+}
+
+/// Parses the duration that follows a sign.
+fn signed(text: &str) -> Option<SignedDuration> {
+    parse_duration(text).ok().filter(|_| !text.starts_with('+'))?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Timestamp = Timestamp(1_000_000_000);
+
+    #[test]
+    fn moments_are_read_as_people_write_them() {
+        let check = |text: &str, expected: i64| {
+            let moment: Moment = text.parse().unwrap();
+            assert_eq!(moment.resolve(NOW, Zone::Utc), Ok(Timestamp(expected)), "{text}");
+        };
+        check("2026-11-02T10:00:00Z", 1_793_613_600_000);
+        check("2026-11-02T10:00:00.250+01:00", 1_793_610_000_250);
+        check("2026-11-02T10:00", 1_793_613_600_000);
+        check("2026-11-02", 1_793_577_600_000);
+        check("1700000000123", 1_700_000_000_123);
+        check("1700000000", 1_700_000_000_000);
+        check("-1w", NOW.0 - 604_800_000);
+        check("now", NOW.0);
+        check("-1h", NOW.0 - 3_600_000);
+        check("-1h30m", NOW.0 - 5_400_000);
+        check("-2d", NOW.0 - 172_800_000);
+        check("+500ms", NOW.0 + 500);
+    }
+
+    #[test]
+    fn what_is_no_moment_is_refused_with_examples() {
+        for text in ["", "-", "yesterday", "1h", "--1h", "-1", "2026-13-01", "1h ago"] {
+            let error = text.parse::<Moment>().unwrap_err();
+            assert!(error.to_string().contains("2026-11-02T10:00:00Z"), "{text}");
+        }
+    }
+
+    #[test]
+    fn times_are_shown_in_rfc_3339_with_milliseconds() {
+        assert_eq!(Zone::Utc.show(Timestamp(1_700_000_000_123)), "2023-11-14T22:13:20.123Z");
+        assert_eq!(Zone::Utc.show(Timestamp(0)), "1970-01-01T00:00:00.000Z");
+        assert_eq!(Zone::Utc.show(Timestamp(i64::MAX)), i64::MAX.to_string());
+        let year_0 = -62_167_219_200_000;
+        assert_eq!(Zone::Utc.show(Timestamp(year_0)), "0000-01-01T00:00:00.000Z");
+        assert_eq!(Zone::Utc.show(Timestamp(year_0 - 1)), (year_0 - 1).to_string());
+        let local: jiff::Timestamp = Zone::Local.show(NOW).parse().unwrap();
+        assert_eq!(local.as_millisecond(), NOW.0);
+    }
+
+    #[test]
+    fn a_time_that_is_shown_parses_back() {
+        for ms in [i64::MIN, -62_167_219_200_001, -1, 0, 1_798_311_220, 1_798_311_220_529, i64::MAX]
+        {
+            for zone in [Zone::Utc, Zone::Local] {
+                assert_eq!(zone.show(Timestamp(ms)).parse(), Ok(Moment::At(Timestamp(ms))));
+            }
+        }
+    }
+
+    #[test]
+    fn durations_have_units() {
+        assert_eq!(parse_duration("5s"), Ok(Duration::from_secs(5)));
+        assert_eq!(parse_duration("1m30s"), Ok(Duration::from_secs(90)));
+        assert_eq!(parse_duration("7d"), Ok(Duration::from_secs(7 * 86_400)));
+        for text in ["5", "-5s", "", "soon", "1y"] {
+            assert!(parse_duration(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Prints results on stdout, as text for people or as JSON with a stable schema for programs.
+//!
+//! - `json`: one object, `{"kind": …, "version": 1, "item": {…}}` or `"items": […]`.
+//! - `jsonl`: one item per line, without the enclosing object.
+//! - `table`, `wide`: aligned columns. `table` is the default on a terminal.
+//! - Without a terminal, the default is tab-separated values without headings.
+//!
+//! The version increases when a field is removed or changes meaning. Fields may be added at any
+//! time.
+
+mod page;
+
+use std::io::{self, IsTerminal, Write};
+
+use clap::ValueEnum;
+use serde::Serialize;
+
+pub use page::{Column, Page};
+
+use crate::terminal::moment::Zone;
+
+/// The version of the JSON schema.
+const VERSION: u32 = 1;
+
+/// An output format, as selected with `-o`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// Aligned columns
+    Table,
+    /// Aligned columns, including extra details
+    Wide,
+    /// One JSON object with kind and version
+    Json,
+    /// One JSON object per line
+    Jsonl,
+}
+
+/// Writes results to stdout in the selected format.
+#[derive(Clone, Copy, Debug)]
+pub struct Output {
+    form: Form,
+    colored: bool,
+    zone: Zone,
+}
+
+/// The effective format, after checking whether stdout is a terminal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    Table { wide: bool },
+    Plain,
+    Json,
+    Jsonl,
+}
+
+#[derive(Serialize)]
+struct Items<'a, T> {
+    kind: &'static str,
+    version: u32,
+    items: &'a [T],
+}
+
+#[derive(Serialize)]
+struct Item<'a, T> {
+    kind: &'static str,
+    version: u32,
+    item: &'a T,
+}
+
+impl Output {
+    /// Creates the writer. Without a `format`, the default depends on whether stdout is a terminal.
+    #[must_use]
+    pub fn new(format: Option<Format>, color: Color, zone: Zone) -> Self {
+        let terminal = io::stdout().is_terminal();
+        let form = match format {
+            Some(Format::Table) => Form::Table { wide: false },
+            Some(Format::Wide) => Form::Table { wide: true },
+            Some(Format::Json) => Form::Json,
+            Some(Format::Jsonl) => Form::Jsonl,
+            None if terminal => Form::Table { wide: false },
+            None => Form::Plain,
+        };
+        Self { form, colored: terminal && color.is_allowed(), zone }
+    }
+
+    /// Returns the time zone for printing times.
+    #[must_use]
+    pub const fn zone(&self) -> Zone {
+        self.zone
+    }
+
+    /// Returns whether the format is `json` or `jsonl`.
+    #[must_use]
+    pub const fn is_json(&self) -> bool {
+        matches!(self.form, Form::Json | Form::Jsonl)
+    }
+
+    /// Returns whether the format is `jsonl`.
+    #[must_use]
+    pub const fn is_jsonl(&self) -> bool {
+        matches!(self.form, Form::Jsonl)
+    }
+
+    /// Prints a list. `page` renders it for the text formats.
+    ///
+    /// # Errors
+    /// If writing to stdout fails. A broken pipe is ignored.
+    pub fn items<T: Serialize>(
+        &self,
+        kind: &'static str,
+        items: &[T],
+        page: impl FnOnce(Zone) -> Page,
+    ) -> io::Result<()> {
+        self.print(|form, out| match form {
+            Form::Json => object(out, &Items { kind, version: VERSION, items }),
+            Form::Jsonl => items.iter().try_for_each(|item| line(out, item)),
+            _ => self.draw(out, &page(self.zone)),
+        })
+    }
+
+    /// Prints a single item. `page` renders it for the text formats.
+    ///
+    /// # Errors
+    /// If writing to stdout fails. A broken pipe is ignored.
+    pub fn item<T: Serialize>(
+        &self,
+        kind: &'static str,
+        item: &T,
+        page: impl FnOnce(Zone) -> Page,
+    ) -> io::Result<()> {
+        self.print(|form, out| match form {
+            Form::Json => object(out, &Item { kind, version: VERSION, item }),
+            Form::Jsonl => line(out, item),
+            _ => self.draw(out, &page(self.zone)),
+        })
+    }
+
+    fn print(&self, write: impl FnOnce(Form, &mut dyn Write) -> io::Result<()>) -> io::Result<()> {
+        let mut out = io::BufWriter::new(io::stdout().lock());
+        let written = write(self.form, &mut out).and_then(|()| out.flush());
+        match written {
+            // The reader has exited. Ignore that, so that the exit code still reports the result.
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            written => written,
+        }
+    }
+
+    fn draw(&self, out: &mut dyn Write, page: &Page) -> io::Result<()> {
+        let text = match self.form {
+            Form::Table { wide } => page.to_table(wide, self.colored),
+            _ => page.to_plain(),
+        };
+        out.write_all(text.as_bytes())
+    }
+}
+
+/// Serializes an item as [`Output::item`] does with `-o json`.
+pub(crate) fn json_item<T: Serialize>(kind: &'static str, item: &T) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    object(&mut bytes, &Item { kind, version: VERSION, item })?;
+    Ok(bytes)
+}
+
+/// Serializes a list as [`Output::items`] does with `-o json`.
+pub(crate) fn json_items<T: Serialize>(kind: &'static str, items: &[T]) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    object(&mut bytes, &Items { kind, version: VERSION, items })?;
+    Ok(bytes)
+}
+
+fn object(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
+    serde_json::to_writer_pretty(&mut *out, value)?;
+    out.write_all(b"\n")
+}
+
+fn line(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
+    serde_json::to_writer(&mut *out, value)?;
+    out.write_all(b"\n")
+}
+
+/// Formats a count with its noun, such as `1 topic` or `2 topics`.
+pub(crate) fn plural(count: u64, noun: &str) -> String {
+    if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
+}
+
+/// Whether terminal output may be colored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Color {
+    /// Use colors on a terminal, unless `NO_COLOR` is set (no-color.org).
+    Auto,
+    /// Never use colors.
+    Never,
+}
+
+impl Color {
+    /// Returns whether colors may be used on a terminal.
+    #[must_use]
+    pub fn is_allowed(self) -> bool {
+        let asked_not_to = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        self == Self::Auto && !asked_not_to
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Serialize)]
+    struct Thing {
+        name: &'static str,
+    }
+
+    #[test]
+    fn json_says_its_kind_and_version() {
+        let mut out = Vec::new();
+        let items = [Thing { name: "a" }];
+        object(&mut out, &Items { kind: "things", version: VERSION, items: &items }).unwrap();
+        let value: serde_json::Value = serde_json::from_slice(&out).unwrap();
+        let expected =
+            serde_json::json!({"kind": "things", "version": 1, "items": [{"name": "a"}]});
+        assert_eq!(value, expected);
+    }
+
+    #[test]
+    fn jsonl_is_one_item_a_line() {
+        let mut out = Vec::new();
+        line(&mut out, &Thing { name: "a" }).unwrap();
+        assert_eq!(out, b"{\"name\":\"a\"}\n");
+    }
+}
