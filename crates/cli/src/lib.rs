@@ -8,13 +8,14 @@
 //!   public `tidelog-client` API, so any program can do what they do.
 //! - `lab` drives clusters instead of administering them: `dev`, `demo` and `bench`. The end-to-end
 //!   tests reuse its [`local`] cluster, [`demo`] workload and [`audit`].
-//! - `connection` selects the cluster (flag, then environment, then context), connects to it, and
-//!   adds a suggested next step to client errors.
-//! - `terminal` has what all commands share: global options, output formats, errors, signals, and
-//!   the parsers for times, positions and records.
-//! - `repository_tests` checks the documentation and the crate layering against the code.
+//! - `connection` connects to the cluster, adds a suggested next step to client errors, and has the
+//!   topic and offset lookups that several commands need.
+//! - `terminal` has what all commands share: global options, the choice of cluster (flag, then
+//!   environment, then context), output formats, prompts, errors, signals, and the parsers for
+//!   times, positions and records.
 //!
-//! Imports only point down this list.
+//! Imports only point down this list. `repository_tests` checks the documentation and the crate
+//! layering against the code.
 //!
 //! # How a command runs
 //!
@@ -41,20 +42,18 @@ mod lab;
 mod repository_tests;
 mod terminal;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::process::ExitCode;
 
-use anstyle::{AnsiColor, Style};
 use clap::error::ContextValue;
 use clap::{CommandFactory, Parser};
-use tidelog_broker::config::{UnknownVariable, unknown_variables};
 use tidelog_broker::logging::escape_controls;
 
 pub use commands::backup;
 pub use lab::{audit, demo, local};
-pub use terminal::failure::{Exit, Failure, chain};
-pub use terminal::moment::{Zone, parse_duration};
-pub use terminal::output::{Color, Column, Format, Output, Page};
+pub use terminal::{
+    Color, Column, Exit, Failure, Format, Output, Page, Zone, chain, parse_duration,
+};
 
 use args::{Cli, Command, TopicSubcommand};
 use commands::{
@@ -62,6 +61,7 @@ use commands::{
     tail, topic, version,
 };
 use lab::bench;
+use terminal::{ignored_variables, report, warn};
 
 /// Parses this process's arguments, runs the command, and returns its exit code.
 #[must_use]
@@ -107,7 +107,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Dump(command) => dump::run(globals, command),
         Command::Version => version::run(globals),
         Command::Completion { shell } => completion(shell),
-        Command::Man(args) => man::run(&args),
+        Command::Man(args) => man::run(&args, Cli::command()),
     }
 }
 
@@ -128,28 +128,4 @@ fn escape_arguments(mut error: clap::Error) -> clap::Error {
         error.insert(kind, ContextValue::String(text));
     }
     error
-}
-
-/// The `TIDELOG_*` variables of this process that have no effect.
-fn ignored_variables() -> Vec<UnknownVariable> {
-    unknown_variables(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()))
-}
-
-/// Prints why a command failed.
-fn report(failure: &Failure, color: Color) {
-    failure.lines().iter().for_each(|line| print_labeled("error", AnsiColor::Red, color, line));
-}
-
-/// Prints a warning on stderr.
-fn warn(color: Color, message: &str) {
-    print_labeled("warning", AnsiColor::Yellow, color, &escape_controls(message));
-}
-
-fn print_labeled(label: &str, hue: AnsiColor, color: Color, line: &str) {
-    let style = match io::stderr().is_terminal() && color.is_allowed() {
-        true => hue.on_default().bold(),
-        false => Style::new(),
-    };
-    // If stderr is closed too, only the exit code can report the error.
-    let _ = writeln!(io::stderr(), "{style}{label}{style:#}: {line}");
 }

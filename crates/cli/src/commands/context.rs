@@ -8,12 +8,10 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use tidelog_broker::logging::escape_controls;
 
-use crate::args::Globals;
-use crate::terminal::address;
-use crate::terminal::confirm::confirm_local;
 use crate::terminal::contexts::{Context, Contexts, path};
-use crate::terminal::target::Target;
-use crate::{Column, Failure, Page, warn};
+use crate::terminal::{
+    Column, Failure, Globals, Page, Target, address, confirm_local, or_dash, warn,
+};
 
 /// The maximum length of a context name.
 const NAME_BYTES_MAX: usize = 64;
@@ -212,9 +210,13 @@ impl Store {
 
 impl View {
     fn cells(&self) -> Vec<String> {
-        let dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         let current = if self.current { "*" } else { "" };
-        vec![current.to_owned(), dash(&self.name), self.bootstrap.join(","), dash(&self.cluster)]
+        vec![
+            current.to_owned(),
+            or_dash(self.name.as_ref()),
+            self.bootstrap.join(","),
+            or_dash(self.cluster.as_ref()),
+        ]
     }
 
     fn page(&self) -> Page {

@@ -1,13 +1,12 @@
 //! `tidelog man`: generates man pages for packagers.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory};
+use clap::{Args, Command};
 
-use crate::Failure;
-use crate::args::Cli;
+use crate::terminal::Failure;
 
 /// Arguments of `tidelog man`.
 #[derive(Args, Debug)]
@@ -17,9 +16,12 @@ pub(crate) struct ManArgs {
     dir: PathBuf,
 }
 
-/// Writes the man pages.
-pub(crate) fn run(args: &ManArgs) -> Result<ExitCode, Failure> {
-    let written = fs::create_dir_all(&args.dir).and_then(|()| write(&args.dir));
+/// Writes the man pages of `root` and its subcommands.
+pub(crate) fn run(args: &ManArgs, root: Command) -> Result<ExitCode, Failure> {
+    // Omit the `help` subcommands, which would each get a redundant page.
+    let root = root.disable_help_subcommand(true);
+    let written =
+        fs::create_dir_all(&args.dir).and_then(|()| clap_mangen::generate_to(root, &args.dir));
     match written {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error) => {
@@ -29,16 +31,14 @@ pub(crate) fn run(args: &ManArgs) -> Result<ExitCode, Failure> {
     }
 }
 
-fn write(dir: &Path) -> std::io::Result<()> {
-    // Omit the `help` subcommands, which would each get a redundant page.
-    clap_mangen::generate_to(Cli::command().disable_help_subcommand(true), dir)
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
+    use clap::CommandFactory;
+
     use super::*;
+    use crate::args::Cli;
 
     fn names(command: &clap::Command, name: &str, into: &mut BTreeSet<String>) {
         into.insert(format!("{name}.1"));
@@ -51,7 +51,7 @@ mod tests {
     fn every_command_has_a_page_and_every_page_a_command() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("man1");
-        run(&ManArgs { dir: dir.clone() }).unwrap();
+        run(&ManArgs { dir: dir.clone() }, Cli::command()).unwrap();
         let mut expected = BTreeSet::new();
         names(&Cli::command(), "tidelog", &mut expected);
         let written = fs::read_dir(&dir).unwrap();
@@ -66,7 +66,9 @@ mod tests {
 
     #[test]
     fn a_directory_that_cannot_be_made_is_one_line() {
-        let failure = run(&ManArgs { dir: "/proc/nowhere/man".into() }).unwrap_err().to_string();
+        let failure = run(&ManArgs { dir: "/proc/nowhere/man".into() }, Cli::command())
+            .unwrap_err()
+            .to_string();
         assert!(failure.contains("/proc/nowhere/man") && !failure.contains('\n'), "{failure}");
     }
 }

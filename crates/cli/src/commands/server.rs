@@ -14,9 +14,7 @@ use tracing::{error, warn};
 
 use crate::commands::version::COMMIT;
 use crate::lab::local;
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::runtime;
-use crate::{Failure, chain, parse_duration};
+use crate::terminal::{Failure, Interrupt, chain, parse_duration, runtime};
 
 /// Arguments of `tidelog server`.
 #[derive(Args, Debug)]
@@ -74,7 +72,7 @@ pub(crate) fn run(args: &ServerArgs) -> Result<ExitCode, Failure> {
     if let Some(level) = &args.log_level {
         filter.set(level).map_err(Failure::usage)?;
     }
-    for unknown in crate::ignored_variables() {
+    for unknown in crate::terminal::ignored_variables() {
         let did_you_mean = unknown.suggestion.as_deref();
         warn!(variable = unknown.name, did_you_mean, "ignoring unknown environment variable");
     }

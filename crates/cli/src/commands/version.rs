@@ -7,10 +7,9 @@ use serde::Serialize;
 use tidelog_broker::{Format, formats};
 use tidelog_types::{FEATURES, Feature, FeatureLevels};
 
-use crate::args::Globals;
 use crate::commands::backup;
 use crate::terminal::output::json_item;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Page};
 
 /// The commit that this binary was built from, or `unknown`.
 pub(crate) const COMMIT: &str = env!("TIDELOG_COMMIT");

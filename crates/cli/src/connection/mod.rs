@@ -1,20 +1,19 @@
-//! Connects to a cluster, and turns client errors into messages with a suggested next step.
+//! Connects to a cluster, and provides the lookups that several commands need.
 
+mod errors;
 pub(crate) mod offsets;
+mod topics;
 
 use std::time::Duration;
 
-use tidelog_broker::config::{DURATION_UNITS, SIZE_UNITS};
-use tidelog_client::{Client, Error, ErrorCode};
+use tidelog_client::{Client, Error};
 
-use crate::args::Globals;
-use crate::terminal::target::Target;
-use crate::{Exit, Failure, chain};
+pub(crate) use topics::{limits, partition_count, replicas, unknown_partition};
+
+use crate::terminal::{Exit, Failure, Globals, Target};
 
 /// The bootstrap timeout. It is short because a mistyped address is the most likely cause.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// The client's placeholder address for an error that does not come from a specific broker.
-const ANY_BROKER: &str = "any";
 
 /// Connects to the cluster selected by the flags, the environment or the context.
 pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
@@ -37,120 +36,16 @@ pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
     })
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        let message = match (&error, error.code()) {
-            (Error::Refused(refusal), _) => {
-                let (message, name) = (&refusal.message, &refusal.name);
-                match refusal.address.as_str() {
-                    ANY_BROKER => format!("{message} ({name})"),
-                    address => format!("{message} ({name}, broker {address})"),
-                }
-            }
-            (error, Some(code)) => format!("{} ({code})", chain(error)),
-            (error, None) => chain(error),
-        };
-        let message =
-            match units(&message).filter(|_| error.code() == Some(ErrorCode::InvalidConfig)) {
-                Some(units) => format!("{message}; the units are {units}"),
-                None => message,
-            };
-        let failure = Self::new(message).code(error.code());
-        match next_step(&error) {
-            Some(next_step) => failure.next_step(next_step),
-            None => failure,
-        }
-    }
-}
-
-/// Returns the units to suggest for a topic config that a broker rejected. Brokers only accept
-/// plain numbers and don't know the units: the CLI converts them before it sends a value.
-fn units(refusal: &str) -> Option<&'static str> {
-    match refusal.split_once("=\"")?.0.rsplit_once('.')?.1 {
-        "ms" => Some(DURATION_UNITS),
-        "bytes" => Some(SIZE_UNITS),
-        _ => None,
-    }
-}
-
-/// Suggests what the user can do about an error.
-fn next_step(error: &Error) -> Option<String> {
-    let step = match error {
-        // The initial connection succeeded, so the request may have reached a broker.
-        Error::Unreachable { .. } | Error::Unavailable { .. } => {
-            "check `tidelog cluster health`; the request may still take effect"
-        }
-        Error::TimedOut { .. } => "check `tidelog cluster health`, or raise --timeout",
-        Error::UnknownTopic { topic } => {
-            return Some(format!("create it: tidelog topic create {topic}"));
-        }
-        Error::TopicRecreated { .. } => "run the command again to use the new topic",
-        Error::UnknownPartition { topic, .. } => {
-            return Some(format!("list its partitions: tidelog topic describe {topic}"));
-        }
-        Error::OtherCluster { .. } => "check which brokers are selected: tidelog context show",
-        Error::NotFormed { .. } => "start the remaining initial brokers",
-        _ => match error.code()? {
-            ErrorCode::TopicAlreadyExists => "pass --if-not-exists to ignore this",
-            ErrorCode::InvalidReplicationFactor => "see the brokers: tidelog cluster brokers",
-            ErrorCode::NotController
-            | ErrorCode::NotLeader
-            | ErrorCode::LeaderNotAvailable
-            | ErrorCode::BrokerNotAvailable
-            | ErrorCode::CoordinatorLoadInProgress
-            | ErrorCode::CoordinatorNotAvailable
-            | ErrorCode::NotCoordinator
-            | ErrorCode::RequestTimedOut
-            | ErrorCode::OffsetNotAvailable => "check `tidelog cluster health`, then try again",
-            ErrorCode::MessageTooLarge => {
-                "raise the topic's max.message.bytes (tidelog topic config TOPIC --set …) or send \
-                 smaller records"
-            }
-            ErrorCode::StorageError | ErrorCode::StorageFull | ErrorCode::ReplicaQuarantined => {
-                "check the broker's log and disk"
-            }
-            ErrorCode::OffsetOutOfRange => "read from the earliest offset: --from start",
-            ErrorCode::GroupIdNotFound => "list the groups: tidelog group list",
-            ErrorCode::NonEmptyGroup => {
-                "stop its members first; list them: tidelog group describe GROUP"
-            }
-            ErrorCode::GroupSubscribedToTopic => {
-                "stop the members that subscribe to the topic; list them: tidelog group describe \
-                 GROUP"
-            }
-            ErrorCode::FencedInstanceId => "give each consumer a unique instance id",
-            ErrorCode::ResourceExhausted => "try again in a moment",
-            _ => return None,
-        },
-    };
-    Some(step.to_owned())
-}
-
 #[cfg(test)]
 mod tests {
-    use tidelog_types::{PartitionId, TopicName};
 
     use super::*;
-
-    #[test]
-    fn an_unknown_topic_comes_with_the_line_that_creates_it() {
-        let topic = TopicName::new("orders").unwrap();
-        let failure = Failure::from(Error::UnknownTopic { topic: topic.clone() });
-        assert_eq!(
-            failure.to_string(),
-            "topic orders does not exist (UNKNOWN_TOPIC_OR_PARTITION); \
-             create it: tidelog topic create orders"
-        );
-        let partition = PartitionId(7);
-        let failure = Failure::from(Error::UnknownPartition { topic, partition, partitions: 3 });
-        assert!(failure.to_string().ends_with("tidelog topic describe orders"));
-    }
 
     #[test]
     fn a_dead_bootstrap_names_every_address() {
         let mut globals = Globals::for_tests();
         globals.bootstrap = vec!["127.0.0.1:1".into(), "127.0.0.1:2".into()];
-        let failure = crate::terminal::runtime::block_on(connect(&globals)).map(drop).unwrap_err();
+        let failure = crate::terminal::block_on(connect(&globals)).map(drop).unwrap_err();
         let text = failure.to_string();
         assert!(text.contains("127.0.0.1:1") && text.contains("127.0.0.1:2"), "{text}");
         assert!(text.contains("-b") && !text.contains('\n'), "{text}");

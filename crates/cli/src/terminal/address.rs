@@ -4,7 +4,7 @@ use std::net::Ipv6Addr;
 
 use tidelog_broker::config::HostPort;
 
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// The client port of a broker with the default configuration.
 const DEFAULT_PORT: u16 = 7071;

@@ -4,9 +4,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 
 use tidelog_broker::logging::escape_controls;
 
-use crate::Failure;
-use crate::args::Globals;
-use crate::terminal::target::Target;
+use crate::terminal::{Failure, Globals, Target};
 
 /// Shows `consequence` and the cluster that it affects, and asks for confirmation unless `-y` is
 /// set.

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tidelog_broker::config::{expand_home, read_text};
 
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// A named cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// The exit code after a second signal: 128 plus the number of SIGINT.
 const INTERRUPTED: i32 = 130;

@@ -1,16 +1,34 @@
 //! What all commands share: global options, output, prompts, errors, signals and input formats.
 
 pub(crate) mod address;
-pub(crate) mod confirm;
+mod codec;
+mod confirm;
 pub(crate) mod contexts;
 pub(crate) mod epoch;
-pub(crate) mod failure;
-pub(crate) mod interrupt;
+mod failure;
+mod globals;
+mod interrupt;
 pub(crate) mod moment;
-pub(crate) mod outcomes;
+mod outcomes;
 pub(crate) mod output;
 pub(crate) mod position;
 pub(crate) mod progress;
 pub(crate) mod record;
 pub(crate) mod runtime;
-pub(crate) mod target;
+mod stderr;
+mod target;
+mod text;
+
+pub use failure::{Exit, Failure, chain};
+pub use globals::Globals;
+pub use moment::{Zone, parse_duration};
+pub use output::{Color, Column, Format, Output, Page};
+
+pub(crate) use codec::Codec;
+pub(crate) use confirm::{confirm, confirm_local};
+pub(crate) use interrupt::Interrupt;
+pub(crate) use outcomes::Outcomes;
+pub(crate) use runtime::block_on;
+pub(crate) use stderr::{ignored_variables, report, warn};
+pub(crate) use target::Target;
+pub(crate) use text::{ids, or_dash, plural, shell_word, thousands};

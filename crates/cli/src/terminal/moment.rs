@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 use tidelog_broker::config::{self, DURATION_UNITS};
 use tidelog_types::Timestamp;
 
-use crate::terminal::epoch;
+use crate::terminal::{Failure, epoch};
 
 /// The time zone for printing and parsing times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,11 +71,16 @@ pub(crate) enum Moment {
 }
 
 impl Moment {
+    /// Resolves the moment against the current time. An out-of-range year is a usage error.
+    pub(crate) fn timestamp(&self, zone: Zone) -> Result<Timestamp, Failure> {
+        self.resolve(now(), zone).map_err(|error| Failure::usage(error.to_string()))
+    }
+
     /// Converts the moment to a timestamp.
     ///
     /// # Errors
     /// If the year is out of range.
-    pub(crate) fn resolve(&self, now: Timestamp, zone: Zone) -> Result<Timestamp, InvalidMoment> {
+    fn resolve(&self, now: Timestamp, zone: Zone) -> Result<Timestamp, InvalidMoment> {
         let out_of_range = |_| InvalidMoment { message: format!("{self:?} is out of range") };
         match self {
             Self::At(timestamp) => Ok(*timestamp),

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use crate::{Exit, Failure};
+use crate::terminal::{Exit, Failure};
 
 /// Counts the successful items and keeps the errors of the failed ones.
 #[derive(Debug, Default)]

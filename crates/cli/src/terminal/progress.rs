@@ -5,6 +5,8 @@ use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use super::thousands;
+
 /// Limits redraws, since each one is a write to the terminal.
 const REDRAWS_PER_SECOND: u8 = 10;
 
@@ -118,30 +120,5 @@ impl Step {
         self.bar.finish_and_clear();
         let seconds = self.began.elapsed().as_secs_f64();
         eprintln!("{}: {} in {seconds:.1} s", self.what, thousands(done));
-    }
-}
-
-/// Formats `1234567` as `1,234,567`.
-pub(crate) fn thousands(number: u64) -> String {
-    let digits = number.to_string();
-    let mut grouped = String::with_capacity(digits.len() + digits.len() / 3);
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            grouped.push(',');
-        }
-        grouped.push(digit);
-    }
-    grouped
-}
-
-#[cfg(test)]
-mod tests {
-    use super::thousands;
-
-    #[test]
-    fn thousands_are_grouped_from_the_right() {
-        for (number, text) in [(0, "0"), (999, "999"), (1_000, "1,000"), (1_234_567, "1,234,567")] {
-            assert_eq!(thousands(number), text);
-        }
     }
 }

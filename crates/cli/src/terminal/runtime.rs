@@ -5,7 +5,7 @@ use std::thread;
 
 use tokio::runtime::{Builder, Runtime};
 
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// With at most this many cores, a broker gets two worker threads, since several brokers often
 /// share a small machine.

@@ -4,10 +4,8 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::Failure;
-use crate::args::Globals;
-use crate::terminal::address;
 use crate::terminal::contexts::{Contexts, path};
+use crate::terminal::{Failure, Globals, address};
 
 /// The client address of a broker with the default configuration.
 const DEFAULT: &str = "127.0.0.1:7071";

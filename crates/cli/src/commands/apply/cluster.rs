@@ -9,8 +9,7 @@ use tidelog_types::TopicName;
 use super::difference::{Difference, Found, Pair};
 use super::file::Declared;
 use super::reset::Inherited;
-use crate::Failure;
-use crate::terminal::outcomes::Outcomes;
+use crate::terminal::{Failure, Outcomes};
 
 /// Brokers reject a request that names more topics than this.
 const CALL_TOPICS_MAX: usize = 100;

@@ -6,8 +6,7 @@ use serde::Serialize;
 
 use super::file::Declared;
 use super::reset::{Inherited, Reset};
-use crate::commands::topic::or_dash;
-use crate::{Column, Failure};
+use crate::terminal::{Column, Failure, or_dash};
 
 /// A topic's current state in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use tidelog_types::TopicName;
 use toml::{Spanned, Value};
 
 use super::configs::flatten;
-use crate::{Failure, chain};
+use crate::terminal::{Failure, chain};
 
 /// The file name that means stdin.
 const STDIN: &str = "-";

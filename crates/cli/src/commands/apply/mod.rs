@@ -19,13 +19,9 @@ pub(crate) use args::{ApplyArgs, DiffArgs};
 
 use difference::{COLUMNS, Difference, Pair};
 
-use crate::args::Globals;
 use crate::commands::topic::warn_if_ignored;
 use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::terminal::output::plural;
-use crate::terminal::runtime::block_on;
-use crate::{Exit, Failure, Page};
+use crate::terminal::{Exit, Failure, Globals, Page, block_on, confirm, plural};
 
 /// Shows the differences between the file and the cluster.
 pub(crate) fn diff(globals: &Globals, args: &DiffArgs) -> Result<ExitCode, Failure> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use tidelog_types::TopicName;
 
-use crate::commands::produce::Codec;
+use crate::terminal::Codec;
 
 /// Arguments of `topic export`.
 #[derive(Args, Debug)]

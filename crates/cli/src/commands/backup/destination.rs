@@ -9,8 +9,8 @@ use tidelog_types::TopicName;
 use super::args::ImportArgs;
 use super::contents::Contents;
 use super::stored;
-use crate::Failure;
 use crate::connection::offsets;
+use crate::terminal::Failure;
 
 /// Config overrides for the duration of an import. They keep retention and compaction from deleting
 /// records before verification. They also admit records that were compressed or written under a

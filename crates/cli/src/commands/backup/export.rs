@@ -15,13 +15,10 @@ use super::progress::Progress;
 use super::target::{Draft, files, is_stdio, write_error};
 use super::writer::Writer;
 use super::{groups, stored};
-use crate::args::Globals;
 use crate::commands::consume::consumed;
 use crate::connection::{connect, offsets};
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::moment::{Zone, now};
-use crate::terminal::outcomes::Outcomes;
-use crate::{Column, Failure, Page};
+use crate::terminal::moment::now;
+use crate::terminal::{Column, Failure, Globals, Interrupt, Outcomes, Page, Zone};
 
 const BUFFER_BYTES: usize = 256 << 10;
 

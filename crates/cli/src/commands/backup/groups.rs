@@ -9,7 +9,7 @@ use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 
 use super::format::Commit;
 use super::positions::Positions;
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// A committed offset, translated for the imported topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -19,10 +19,8 @@ use super::source::Source;
 use super::stored;
 use super::sums::Sums;
 use super::target::{failed, is_stdio};
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::interrupt::Interrupt;
-use crate::{Failure, chain};
+use crate::terminal::{Failure, Globals, Interrupt, chain, shell_word};
 
 /// How long to wait for a new topic to elect its leaders.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -102,14 +100,6 @@ fn partial_import(
         "resume with `tidelog topic import {file}{into}{groups} --resume{at}`, or delete the \
          topic: tidelog topic delete {topic}{at}"
     ))
-}
-
-/// Quotes `text` if a shell would split or expand it.
-fn shell_word(text: &str) -> String {
-    if text.chars().all(|c| c.is_alphanumeric() || "/._-+=:,@".contains(c)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// An import that has passed validation.

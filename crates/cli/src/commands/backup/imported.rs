@@ -10,8 +10,7 @@ use super::args::ImportArgs;
 use super::contents::Contents;
 use super::format::PartitionEnd;
 use super::groups::Moved;
-use crate::terminal::output::plural;
-use crate::{Column, Page};
+use crate::terminal::{Column, Page, plural};
 
 /// A topic that was imported and verified against its file.
 #[derive(Debug, Serialize)]

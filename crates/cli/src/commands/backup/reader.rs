@@ -12,7 +12,7 @@ use super::format::{
     LINE_BYTES_MAX, PartitionEnd, VERSION,
 };
 use super::sums::Sums;
-use crate::terminal::record::{Consumed, parse_consumed};
+use crate::terminal::record::{Consumed, parse_consumed, reason};
 
 /// Why a file is not a valid backup. Line numbers start at 1.
 #[derive(Debug, Error)]
@@ -286,10 +286,4 @@ fn read_line(input: &mut impl BufRead, buffer: &mut Vec<u8>) -> io::Result<bool>
         buffer.remove(buffer.len() - 2);
     }
     Ok(buffer.last() == Some(&b'\n'))
-}
-
-/// Strips the line number from a JSON error. The parser sees one line at a time, so it is wrong.
-fn reason(error: &serde_json::Error) -> String {
-    let message = error.to_string();
-    message.split(" at line ").next().unwrap_or_default().to_owned()
 }

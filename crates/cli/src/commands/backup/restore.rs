@@ -12,7 +12,7 @@ use super::progress::Progress;
 use super::reader::{Item, Reader};
 use crate::commands::produce::{failure, to_record};
 use crate::terminal::record::{Consumed, Input};
-use crate::{Failure, chain};
+use crate::terminal::{Failure, chain};
 
 /// The maximum number of records in flight. The producer's buffer limits their bytes, and this
 /// limits the memory used to track them.

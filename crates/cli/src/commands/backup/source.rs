@@ -8,7 +8,7 @@ use std::path::Path;
 use tidelog_broker::config::{TextReader, expand_home};
 
 use super::target::{failed, is_stdio};
-use crate::Failure;
+use crate::terminal::Failure;
 
 const BUFFER_BYTES: usize = 256 << 10;
 

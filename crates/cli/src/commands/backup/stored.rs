@@ -5,8 +5,8 @@ use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 
 use super::progress::Progress;
 use super::sums::Sums;
-use crate::Failure;
 use crate::commands::consume::{Bounded, consumed};
+use crate::terminal::Failure;
 
 /// Reads each partition from its start position up to its end.
 pub(super) async fn reader(

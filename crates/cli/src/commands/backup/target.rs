@@ -10,7 +10,7 @@ use tidelog_types::TopicName;
 
 use super::contents::Contents;
 use super::format::End;
-use crate::{Failure, chain};
+use crate::terminal::{Failure, chain};
 
 /// The file name suffix after the topic name.
 const SUFFIX: &str = ".backup.jsonl";

@@ -9,9 +9,8 @@ use super::format::{
     AFTER_CHECKSUM, BLOCK_BYTES_MAX, BLOCK_LINES_MAX, Commit, Crc, End, Head, PartitionEnd, open,
 };
 use super::sums::Sums;
-use crate::terminal::moment::Zone;
-use crate::terminal::record;
 use crate::terminal::record::Consumed;
+use crate::terminal::{Zone, record};
 
 /// Writes the lines of a backup. The output is valid only after [`Writer::finish`].
 #[derive(Debug)]

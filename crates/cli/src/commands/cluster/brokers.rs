@@ -7,10 +7,9 @@ use tidelog_client::Client;
 use tidelog_client::admin::{BrokerFacts, Listener};
 use tidelog_types::{FeatureLevel, FeatureLevels};
 
-use crate::args::Globals;
 use crate::commands::topic::{TopicView, describe};
 use crate::connection::connect;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Page, or_dash};
 
 /// A broker with its replica and leader counts.
 #[derive(Debug, Serialize)]
@@ -118,21 +117,21 @@ impl BrokerView {
         vec![
             self.broker.to_string(),
             status.join(", "),
-            self.rack.clone().unwrap_or_else(|| "-".to_owned()),
+            or_dash(self.rack.as_ref()),
             self.leaders.to_string(),
             self.replicas.to_string(),
             self.address("client"),
             self.address("internal"),
             self.address("http"),
             self.incarnation.to_string(),
-            self.version.clone().unwrap_or_else(|| "-".to_owned()),
-            self.commit.clone().unwrap_or_else(|| "-".to_owned()),
-            self.feature_levels.as_ref().map_or_else(|| "-".to_owned(), LevelsView::show),
+            or_dash(self.version.as_ref()),
+            or_dash(self.commit.as_ref()),
+            or_dash(self.feature_levels.as_ref().map(LevelsView::show)),
         ]
     }
 
     fn address(&self, listener: &str) -> String {
         let found = self.addresses.iter().find(|address| address.listener == listener);
-        found.map_or_else(|| "-".to_owned(), |found| found.address.clone())
+        or_dash(found.map(|found| &found.address))
     }
 }

@@ -9,10 +9,8 @@ use tidelog_client::admin::{CanStop, StopRisk};
 use tidelog_types::{BrokerId, TopicPartition};
 use tokio::time::{Instant, sleep};
 
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::moment::parse_duration;
-use crate::{Column, Exit, Failure, Page};
+use crate::terminal::{Column, Exit, Failure, Globals, Page, parse_duration};
 
 /// How often `--wait` repeats the check.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -9,13 +9,9 @@ use tidelog_client::admin::Admin;
 use tidelog_types::BrokerId;
 use tokio::time::{Instant, sleep};
 
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::moment::parse_duration;
-use crate::terminal::output::plural;
 use crate::terminal::progress::Teller;
-use crate::{Exit, Failure, Page};
+use crate::terminal::{Exit, Failure, Globals, Interrupt, Page, parse_duration, plural};
 
 /// How often to poll the drain's progress.
 const PAUSE: Duration = Duration::from_millis(300);

@@ -7,11 +7,8 @@ use serde::Serialize;
 use tidelog_client::admin::{BrokerFacts, ClusterFacts, Finalized};
 use tidelog_types::FeatureLevel;
 
-use crate::args::Globals;
-use crate::commands::topic::ids;
 use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Page, confirm, ids};
 
 /// Arguments of `cluster finalize-upgrade`.
 #[derive(Args, Debug)]

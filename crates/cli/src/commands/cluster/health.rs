@@ -12,11 +12,9 @@ use tidelog_types::{Timestamp, TopicPartition};
 use tokio::time::sleep;
 
 use super::outage::Outage;
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::moment::{Zone, now};
-use crate::{Exit, Failure, Output, Page};
+use crate::terminal::moment::now;
+use crate::terminal::{Exit, Failure, Globals, Interrupt, Output, Page, Zone};
 
 /// How often `--watch` polls.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -5,10 +5,8 @@ use std::process::ExitCode;
 use serde::Serialize;
 use tidelog_client::Client;
 
-use crate::args::Globals;
-use crate::commands::topic::or_dash;
 use crate::connection::connect;
-use crate::{Failure, Page};
+use crate::terminal::{Failure, Globals, Page, or_dash};
 
 /// A summary of the cluster.
 #[derive(Debug, Serialize)]

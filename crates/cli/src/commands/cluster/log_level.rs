@@ -8,10 +8,8 @@ use tidelog_broker::config::HostPort;
 use tidelog_client::Client;
 use tidelog_client::admin::BrokerFacts;
 
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::outcomes::Outcomes;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Outcomes, Page};
 
 /// Arguments of `cluster log-level`.
 #[derive(Args, Debug)]

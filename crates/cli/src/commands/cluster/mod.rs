@@ -18,11 +18,8 @@ use clap::Subcommand;
 pub(crate) use brokers::look as brokers;
 pub(crate) use health::look as health;
 pub(crate) use info::look as info;
-pub(crate) use rebalance::{MOVES, Move};
 
-use crate::Failure;
-use crate::args::Globals;
-use crate::terminal::runtime::block_on;
+use crate::terminal::{Failure, Globals, block_on};
 
 /// Inspect the cluster and manage its brokers.
 #[derive(Debug, Subcommand)]

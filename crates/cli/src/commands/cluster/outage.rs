@@ -7,8 +7,7 @@ use serde::Serialize;
 use tidelog_client::admin::OutageFacts;
 use tidelog_types::Timestamp;
 
-use crate::terminal::moment::Zone;
-use crate::terminal::output::plural;
+use crate::terminal::{Zone, plural};
 
 /// A dead broker and the status of its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

@@ -5,13 +5,11 @@ use std::process::ExitCode;
 use clap::Args;
 use indicatif::HumanBytes;
 use serde::Serialize;
-use tidelog_client::admin::{PlannedLoad, PlannedMove};
+use tidelog_client::admin::PlannedLoad;
 
-use crate::args::Globals;
-use crate::commands::topic::ids;
+use crate::commands::topic::{MOVES, Move};
 use crate::connection::connect;
-use crate::terminal::output::plural;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Page, plural};
 
 /// Arguments of `cluster rebalance`.
 #[derive(Args, Debug)]
@@ -20,14 +18,6 @@ pub(crate) struct RebalanceArgs {
     #[arg(long)]
     dry_run: bool,
 }
-
-/// The columns of [`Move::cells`].
-pub(crate) const MOVES: &[Column] = &[
-    Column::text("PARTITION"),
-    Column::text("REPLICAS"),
-    Column::text("NEW-REPLICAS"),
-    Column::number("BYTES"),
-];
 
 const LOADS: &[Column] = &[
     Column::number("BROKER"),
@@ -41,16 +31,6 @@ struct Plan {
     dry_run: bool,
     moves: Vec<Move>,
     brokers: Vec<Load>,
-}
-
-/// A planned change of a partition's replicas.
-#[derive(Debug, Serialize)]
-pub(crate) struct Move {
-    topic: String,
-    partition: u32,
-    before: Vec<u32>,
-    replicas: Vec<u32>,
-    log_bytes: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -96,27 +76,6 @@ impl Plan {
             true => page,
             false => page.sentence("follow the progress: tidelog partition list --moving"),
         }
-    }
-}
-
-impl Move {
-    pub(crate) fn new(planned: &PlannedMove) -> Self {
-        Self {
-            topic: planned.partition.topic.to_string(),
-            partition: planned.partition.partition.0,
-            before: planned.before.iter().map(|id| id.0).collect(),
-            replicas: planned.replicas.iter().map(|id| id.0).collect(),
-            log_bytes: planned.log_bytes,
-        }
-    }
-
-    pub(crate) fn cells(&self) -> Vec<String> {
-        vec![
-            format!("{}/{}", self.topic, self.partition),
-            ids(&self.before),
-            ids(&self.replicas),
-            HumanBytes(self.log_bytes).to_string(),
-        ]
     }
 }
 

@@ -6,10 +6,8 @@ use clap::Args;
 use serde::Serialize;
 use tidelog_types::BrokerId;
 
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::{Failure, Page};
+use crate::terminal::{Failure, Globals, Page, confirm};
 
 /// Arguments of `cluster remove`.
 #[derive(Args, Debug)]

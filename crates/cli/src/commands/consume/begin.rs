@@ -2,17 +2,15 @@
 
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Position, Until as ReadUntil};
-use tidelog_types::{Offset, PartitionId, Timestamp, TopicPartition};
+use tidelog_types::{Offset, PartitionId, TopicPartition};
 
 use super::args::ConsumeArgs;
 use super::bounded::Bounded;
-use crate::Failure;
-use crate::args::Globals;
-use crate::commands::topic::{partition_count, unknown_partition};
-use crate::connection::offsets;
 use crate::connection::offsets::last_records;
-use crate::terminal::moment::{Moment, Zone, now};
+use crate::connection::{offsets, partition_count, unknown_partition};
+use crate::terminal::moment::{Moment, now};
 use crate::terminal::position::{From, Until};
+use crate::terminal::{Failure, Globals, Zone};
 
 /// Builds a reader for the partitions and range that `args` selects.
 pub(super) async fn reader(
@@ -83,7 +81,7 @@ async fn starts(
         From::Start => Position::Earliest,
         From::End => Position::Latest,
         From::Offset(offset) => Position::Offset(*offset),
-        From::Time(moment) => Position::Timestamp(resolve(moment, zone)?),
+        From::Time(moment) => Position::Timestamp(moment.timestamp(zone)?),
         From::Last(count) => {
             let ranges = last_records(client, partitions, *count).await?;
             return Ok(ranges.iter().map(|range| Position::Offset(range.start)).collect());
@@ -99,7 +97,7 @@ pub(super) async fn ends(
     partitions: &[TopicPartition],
     zone: Zone,
 ) -> Result<Vec<(TopicPartition, Offset)>, Failure> {
-    let time = resolve(moment, zone)?;
+    let time = moment.timestamp(zone)?;
     if time > now() {
         let problem = format!("--until {} is in the future", zone.show(time));
         return Err(Failure::usage(problem)
@@ -107,9 +105,4 @@ pub(super) async fn ends(
     }
     let ends = offsets::list(client, partitions, OffsetAt::Timestamp(time)).await?;
     Ok(partitions.iter().cloned().zip(ends).collect())
-}
-
-/// Resolves `moment` against the current time.
-pub(super) fn resolve(moment: &Moment, zone: Zone) -> Result<Timestamp, Failure> {
-    moment.resolve(now(), zone).map_err(|error| Failure::usage(error.to_string()))
 }

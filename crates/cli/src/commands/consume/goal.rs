@@ -8,10 +8,9 @@ use tidelog_types::{Offset, TopicPartition};
 
 use super::args::ConsumeArgs;
 use super::begin;
-use crate::Failure;
 use crate::connection::offsets;
-use crate::terminal::moment::Zone;
 use crate::terminal::position::{From, Until};
+use crate::terminal::{Failure, Zone};
 
 /// The end offset of each partition. A partition is finished when this member has printed all
 /// records before its end, or when any member has committed that offset.

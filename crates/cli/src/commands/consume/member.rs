@@ -12,10 +12,7 @@ use super::goal::Goal;
 use super::membership::Membership;
 use super::sink::Sink;
 use super::stream::consumed;
-use crate::commands::group::shell_word;
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::moment::Zone;
-use crate::{Failure, chain};
+use crate::terminal::{Failure, Interrupt, Zone, chain, shell_word};
 
 /// The maximum number of records printed between flushes.
 const BATCH_RECORDS_MAX: usize = 1_000;
@@ -134,7 +131,7 @@ impl Stop {
         let outer = error.to_string();
         match error {
             ConsumeError::Partition(error @ ReadError::OffsetOutOfRange { .. }) => {
-                let group = shell_word(group);
+                let group = shell_word(group.as_str());
                 let seek =
                     format!("tidelog group seek {group} --to start --topic {}", error.partition());
                 Failure::from(error)

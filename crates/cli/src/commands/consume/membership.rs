@@ -4,11 +4,9 @@ use tidelog_client::{Client, ConsumerBuilder, StartPolicy};
 use tidelog_types::{GroupName, InstanceId};
 
 use super::args::ConsumeArgs;
-use super::begin::resolve;
-use crate::Failure;
 use crate::commands::group::{group_name, instance_id};
-use crate::terminal::moment::Zone;
 use crate::terminal::position::From;
+use crate::terminal::{Failure, Zone};
 
 /// The group to join, and this member's settings.
 #[derive(Debug)]
@@ -60,7 +58,7 @@ fn start(from: &From, zone: Zone) -> Result<StartPolicy, Failure> {
     let offset = match from {
         From::Start => return Ok(StartPolicy::Earliest),
         From::End => return Ok(StartPolicy::Latest),
-        From::Time(moment) => return Ok(StartPolicy::Timestamp(resolve(moment, zone)?)),
+        From::Time(moment) => return Ok(StartPolicy::Timestamp(moment.timestamp(zone)?)),
         From::Offset(offset) => offset.to_string(),
         From::Last(count) => format!("-{count}"),
     };

@@ -18,11 +18,8 @@ pub(crate) use stream::{consumed, pour};
 
 use membership::Membership;
 
-use crate::Failure;
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::runtime::block_on;
+use crate::terminal::{Failure, Globals, Interrupt, block_on};
 
 /// Prints the records of topics.
 pub(crate) fn run(globals: &Globals, args: ConsumeArgs) -> Result<ExitCode, Failure> {

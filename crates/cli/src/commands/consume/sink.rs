@@ -3,9 +3,8 @@
 use std::io::{self, BufWriter, Stdout, Write};
 
 use super::args::Shown;
-use crate::terminal::moment::Zone;
-use crate::terminal::record;
 use crate::terminal::record::{Consumed, Template};
+use crate::terminal::{Zone, record};
 
 const BUFFER_BYTES: usize = 64 * 1024;
 

@@ -9,10 +9,8 @@ use tidelog_client::{ErrorCode, ReadError, ReadRecord};
 
 use super::bounded::Bounded;
 use super::sink::Sink;
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::outcomes::Outcomes;
 use crate::terminal::record::{Consumed, Content};
-use crate::{Failure, chain};
+use crate::terminal::{Failure, Interrupt, Outcomes, chain};
 
 /// Prints at most `number` records, until the reader ends or a signal arrives. A partition error
 /// stops the command immediately, unless `to_end` is set: then the other partitions are finished

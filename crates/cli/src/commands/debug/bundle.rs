@@ -13,11 +13,10 @@ use tokio::time::timeout;
 
 use super::archive::Archive;
 use super::{cluster, data};
-use crate::args::Globals;
 use crate::commands::version;
-use crate::terminal::output::{json_item, json_items, plural};
+use crate::terminal::output::{json_item, json_items};
 use crate::terminal::progress::Teller;
-use crate::{Exit, Failure, Page};
+use crate::terminal::{Exit, Failure, Globals, Page, plural};
 
 /// The timeout for each part, so that one unresponsive broker cannot block the bundle.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);

@@ -10,13 +10,12 @@ use tidelog_client::admin::{BrokerFacts, Listener};
 use tokio::net::lookup_host;
 
 use super::bundle::{Bundle, json, json_list};
-use crate::Failure;
-use crate::args::Globals;
 use crate::commands::group::{GroupView, PartitionLag};
 use crate::commands::topic::{TopicView, describe_with_offsets};
 use crate::commands::{cluster, group, partition};
 use crate::connection::connect;
 use crate::lab::local::http_get;
+use crate::terminal::{Failure, Globals};
 
 /// The timeout for fetching a broker's metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);

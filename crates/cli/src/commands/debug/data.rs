@@ -9,7 +9,7 @@ use tidelog_log::disk::OsDisk;
 use tidelog_log::dump;
 
 use super::bundle::{Bundle, json, json_list};
-use crate::{Failure, chain};
+use crate::terminal::{Failure, chain};
 
 /// The broker's identity file, which contains no secrets.
 const IDENTITY: &str = "node.toml";

@@ -9,9 +9,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::Failure;
-use crate::args::Globals;
-use crate::terminal::runtime::block_on;
+use crate::terminal::{Failure, Globals, block_on};
 
 /// Collect diagnostics for a bug report.
 #[derive(Debug, Subcommand)]

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use tidelog_types::Timestamp;
 
 use super::finding::Finding;
-use crate::terminal::moment::Zone;
+use crate::terminal::Zone;
 
 const TIME: &str = "clock";
 const SYNC: &str = "clock sync";

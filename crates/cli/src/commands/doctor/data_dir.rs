@@ -9,7 +9,7 @@ use tidelog_log::disk::{DataLock, LockError, OsDisk};
 use tidelog_types::BrokerId;
 
 use super::finding::Finding;
-use crate::chain;
+use crate::terminal::chain;
 
 const CHECK: &str = "data directory";
 const LOCK: &str = "lock";

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use tidelog_broker::config::ByteSize;
 
-use crate::{Column, Page};
+use crate::terminal::{Column, Page};
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -21,10 +21,8 @@ use clap::Args;
 use tidelog_broker::Config;
 use tidelog_types::BrokerId;
 
-use crate::args::Globals;
 use crate::commands::server;
-use crate::terminal::runtime::block_on;
-use crate::{Exit, Failure};
+use crate::terminal::{Exit, Failure, Globals, block_on};
 use finding::{Finding, Level, page};
 
 const KIND: &str = "doctor";

@@ -11,8 +11,7 @@ use tidelog_log::OpenError;
 
 pub(crate) use votes::views as votes;
 
-use crate::args::Globals;
-use crate::{Exit, Failure};
+use crate::terminal::{Exit, Failure, Globals};
 
 /// Inspect the files in a data directory without a running broker.
 #[derive(Debug, Subcommand)]

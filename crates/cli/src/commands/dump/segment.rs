@@ -10,9 +10,7 @@ use tidelog_log::dump::{self, Damage, DumpedEntry, SegmentHead};
 use tidelog_types::Timestamp;
 use tidelog_types::batch::Info;
 
-use crate::args::Globals;
-use crate::terminal::output::plural;
-use crate::{Column, Failure, Page, Zone};
+use crate::terminal::{Column, Failure, Globals, Page, Zone, plural};
 
 /// A segment file.
 #[derive(Debug, Serialize)]

@@ -8,9 +8,7 @@ use tidelog_log::disk::OsDisk;
 use tidelog_log::{GroupRecord, dump};
 use tidelog_types::GroupId;
 
-use crate::args::Globals;
-use crate::commands::topic::or_dash;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Page, or_dash};
 
 /// A broker's persistent state for one Raft group.
 #[derive(Debug, Serialize)]

@@ -6,12 +6,9 @@ use serde::Serialize;
 use tidelog_types::ErrorCode;
 
 use super::args::DeleteArgs;
-use super::name::{group_name, shell_word};
-use crate::args::Globals;
+use super::name::group_name;
 use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::terminal::output::plural;
-use crate::{Failure, Page};
+use crate::terminal::{Failure, Globals, Page, confirm, plural, shell_word};
 
 /// The JSON result of the command.
 #[derive(Debug, Serialize)]
@@ -27,7 +24,7 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
     if !facts.members.is_empty() {
         // Fail before prompting, since the broker would reject the request.
         let members = plural(facts.members.len() as u64, "member");
-        let word = shell_word(&group);
+        let word = shell_word(group.as_str());
         return Err(Failure::new(format!(
             "group {group} has {members} ({})",
             ErrorCode::NonEmptyGroup

@@ -7,14 +7,9 @@ use tidelog_client::Client;
 use tidelog_types::{GroupName, Offset, TopicPartition};
 
 use super::args::{DeleteOffsetsArgs, Part};
-use super::name::{group_name, shell_word};
-use crate::args::Globals;
-use crate::commands::topic::{partition_count, unknown_partition};
-use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::terminal::outcomes::Outcomes;
-use crate::terminal::output::plural;
-use crate::{Column, Failure, Page};
+use super::name::group_name;
+use crate::connection::{connect, partition_count, unknown_partition};
+use crate::terminal::{Column, Failure, Globals, Outcomes, Page, confirm, plural, shell_word};
 
 /// A committed offset that was deleted.
 #[derive(Debug, Serialize)]
@@ -100,8 +95,9 @@ async fn missing(client: &Client, group: &GroupName, part: &Part) -> Result<Fail
         }
         None => topic.to_string(),
     };
-    Ok(Failure::new(format!("group {group} has no committed offsets for {name}"))
-        .next_step(format!("list its offsets: tidelog group describe {} --lag", shell_word(group))))
+    Ok(Failure::new(format!("group {group} has no committed offsets for {name}")).next_step(
+        format!("list its offsets: tidelog group describe {} --lag", shell_word(group.as_str())),
+    ))
 }
 
 impl Deleted {

@@ -11,12 +11,9 @@ use super::args::DescribeArgs;
 use super::lag::Lag;
 use super::name::group_name;
 use super::view::GroupView;
-use crate::args::Globals;
 use crate::connection::connect;
 use crate::connection::offsets::compacted_topics;
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::outcomes::Outcomes;
-use crate::{Failure, Output};
+use crate::terminal::{Failure, Globals, Interrupt, Outcomes, Output};
 
 /// The refresh interval of `--watch`.
 const PERIOD: Duration = Duration::from_secs(1);

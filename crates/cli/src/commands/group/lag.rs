@@ -4,9 +4,7 @@ use serde::Serialize;
 use tidelog_client::admin::{GroupFacts, GroupPartition};
 
 use super::view::{seconds, state};
-use crate::commands::topic::or_dash;
-use crate::terminal::output::plural;
-use crate::{Column, Failure, Page, Zone};
+use crate::terminal::{Column, Failure, Page, Zone, or_dash, plural};
 
 /// A group's lag in all of its partitions.
 #[derive(Debug)]

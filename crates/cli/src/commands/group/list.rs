@@ -9,10 +9,8 @@ use tidelog_client::admin::{Admin, GroupSummary};
 use tokio::time::{Instant, timeout_at};
 
 use super::view::state;
-use crate::args::Globals;
-use crate::commands::topic::or_dash;
 use crate::connection::connect;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Page, or_dash};
 
 /// How long measuring the lag of all groups may take. An offline partition must not hold up the list.
 const LAG_TIMEOUT: Duration = Duration::from_secs(5);

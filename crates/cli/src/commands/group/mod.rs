@@ -14,15 +14,13 @@ use std::process::ExitCode;
 
 pub(crate) use args::GroupCommand;
 pub(crate) use lag::PartitionLag;
-pub(crate) use name::{group_name, instance_id, shell_word};
+pub(crate) use name::{group_name, instance_id};
 pub(crate) use view::GroupView;
 
 use lag::Lag;
 use tidelog_client::admin::GroupFacts;
 
-use crate::Failure;
-use crate::args::Globals;
-use crate::terminal::runtime::block_on;
+use crate::terminal::{Failure, Globals, block_on};
 
 /// Returns a group's description, its lag per partition, and the errors from fetching that lag.
 pub(crate) fn views(facts: GroupFacts) -> (GroupView, Vec<PartitionLag>, Vec<Failure>) {

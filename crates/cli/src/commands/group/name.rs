@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use tidelog_types::{ErrorCode, GroupName, InstanceId};
 
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// Validates a group ID, so that an invalid one fails before any prompt or request.
 pub(crate) fn group_name(text: &str) -> Result<GroupName, Failure> {
@@ -16,15 +16,6 @@ pub(crate) fn instance_id(text: &str) -> Result<InstanceId, Failure> {
     InstanceId::new(text).map_err(|error| wrong(&error))
 }
 
-/// The group's id as one shell word, for commands that messages suggest.
-pub(crate) fn shell_word(group: &GroupName) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "._-:/@+,".contains(c);
-    match group.as_str() {
-        id if id.chars().all(is_plain) => id.to_owned(),
-        id => format!("'{}'", id.replace('\'', r"'\''")),
-    }
-}
-
 fn wrong(error: &dyn Display) -> Failure {
     // Don't print the ID: it may be very long or contain control characters.
     Failure::usage(format!("{error} ({})", ErrorCode::InvalidGroupId))
@@ -34,14 +25,6 @@ fn wrong(error: &dyn Display) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_suggested_command_quotes_the_group_where_a_shell_needs_it() {
-        let word = |id| shell_word(&group_name(id).unwrap());
-        assert_eq!(word("billing-v2"), "billing-v2");
-        assert_eq!(word("a b; $c"), "'a b; $c'");
-        assert_eq!(word("it's"), r"'it'\''s'");
-    }
 
     #[test]
     fn a_wrong_id_is_one_line_without_the_id() {

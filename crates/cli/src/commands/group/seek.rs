@@ -10,15 +10,9 @@ use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, TopicPartition};
 
 use super::args::{Part, SeekArgs};
 use super::name::group_name;
-use crate::args::Globals;
-use crate::commands::topic::{or_dash, partition_count, unknown_partition};
-use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::terminal::moment::{Zone, now};
-use crate::terminal::outcomes::Outcomes;
-use crate::terminal::output::plural;
+use crate::connection::{connect, partition_count, unknown_partition};
 use crate::terminal::position::To;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Outcomes, Page, Zone, confirm, or_dash, plural};
 
 /// Tells the user that a validation error left all offsets unchanged.
 const UNMOVED: &str = "no offsets were changed";
@@ -98,10 +92,7 @@ fn position(to: &To, zone: Zone) -> Result<Position, Failure> {
             Failure::usage(format!("offset {number} is negative ({code})"))
                 .next_step("use --to start for the earliest offset")
         })?),
-        To::Time(moment) => {
-            let time = moment.resolve(now(), zone);
-            Position::Timestamp(time.map_err(|error| Failure::usage(error.to_string()))?)
-        }
+        To::Time(moment) => Position::Timestamp(moment.timestamp(zone)?),
     })
 }
 

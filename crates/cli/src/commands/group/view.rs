@@ -5,8 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tidelog_client::admin::{GroupFacts, GroupState, HoldingFacts, MemberFacts};
 
-use crate::commands::topic::or_dash;
-use crate::{Column, Page};
+use crate::terminal::{Column, Page, or_dash};
 
 /// A group with its members.
 #[derive(Debug, Serialize)]

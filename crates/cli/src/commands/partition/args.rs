@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use tidelog_client::admin::PartitionMove;
 use tidelog_types::{BrokerId, PartitionId, TopicName, TopicPartition};
 
-use crate::terminal::moment::parse_duration;
+use crate::terminal::parse_duration;
 
 /// Inspect, move and repair partitions.
 #[derive(Debug, Subcommand)]

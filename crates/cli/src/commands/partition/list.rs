@@ -5,10 +5,9 @@ use std::process::ExitCode;
 use serde::Serialize;
 
 use super::args::ListArgs;
-use crate::args::Globals;
-use crate::commands::topic::{PartitionView, describe_with_offsets, ids, or_dash};
+use crate::commands::topic::{PartitionView, describe_with_offsets};
 use crate::connection::connect;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Page, ids, or_dash};
 
 /// A partition and its topic.
 #[derive(Debug, Serialize)]

@@ -13,9 +13,7 @@ use std::process::ExitCode;
 pub(crate) use args::{PartitionCommand, topic_partition};
 pub(crate) use raft::look_at_all as rafts;
 
-use crate::Failure;
-use crate::args::Globals;
-use crate::terminal::runtime::block_on;
+use crate::terminal::{Failure, Globals, block_on};
 
 /// Runs a `partition` subcommand.
 pub(crate) fn run(globals: &Globals, command: PartitionCommand) -> Result<ExitCode, Failure> {

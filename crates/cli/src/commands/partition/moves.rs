@@ -11,12 +11,9 @@ use tidelog_types::{TopicName, TopicPartition};
 use tokio::time::{Instant, sleep};
 
 use super::args::MoveArgs;
-use crate::args::Globals;
-use crate::commands::topic::{PartitionView, describe, ids};
+use crate::commands::topic::{PartitionView, describe};
 use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::terminal::output::plural;
-use crate::{Column, Exit, Failure, Page};
+use crate::terminal::{Column, Exit, Failure, Globals, Page, confirm, ids, plural};
 
 /// How often `--wait` polls the progress.
 const PAUSE: Duration = Duration::from_millis(200);

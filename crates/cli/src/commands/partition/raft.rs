@@ -12,10 +12,8 @@ use tidelog_types::{LogIndex, TopicPartition};
 use tokio::time::timeout;
 
 use super::args::RaftArgs;
-use crate::args::Globals;
-use crate::commands::topic::{or_dash, unknown_partition};
-use crate::connection::connect;
-use crate::{Column, Failure, Page, chain};
+use crate::connection::{connect, replicas};
+use crate::terminal::{Column, Failure, Globals, Page, chain, or_dash};
 
 /// The timeout per replica, so that a dead broker does not block the output.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
@@ -67,19 +65,14 @@ pub(super) async fn run(globals: &Globals, args: &RaftArgs) -> Result<ExitCode, 
     let client = connect(globals).await?;
     let admin = client.admin();
     let name = &args.partition;
-    let topic = admin.describe_topic(&name.topic).await?;
-    let count = topic.partitions.len();
-    let found = topic.partitions.into_iter().find(|facts| facts.partition == name.partition);
-    let Some(mut facts) = found else {
-        return Err(unknown_partition(name, u32::try_from(count).unwrap_or(u32::MAX)));
-    };
-    facts.replicas.sort_unstable();
+    let replicas = replicas(&admin, name).await?;
     let brokers = admin.cluster().await?.brokers;
     let address = |id: &BrokerId| {
         brokers.iter().find(|broker| broker.id == *id).map(|broker| broker.address.clone())
     };
-    let asked = facts.replicas.iter().map(|id| ask(&admin, *id, address(id), name));
-    let answers = join_all(asked).await;
+    let partitions = std::slice::from_ref(name);
+    let asked = replicas.iter().map(|id| ask_for_many(&admin, *id, address(id), partitions));
+    let answers: Vec<_> = join_all(asked).await.into_iter().flatten().map(|(_, it)| it).collect();
     let group = GroupView::new(name, &answers);
     globals.output().item("partition.raft", &group, |_| group.page())?;
     Ok(ExitCode::SUCCESS)
@@ -128,12 +121,12 @@ async fn ask_for_many(
                 match timeout(REPLICA_TIMEOUT, call).await {
                     Ok(Ok(answers)) => {
                         let answer = |(partition, facts): (_, Result<_, Error>)| {
-                            (partition, (id, facts.map_err(|error| shown(&error))))
+                            (partition, (id, facts.map_err(|error| chain(&error))))
                         };
                         told.extend(answers.into_iter().map(answer));
                         continue;
                     }
-                    Ok(Err(error)) => shown(&error),
+                    Ok(Err(error)) => chain(&error),
                     Err(_) => format!("no response within {} s", REPLICA_TIMEOUT.as_secs()),
                 }
             }
@@ -145,31 +138,6 @@ async fn ask_for_many(
 
 /// A replica's Raft state, or the reason why it could not be fetched.
 type Answer = (BrokerId, Result<RaftFacts, String>);
-
-async fn ask(
-    admin: &Admin,
-    id: BrokerId,
-    address: Option<String>,
-    name: &TopicPartition,
-) -> Answer {
-    let Some(address) = address else {
-        return (id, Err("the broker's address is unknown".to_owned()));
-    };
-    let call = admin.describe_rafts_at(&address, [name.clone()]);
-    let told = match timeout(REPLICA_TIMEOUT, call).await {
-        Ok(Ok(mut told)) => told.pop().map_or_else(
-            || Err("the response does not include the partition".to_owned()),
-            |(_, told)| told.map_err(|error| shown(&error)),
-        ),
-        Ok(Err(error)) => Err(shown(&error)),
-        Err(_) => Err(format!("no response within {} s", REPLICA_TIMEOUT.as_secs())),
-    };
-    (id, told)
-}
-
-fn shown(error: &Error) -> String {
-    chain(error)
-}
 
 impl GroupView {
     fn new(name: &TopicPartition, answers: &[Answer]) -> Self {

@@ -11,12 +11,8 @@ use tidelog_client::admin::{RecoveredGroup, UnsafeRecovery};
 use tidelog_types::Timestamp;
 
 use super::args::UnsafeRecoverArgs;
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::terminal::moment::Zone;
-use crate::terminal::output::plural;
-use crate::{Column, Exit, Failure, Page};
+use crate::terminal::{Column, Exit, Failure, Globals, Page, Zone, confirm, plural};
 
 /// The timeout for recovering all Raft groups.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -9,10 +9,8 @@ use tidelog_client::BrokerId;
 use tidelog_client::admin::{Admin, ScrubFacts};
 
 use super::args::ScrubArgs;
-use crate::args::Globals;
-use crate::commands::topic::unknown_partition;
-use crate::connection::connect;
-use crate::{Column, Exit, Failure, Page, chain};
+use crate::connection::{connect, replicas};
+use crate::terminal::{Column, Exit, Failure, Globals, Page, chain};
 
 /// Effectively no timeout: a replica may fill a whole disk, and the user can press Ctrl-C.
 const PATIENCE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -44,23 +42,17 @@ pub(super) async fn run(globals: &Globals, args: &ScrubArgs) -> Result<ExitCode,
     let client = connect(globals).await?;
     let admin = client.admin();
     let name = &args.partition;
-    let topic = admin.describe_topic(&name.topic).await?;
-    let count = topic.partitions.len();
-    let found = topic.partitions.into_iter().find(|facts| facts.partition == name.partition);
-    let Some(mut facts) = found else {
-        return Err(unknown_partition(name, u32::try_from(count).unwrap_or(u32::MAX)));
-    };
-    facts.replicas.sort_unstable();
+    let replicas = replicas(&admin, name).await?;
     let asked: Vec<BrokerId> = match args.broker.map(BrokerId) {
-        Some(broker) if facts.replicas.contains(&broker) => vec![broker],
+        Some(broker) if replicas.contains(&broker) => vec![broker],
         Some(broker) => {
-            let has = facts.replicas.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            let has = replicas.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             let failure = Failure::new(format!("broker {broker} has no replica of {name}"));
             return Err(failure
                 .exit(Exit::Usage)
                 .next_step(format!("its replicas are on brokers {has}")));
         }
-        None => facts.replicas,
+        None => replicas,
     };
     let brokers = admin.cluster().await?.brokers;
     let address = |id: BrokerId| {

@@ -6,9 +6,8 @@ use serde::Serialize;
 use tidelog_types::BrokerId;
 
 use super::args::TransferArgs;
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::{Exit, Failure, Page};
+use crate::terminal::{Exit, Failure, Globals, Page};
 
 /// The partition's leader after the transfer.
 #[derive(Debug, Serialize)]

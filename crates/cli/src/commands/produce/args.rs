@@ -4,9 +4,11 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
-use clap::{Args, ValueEnum};
+use clap::Args;
 use tidelog_types::{PartitionId, TopicName};
 
+use super::shape::{Encoding, Shape};
+use crate::terminal::Codec;
 use crate::terminal::record::{Content, Input};
 
 /// Arguments of `tidelog produce`.
@@ -49,41 +51,6 @@ pub(crate) struct ProduceArgs {
     pub(crate) tombstone: bool,
 }
 
-/// A compression codec.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Codec {
-    /// No compression
-    None,
-    /// Gzip: slow
-    Gzip,
-    /// Snappy: fast
-    Snappy,
-    /// LZ4: fast
-    Lz4,
-    /// Zstandard: high compression ratio
-    Zstd,
-}
-
-/// How the input bytes are decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Encoding {
-    /// Drop a BOM and the CR of CRLF, and convert UTF-16 to UTF-8.
-    Text,
-    /// Keep every byte.
-    Raw,
-}
-
-/// How a line becomes a record.
-#[derive(Clone, Debug)]
-pub(super) enum Shape {
-    /// The line is the value. The other fields come from the template.
-    Value(Input),
-    /// The line is a key, the separator and a value. The other fields come from the template.
-    Keyed(Input, Vec<u8>),
-    /// The input is JSON records. `partition` and `repartition` override their partitions.
-    Json { partition: Option<PartitionId>, repartition: bool },
-}
-
 impl ProduceArgs {
     /// Returns how the input bytes are decoded.
     pub(super) const fn encoding(&self) -> Encoding {
@@ -111,50 +78,6 @@ impl ProduceArgs {
             Some(separator) => Shape::Keyed(input, separator),
         })
     }
-}
-
-impl Shape {
-    /// Whether `line` is a blank line between keyed records. Without a key, it is an empty value.
-    pub(super) fn skips(&self, line: &[u8]) -> bool {
-        let Self::Keyed(_, separator) = self else { return false };
-        line.trim_ascii().is_empty() && find(line, separator).is_none()
-    }
-
-    /// Parses `line` as a record.
-    pub(super) fn read(&self, line: Vec<u8>) -> Result<Input, String> {
-        match self {
-            Self::Value(template) => {
-                let mut input = template.clone();
-                input.content.value = Some(line.into());
-                Ok(input)
-            }
-            Self::Keyed(template, separator) => {
-                let at = find(&line, separator).ok_or_else(|| not_found(separator))?;
-                let mut line = Bytes::from(line);
-                let mut input = template.clone();
-                input.content.key = Some(line.split_to(at));
-                input.content.value = Some(line.slice(separator.len()..));
-                Ok(input)
-            }
-            Self::Json { partition, repartition } => {
-                let mut input = crate::terminal::record::parse(&line)?;
-                match repartition {
-                    true => input.partition = None,
-                    false => input.partition = partition.or(input.partition),
-                }
-                Ok(input)
-            }
-        }
-    }
-}
-
-fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
-    line.windows(separator.len()).position(|part| part == separator)
-}
-
-fn not_found(separator: &[u8]) -> String {
-    let hint = if separator == br"\t" { r"; for a tab, write -K $'\t'" } else { "" };
-    format!("key separator {:?} not found{hint}", String::from_utf8_lossy(separator))
 }
 
 /// Parses `NAME=VALUE`, splitting at the first equals sign. The value may be any bytes.

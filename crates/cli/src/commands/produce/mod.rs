@@ -3,25 +3,20 @@
 mod args;
 mod records;
 mod sending;
+mod shape;
 mod stdin;
 mod tally;
 
 use std::process::ExitCode;
 
-use tidelog_client::Compression;
-
-pub(crate) use args::{Codec, ProduceArgs};
+pub(crate) use args::ProduceArgs;
 pub(crate) use sending::{failure, to_record};
 
-use args::Shape;
 use sending::Sending;
+use shape::Shape;
 
-use crate::Failure;
-use crate::args::Globals;
-use crate::commands::topic::limits;
-use crate::connection::connect;
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::runtime::block_on;
+use crate::connection::{connect, limits};
+use crate::terminal::{Failure, Globals, Interrupt, block_on};
 
 /// The size of the buffer for unacknowledged records. It is raised if one record may be larger.
 const BUFFER_BYTES_MIN: usize = 32 << 20;
@@ -54,16 +49,4 @@ async fn produce(globals: &Globals, args: &ProduceArgs, shape: Shape) -> Result<
         }
     }
     sending.finish().await
-}
-
-impl From<Codec> for Compression {
-    fn from(codec: Codec) -> Self {
-        match codec {
-            Codec::None => Self::None,
-            Codec::Gzip => Self::Gzip,
-            Codec::Snappy => Self::Snappy,
-            Codec::Lz4 => Self::Lz4,
-            Codec::Zstd => Self::Zstd,
-        }
-    }
 }

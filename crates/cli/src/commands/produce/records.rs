@@ -4,8 +4,8 @@ use std::io::{self, BufReader, Read};
 
 use tidelog_broker::config::TextReader;
 
-use super::args::{Encoding, Shape};
-use crate::Failure;
+use super::shape::{Encoding, Shape};
+use crate::terminal::Failure;
 use crate::terminal::record::{Input, LINE_BYTES_MAX, Splitter, read_line};
 
 const BUFFER_BYTES: usize = 64 * 1024;

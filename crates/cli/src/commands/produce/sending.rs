@@ -11,11 +11,9 @@ use tokio::sync::mpsc::Receiver;
 use super::records::Numbered;
 use super::stdin::Chunk;
 use super::tally::Tally;
-use crate::commands::topic::unknown_partition;
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::output::plural;
+use crate::connection::unknown_partition;
 use crate::terminal::record::Input;
-use crate::{Exit, Failure, Output, chain};
+use crate::terminal::{Exit, Failure, Interrupt, Output, chain, plural};
 
 /// The maximum number of records in flight. The producer's buffer bounds their bytes, and this
 /// bounds the per-record state kept here.

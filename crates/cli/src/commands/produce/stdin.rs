@@ -5,9 +5,9 @@ use std::thread;
 
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
-use super::args::{Encoding, Shape};
 use super::records::{Numbered, Records};
-use crate::Failure;
+use super::shape::{Encoding, Shape};
+use crate::terminal::Failure;
 
 /// The maximum records per chunk. Larger chunks use more memory, and smaller ones cause more
 /// wakeups.

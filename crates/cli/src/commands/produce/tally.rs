@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tidelog_types::{Offset, PartitionId, TopicName};
 
-use crate::{Column, Page};
+use crate::terminal::{Column, Page};
 
 /// Counts acks.
 #[derive(Debug, Default)]

@@ -8,15 +8,11 @@ use clap::Args;
 use tidelog_client::{Client, Position, Until};
 use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 
-use crate::Failure;
-use crate::args::Globals;
 use crate::commands::consume::{Bounded, Shown, Sink, consumed, pour};
-use crate::commands::topic::partition_count;
-use crate::connection::connect;
 use crate::connection::offsets::last_records;
-use crate::terminal::interrupt::Interrupt;
+use crate::connection::{connect, partition_count};
 use crate::terminal::record::Consumed;
-use crate::terminal::runtime::block_on;
+use crate::terminal::{Failure, Globals, Interrupt, block_on};
 
 /// The maximum for `-n`. The records are kept in memory until all partitions have been read.
 const NUMBER_MAX: u64 = 10_000;

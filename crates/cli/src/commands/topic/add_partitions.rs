@@ -5,12 +5,8 @@ use std::process::ExitCode;
 use serde::Serialize;
 
 use super::args::AddPartitionsArgs;
-use super::load::partition_count;
-use crate::args::Globals;
-use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::terminal::output::plural;
-use crate::{Failure, Page};
+use crate::connection::{connect, partition_count};
+use crate::terminal::{Failure, Globals, Page, confirm, plural};
 
 /// The result of the command.
 #[derive(Debug, Serialize)]

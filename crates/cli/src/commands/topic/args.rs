@@ -7,7 +7,7 @@ use tidelog_types::TopicName;
 
 use super::config_value::normalize;
 use crate::commands::backup::{ExportArgs, ImportArgs};
-use crate::terminal::moment::parse_duration;
+use crate::terminal::parse_duration;
 use crate::terminal::position::To;
 
 /// Create, list, describe, configure and delete topics.

@@ -6,9 +6,8 @@ use super::args::ConfigArgs;
 use super::config_value::warn_if_ignored;
 use super::load::describe;
 use super::view::{ConfigView, config_table};
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::{Failure, Page};
+use crate::terminal::{Failure, Globals, Page};
 
 /// Applies the requested changes atomically, if any, and shows the resulting configuration.
 pub(super) async fn run(globals: &Globals, args: &ConfigArgs) -> Result<ExitCode, Failure> {

@@ -9,10 +9,8 @@ use tidelog_types::TopicName;
 
 use super::args::CreateArgs;
 use super::config_value::warn_if_ignored;
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::outcomes::Outcomes;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Outcomes, Page, or_dash};
 
 /// A topic that was created or already existed.
 #[derive(Debug, Serialize)]
@@ -83,9 +81,9 @@ impl Created {
     fn cells(&self) -> Vec<String> {
         vec![
             self.name.clone(),
-            super::or_dash(self.partitions),
+            or_dash(self.partitions),
             if self.created { "created" } else { "exists" }.to_owned(),
-            super::or_dash(self.id.as_ref()),
+            or_dash(self.id.as_ref()),
         ]
     }
 }

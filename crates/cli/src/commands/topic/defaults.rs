@@ -8,11 +8,8 @@ use super::args::ConfigChanges;
 use super::config_value::warn_if_ignored;
 use super::load::describe_all;
 use super::view::{ConfigView, TopicView, config_table};
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::terminal::output::plural;
-use crate::{Failure, Page};
+use crate::terminal::{Failure, Globals, Page, confirm, plural};
 
 /// A config and its new value. `None` restores the built-in default.
 type Change = (String, Option<String>);

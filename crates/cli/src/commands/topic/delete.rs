@@ -7,12 +7,8 @@ use serde::Serialize;
 use super::args::DeleteArgs;
 use super::load::describe_with_offsets;
 use super::view::TopicView;
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::terminal::outcomes::Outcomes;
-use crate::terminal::output::plural;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Outcomes, Page, confirm, plural};
 
 /// A topic that was deleted.
 #[derive(Debug, Serialize)]

@@ -4,10 +4,8 @@ use std::process::ExitCode;
 
 use super::args::DescribeArgs;
 use super::load::describe_with_offsets;
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::terminal::outcomes::Outcomes;
-use crate::{Failure, Page};
+use crate::terminal::{Failure, Globals, Outcomes, Page};
 
 /// Describes the given topics. An unknown topic is reported without hiding the others.
 pub(super) async fn run(globals: &Globals, args: &DescribeArgs) -> Result<ExitCode, Failure> {

@@ -11,10 +11,9 @@ use tidelog_client::admin::{Admin, BrokerFacts};
 use tokio::time::timeout;
 
 use super::load::describe_all;
-use super::view::{TopicView, or_dash};
-use crate::args::Globals;
+use super::view::TopicView;
 use crate::connection::connect;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Page, or_dash};
 
 /// How long a broker may take to report its replicas. A hung broker must not block the list.
 const SIZES_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,12 +7,12 @@ use futures_util::future::join_all;
 use tidelog_client::admin::{
     Admin, BrokerFacts, ConfigFacts, ConfigSource, OffsetAt, PartitionFacts, TopicFacts,
 };
-use tidelog_client::{BrokerId, Client, Error};
+use tidelog_client::{BrokerId, Client};
 use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 use tokio::time::timeout;
 
 use super::view::{ConfigView, PartitionView, TopicView};
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// The timeout for one broker's offsets. Late ones are omitted, so that an offline partition does
 /// not block the description.
@@ -109,33 +109,6 @@ async fn out_of_service(admin: &Admin) -> BTreeSet<(u32, TopicPartition)> {
     };
     let live = cluster.brokers.into_iter().filter(|broker| broker.alive);
     join_all(live.map(ask)).await.into_iter().flatten().collect()
-}
-
-/// Returns the topic's number of partitions.
-pub(crate) async fn partition_count(client: &Client, topic: &TopicName) -> Result<u32, Failure> {
-    Ok(limits(client, topic).await?.partitions)
-}
-
-/// The topic settings that a producer needs.
-pub(crate) struct Limits {
-    pub(crate) partitions: u32,
-    /// The maximum size of a record batch: `max.message.bytes`.
-    pub(crate) message_bytes: Option<usize>,
-}
-
-/// Fetches the topic's current limits.
-pub(crate) async fn limits(client: &Client, topic: &TopicName) -> Result<Limits, Failure> {
-    let described = client.admin().describe_topic(topic).await?;
-    Ok(Limits {
-        partitions: u32::try_from(described.partitions.len()).unwrap_or(u32::MAX),
-        message_bytes: described.config("max.message.bytes").and_then(|bytes| bytes.parse().ok()),
-    })
-}
-
-/// Builds the error for a nonexistent partition of a topic that has `partitions` partitions.
-pub(crate) fn unknown_partition(name: &TopicPartition, partitions: u32) -> Failure {
-    let TopicPartition { topic, partition } = name.clone();
-    Error::UnknownPartition { topic, partition, partitions }.into()
 }
 
 impl PartitionView {

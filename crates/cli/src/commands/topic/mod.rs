@@ -11,6 +11,7 @@ mod delete;
 mod describe;
 mod list;
 mod load;
+mod planned_move;
 mod replication_factor;
 mod trim;
 mod units;
@@ -20,15 +21,12 @@ use std::process::ExitCode;
 
 pub(crate) use args::TopicCommand;
 pub(crate) use config_value::{normalize, warn_if_ignored};
-pub(crate) use load::{
-    describe, describe_with_offsets, limits, partition_count, unknown_partition,
-};
-pub(crate) use view::{PartitionView, TopicView, ids, or_dash};
+pub(crate) use load::{describe, describe_with_offsets};
+pub(crate) use planned_move::{MOVES, Move};
+pub(crate) use view::{PartitionView, TopicView};
 
-use crate::Failure;
-use crate::args::Globals;
 use crate::commands::backup;
-use crate::terminal::runtime::block_on;
+use crate::terminal::{Failure, Globals, block_on};
 
 /// Runs a `topic` subcommand.
 pub(crate) fn run(globals: &Globals, command: TopicCommand) -> Result<ExitCode, Failure> {

@@ -8,12 +8,9 @@ use tidelog_client::admin::{Admin, PartitionFacts, PlannedMove};
 use tokio::time::{sleep, timeout};
 
 use super::args::SetReplicationFactorArgs;
-use crate::args::Globals;
-use crate::commands::cluster::{MOVES, Move};
+use super::planned_move::{MOVES, Move};
 use crate::connection::connect;
-use crate::terminal::confirm::confirm;
-use crate::terminal::output::plural;
-use crate::{Failure, Page};
+use crate::terminal::{Failure, Globals, Page, confirm, plural};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const FOLLOW_PROGRESS: &str = "follow the progress: tidelog partition list --moving";

@@ -8,15 +8,9 @@ use tidelog_client::admin::OffsetAt;
 use tidelog_types::{ErrorCode, Offset, PartitionId, TopicPartition};
 
 use super::args::TrimArgs;
-use super::load::{partition_count, unknown_partition};
-use crate::args::Globals;
-use crate::connection::{connect, offsets};
-use crate::terminal::confirm::confirm;
-use crate::terminal::moment::now;
-use crate::terminal::outcomes::Outcomes;
-use crate::terminal::output::plural;
+use crate::connection::{connect, offsets, partition_count, unknown_partition};
 use crate::terminal::position::To;
-use crate::{Column, Failure, Page};
+use crate::terminal::{Column, Failure, Globals, Outcomes, Page, confirm, plural};
 
 /// The planned trim of one partition.
 struct Plan {
@@ -133,8 +127,7 @@ async fn plan(
             vec![offset.ok_or_else(negative)?; partitions.len()]
         }
         To::Time(moment) => {
-            let time = moment.resolve(now(), globals.zone());
-            let time = time.map_err(|error| Failure::usage(error.to_string()))?;
+            let time = moment.timestamp(globals.zone())?;
             offsets::list(client, &partitions, OffsetAt::Timestamp(time)).await?
         }
     };

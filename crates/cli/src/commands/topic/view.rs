@@ -3,8 +3,7 @@
 use serde::Serialize;
 use tidelog_types::Timestamp;
 
-use crate::terminal::output::plural;
-use crate::{Column, Page, Zone};
+use crate::terminal::{Column, Page, Zone, ids, or_dash, plural};
 
 /// A topic with its partitions and configuration.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -141,20 +140,6 @@ impl ConfigView {
 /// Appends a table of configs to `page`.
 pub(super) fn config_table(page: Page, configs: &[ConfigView]) -> Page {
     page.table(CONFIG_COLUMNS, configs.iter().map(ConfigView::cells))
-}
-
-/// Formats IDs as a comma-separated list, or a dash if there are none.
-pub(crate) fn ids(ids: &[u32]) -> String {
-    if ids.is_empty() {
-        return "-".to_owned();
-    }
-    let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
-    ids.join(",")
-}
-
-/// Formats the value, or a dash for `None`.
-pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use tidelog_client::Admin;
 use tidelog_client::admin::ConfigFacts;
 use tidelog_types::TopicName;
 
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// Returns those of `topics` that exist and are compacted.
 pub(crate) async fn compacted_topics(

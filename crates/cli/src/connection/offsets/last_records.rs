@@ -12,7 +12,7 @@ use tidelog_client::{Client, Position, Until};
 use tidelog_types::{Offset, TopicPartition};
 
 use super::{compacted_topics, list};
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// Up to this count, every topic is searched: one that is not compacted now may have gaps from an
 /// earlier policy or an import. Above it, only compacted topics are worth reading twice.

@@ -10,7 +10,7 @@ use tidelog_types::{Offset, TopicPartition};
 pub(crate) use compacted::compacted_topics;
 pub(crate) use last_records::last_records;
 
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// Returns the offset at `at` for each partition, in the order of `partitions`.
 ///

@@ -21,9 +21,8 @@ use super::progress::{Counter, with_progress};
 use super::source::{Plan, Workload};
 use super::topic::{Topic, with_topic};
 use super::verify::{bytes_of, next_batch};
-use crate::Failure;
-use crate::args::Globals;
 use crate::connection::connect;
+use crate::terminal::{Failure, Globals};
 
 /// The default number of records to write to a temporary topic.
 const RECORDS: u64 = 1_000_000;

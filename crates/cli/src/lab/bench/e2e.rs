@@ -23,9 +23,8 @@ use super::progress::with_progress;
 use super::source::{Plan, Schedule, Workload};
 use super::topic::{Topic, with_topic};
 use super::verify::next_batch;
-use crate::args::Globals;
 use crate::connection::connect;
-use crate::{Failure, parse_duration};
+use crate::terminal::{Failure, Globals, parse_duration};
 
 /// Arguments of `tidelog bench e2e`.
 #[derive(Args, Debug)]

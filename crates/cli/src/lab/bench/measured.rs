@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::latency::Percentiles;
-use crate::terminal::output::Page;
+use crate::terminal::Page;
 
 /// The throughput of a run.
 #[derive(Clone, Copy, Debug, Serialize)]

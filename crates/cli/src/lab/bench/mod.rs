@@ -32,9 +32,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::Failure;
-use crate::args::Globals;
-use crate::terminal::runtime::block_on;
+use crate::terminal::{Failure, Globals, block_on};
 
 /// Commands of `tidelog bench`.
 #[derive(Debug, Subcommand)]

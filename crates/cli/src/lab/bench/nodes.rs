@@ -9,10 +9,8 @@ use tidelog_client::{BrokerId, Client, TopicPartition};
 use tokio::time::{Instant, sleep};
 
 use super::topic::Topic;
-use crate::Failure;
-use crate::args::Globals;
 use crate::lab::local::{Broker, Error, LocalCluster, Setup, WorkDir};
-use crate::terminal::interrupt::Interrupt;
+use crate::terminal::{Failure, Globals, Interrupt};
 
 /// How long to wait for brokers to become ready.
 pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(120);

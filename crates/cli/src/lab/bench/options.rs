@@ -4,9 +4,8 @@ use clap::Args;
 use tidelog_client::{Client, TopicName};
 
 use super::quantity::{self, Unit};
-use crate::Failure;
-use crate::args::Globals;
 use crate::connection::connect;
+use crate::terminal::{Failure, Globals};
 
 /// The options that describe the load.
 #[derive(Args, Clone, Debug)]

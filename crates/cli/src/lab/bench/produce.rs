@@ -19,10 +19,8 @@ use super::progress::with_progress;
 use super::source::{Plan, Workload};
 use super::topic::{Topic, with_topic};
 use super::verify::{Start, Sums};
-use crate::args::Globals;
-use crate::commands::produce::Codec;
 use crate::connection::connect;
-use crate::{Failure, parse_duration};
+use crate::terminal::{Codec, Failure, Globals, parse_duration};
 
 /// Arguments of `tidelog bench produce`.
 #[derive(Args, Debug)]

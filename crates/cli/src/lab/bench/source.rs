@@ -21,7 +21,7 @@ use super::progress::Counter;
 use super::ticker::{TICK, Ticker};
 use super::topic::Topic;
 use super::unacked::{Outcome, Unacked};
-use crate::{Failure, chain};
+use crate::terminal::{Failure, chain};
 
 /// Supplies the values that a client sends, and receives their acks.
 pub(super) trait Workload: Send + 'static {

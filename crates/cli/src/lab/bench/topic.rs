@@ -7,10 +7,8 @@ use tidelog_client::admin::{NewTopic, OffsetAt};
 use tidelog_client::{Client, Error, Offset, PartitionId, TopicName, TopicPartition};
 
 use super::options::LoadArgs;
-use crate::Failure;
-use crate::commands::topic::partition_count;
-use crate::connection::offsets;
-use crate::terminal::interrupt::Interrupt;
+use crate::connection::{offsets, partition_count};
+use crate::terminal::{Failure, Interrupt};
 
 /// How long to wait for a new topic to elect its leaders.
 pub(super) const LEADERS_TIMEOUT: Duration = Duration::from_secs(60);

@@ -9,7 +9,7 @@ use tidelog_client::{Client, Offset, PartitionId, Position, RecordMetadata, Unti
 use super::progress::{Counter, with_progress};
 use super::topic::Topic;
 use crate::lab::audit::mix;
-use crate::{Failure, chain};
+use crate::terminal::{Failure, chain};
 
 /// How long to wait for the next batch before failing.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);

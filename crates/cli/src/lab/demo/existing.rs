@@ -13,13 +13,10 @@ use super::load::{Load, LoadSetup, in_flight_max};
 use super::report::{Report, Shape};
 use super::verifier::{Verifier, run_verifier};
 use super::{Args, Error, PARTITIONS, audit_failed, failed, kept, print};
-use crate::Failure;
-use crate::args::Globals;
 use crate::connection::connect;
 use crate::lab::local::WorkDir;
-use crate::terminal::interrupt::Interrupt;
 use crate::terminal::progress::Teller;
-use crate::terminal::target::Target;
+use crate::terminal::{Failure, Globals, Interrupt, Target};
 
 /// How long to wait for the new topic to elect its leaders.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(60);

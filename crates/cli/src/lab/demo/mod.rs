@@ -27,12 +27,8 @@ pub use scenario::leader_now;
 pub use stats::LoadStats;
 use tidelog_types::TopicName;
 
-use crate::Failure;
-use crate::args::Globals;
 use crate::lab::local::WorkDir;
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::runtime;
-use crate::terminal::target::Target;
+use crate::terminal::{Failure, Globals, Interrupt, Target, runtime};
 
 /// The former name of [`LoadStats`].
 #[deprecated(note = "renamed to `LoadStats`")]

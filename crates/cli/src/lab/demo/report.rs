@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::stats::LoadStats;
 use crate::lab::audit::Verdict;
-use crate::terminal::progress::thousands;
+use crate::terminal::thousands;
 
 /// The outcome of one run.
 #[derive(Clone, Debug, Serialize)]

@@ -14,7 +14,8 @@ use super::syncs::SyncWatch;
 use super::verifier::{Verifier, run_verifier};
 use super::{Args, BROKERS, Error, PARTITIONS, TOPIC};
 use crate::lab::local::{LocalCluster, Setup};
-use crate::terminal::progress::{Step, Teller, thousands};
+use crate::terminal::progress::{Step, Teller};
+use crate::terminal::thousands;
 
 /// The partition whose leader is killed.
 const VICTIM: u32 = 1;

@@ -10,8 +10,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::ports::listen_once;
 use super::{Broker, BrokerPorts, Error, LocalCluster, Setup};
-use crate::Failure;
-use crate::terminal::runtime;
+use crate::terminal::{Failure, runtime};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 pub use page::{Column, Page};
 
-use crate::terminal::moment::Zone;
+use crate::terminal::Zone;
 
 /// The version of the JSON schema.
 const VERSION: u32 = 1;
@@ -175,11 +175,6 @@ fn object(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
 fn line(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
     serde_json::to_writer(&mut *out, value)?;
     out.write_all(b"\n")
-}
-
-/// Formats a count with its noun, such as `1 topic` or `2 topics`.
-pub(crate) fn plural(count: u64, noun: &str) -> String {
-    if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
 }
 
 /// Whether terminal output may be colored.

@@ -8,7 +8,7 @@ use std::io;
 use std::str::FromStr;
 
 use super::Consumed;
-use crate::terminal::moment::Zone;
+use crate::terminal::Zone;
 
 /// A parsed template.
 #[derive(Clone, Debug, PartialEq, Eq)]

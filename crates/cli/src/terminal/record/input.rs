@@ -140,7 +140,7 @@ fn bytes(json: &RawValue) -> Result<Option<Bytes>, String> {
 }
 
 /// The parser's message without its position.
-fn reason(error: &serde_json::Error) -> String {
+pub(crate) fn reason(error: &serde_json::Error) -> String {
     let message = error.to_string();
     message.rsplit_once(" at line ").map_or(&*message, |(reason, _)| reason).to_owned()
 }

@@ -21,8 +21,8 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
-use super::{Consumed, Content};
-use crate::terminal::moment::Zone;
+use super::{Consumed, Content, reason};
+use crate::terminal::Zone;
 
 /// Writes a record as one line of JSON.
 ///
@@ -68,9 +68,7 @@ pub(crate) struct InvalidLine {
 impl fmt::Display for InvalidLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Drop serde's line number, which is always 1 because it parses one line at a time.
-        let message = self.error.to_string();
-        let message = message.split(" at line ").next().unwrap_or_default();
-        write!(f, "{message} (column {})", self.error.column())
+        write!(f, "{} (column {})", reason(&self.error), self.error.column())
     }
 }
 

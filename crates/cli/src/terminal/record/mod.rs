@@ -7,7 +7,7 @@ mod lines;
 mod splitter;
 
 pub(crate) use format::Template;
-pub(crate) use input::parse;
+pub(crate) use input::{parse, reason};
 pub(crate) use json::{parse_consumed, write};
 pub(crate) use lines::{LINE_BYTES_MAX, read_line};
 pub(crate) use splitter::Splitter;

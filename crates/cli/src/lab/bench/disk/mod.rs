@@ -19,11 +19,8 @@ use self::writer::Shape;
 pub(super) use self::writer::{WriterArgs, run as run_writer};
 use self::writers::Writers;
 use super::quantity::{self, Unit};
-use crate::Failure;
-use crate::args::Globals;
-use crate::terminal::interrupt::Interrupt;
-use crate::terminal::output::{Column, Page};
 use crate::terminal::progress::Teller;
+use crate::terminal::{Column, Failure, Globals, Interrupt, Page};
 
 /// The number of concurrent writer processes, one per simulated replica.
 const WRITERS: u32 = 3;

@@ -15,7 +15,7 @@ use clap::Args;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// A fixed seed, so that all processes write the same data.
 const SEED: u64 = 7;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::WRITERS;
 use super::writer::Shape;
-use crate::Failure;
+use crate::terminal::Failure;
 
 /// The writer processes. Dropping this kills them and waits for them to exit.
 #[derive(Debug)]

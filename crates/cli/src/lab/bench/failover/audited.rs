@@ -7,12 +7,12 @@ use tidelog_client::{Client, PartitionId, Position, ReadRecord, RecordMetadata, 
 use tokio::time::Instant;
 
 use super::ack_times::AckTimes;
-use crate::Failure;
 use crate::lab::audit::{Ack, Ledger, Read, RecordId, Verdict, fingerprint};
 use crate::lab::bench::payload::{Payloads, Stamp};
 use crate::lab::bench::source::Workload;
 use crate::lab::bench::topic::Topic;
 use crate::lab::bench::verify::next_batch;
+use crate::terminal::Failure;
 
 /// The partition whose leader is killed or frozen.
 const VICTIM: PartitionId = PartitionId(0);

@@ -32,12 +32,10 @@ use super::payload::Payloads;
 use super::quantity::{self, Unit};
 use super::source::Plan;
 use super::topic::{self, Topic};
-use crate::Failure;
-use crate::args::Globals;
 use crate::lab::audit::Verdict;
 use crate::lab::local::LocalCluster;
-use crate::terminal::output::{Column, Page};
 use crate::terminal::progress::Teller;
+use crate::terminal::{Column, Failure, Globals, Page};
 
 /// The number of producers, each with its own connections.
 const CLIENTS: u32 = 2;

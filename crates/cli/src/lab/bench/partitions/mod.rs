@@ -16,9 +16,7 @@ use serde::Serialize;
 use super::latency::Percentiles;
 use super::nodes;
 use super::quantity::{self, Unit};
-use crate::Failure;
-use crate::args::Globals;
-use crate::terminal::output::{Column, Page};
+use crate::terminal::{Column, Failure, Globals, Page};
 
 /// Arguments of `tidelog bench partitions`.
 #[derive(Args, Debug)]

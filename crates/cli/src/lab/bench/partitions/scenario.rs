@@ -9,8 +9,6 @@ use tokio::time::{Instant, sleep};
 
 use super::usage::{Usage, idle, resident_mib};
 use super::{PartitionsArgs, Report};
-use crate::Failure;
-use crate::args::Globals;
 use crate::lab::bench::latency::Latencies;
 use crate::lab::bench::nodes::READY_TIMEOUT;
 use crate::lab::bench::source::failed;
@@ -18,6 +16,7 @@ use crate::lab::bench::topic::Topic;
 use crate::lab::bench::{nodes, topic};
 use crate::lab::local::{LocalCluster, Setup};
 use crate::terminal::progress::Teller;
+use crate::terminal::{Failure, Globals};
 
 const REPLICAS: u32 = 3;
 /// How long to wait for all partitions to elect leaders, or for a broker to catch up.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::Idle;
-use crate::Failure;
 use crate::lab::bench::process::{cpu_time, disk_bytes, open_files};
 use crate::lab::local::{Broker, LocalCluster};
+use crate::terminal::Failure;
 
 const MIB: f64 = (1 << 20) as f64;
 

@@ -24,9 +24,8 @@ use super::super::topic::Topic;
 use super::super::verify::{bytes_of, next_batch};
 use super::bystander::Bystander;
 use super::{PressureArgs, VALUE_BYTES, create};
-use crate::Failure;
-use crate::args::Globals;
 use crate::lab::local::LocalCluster;
+use crate::terminal::{Failure, Globals};
 
 /// The number of partitions in the topic that the competing consumers read.
 const STORED_PARTITIONS: u32 = 4;

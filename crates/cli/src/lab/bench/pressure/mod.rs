@@ -25,11 +25,9 @@ use super::produce::Acks;
 use super::quantity::{self, Unit};
 use super::source::Plan;
 use super::topic::{self, Topic};
-use crate::Failure;
-use crate::args::Globals;
 use crate::lab::local::LocalCluster;
-use crate::terminal::output::{Column, Page};
 use crate::terminal::progress::Teller;
+use crate::terminal::{Column, Failure, Globals, Page};
 
 /// Arguments of `tidelog bench pressure`.
 #[derive(Args, Debug)]

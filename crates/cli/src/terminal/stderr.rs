@@ -1,0 +1,33 @@
+//! Prints errors and warnings on stderr.
+
+use std::io::{self, IsTerminal, Write};
+
+use anstyle::{AnsiColor, Style};
+use tidelog_broker::config::{UnknownVariable, unknown_variables};
+use tidelog_broker::logging::escape_controls;
+
+use super::{Color, Failure};
+
+/// The `TIDELOG_*` variables of this process that have no effect.
+pub(crate) fn ignored_variables() -> Vec<UnknownVariable> {
+    unknown_variables(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()))
+}
+
+/// Prints why a command failed.
+pub(crate) fn report(failure: &Failure, color: Color) {
+    failure.lines().iter().for_each(|line| print_labeled("error", AnsiColor::Red, color, line));
+}
+
+/// Prints a warning on stderr.
+pub(crate) fn warn(color: Color, message: &str) {
+    print_labeled("warning", AnsiColor::Yellow, color, &escape_controls(message));
+}
+
+fn print_labeled(label: &str, hue: AnsiColor, color: Color, line: &str) {
+    let style = match io::stderr().is_terminal() && color.is_allowed() {
+        true => hue.on_default().bold(),
+        false => Style::new(),
+    };
+    // If stderr is closed too, only the exit code can report the error.
+    let _ = writeln!(io::stderr(), "{style}{label}{style:#}: {line}");
+}
