@@ -18,10 +18,11 @@ use std::process::ExitCode;
 pub(crate) use args::{ApplyArgs, DiffArgs};
 
 use difference::{COLUMNS, Difference, Pair};
+use file::Declared;
 
 use crate::commands::topic::warn_if_ignored;
 use crate::connection::connect;
-use crate::terminal::{Exit, Failure, Globals, Page, block_on, confirm, plural};
+use crate::terminal::{Color, Exit, Failure, Globals, Page, block_on, confirm, plural, warn};
 
 /// Shows the differences between the file and the cluster.
 pub(crate) fn diff(globals: &Globals, args: &DiffArgs) -> Result<ExitCode, Failure> {
@@ -45,7 +46,7 @@ pub(crate) fn apply(globals: &Globals, args: &ApplyArgs) -> Result<ExitCode, Fai
             return Err(failure);
         }
         cluster::check(&client, &pairs).await?;
-        warn(&pairs);
+        print_warnings(globals.color(), &pairs);
         if args.dry_run {
             let differences = pairs.iter().flat_map(Pair::differences);
             let differences: Vec<_> = differences.map(|one| one.applied(false)).collect();
@@ -80,13 +81,14 @@ fn print(
 }
 
 /// Prints a warning for each config that is reset, and one for configs that have no effect.
-fn warn(pairs: &[Pair]) {
+fn print_warnings(color: Color, pairs: &[Pair]) {
     for pair in pairs {
         for reset in pair.resets() {
-            eprintln!("warning: {}: topic {}: {reset}", pair.declared.place, pair.declared.name);
+            let Declared { place, name, .. } = &pair.declared;
+            warn(color, &format!("{place}: topic {name}: {reset}"));
         }
     }
-    warn_if_ignored(pairs.iter().flat_map(|pair| pair.declared.configs.keys()));
+    warn_if_ignored(color, pairs.iter().flat_map(|pair| pair.declared.configs.keys()));
 }
 
 /// Describes the changes that need confirmation. Resets need it only on a terminal: scripts rely on

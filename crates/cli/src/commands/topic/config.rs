@@ -15,7 +15,7 @@ pub(super) async fn run(globals: &Globals, args: &ConfigArgs) -> Result<ExitCode
     let changes = args.changes.to_vec();
     if !changes.is_empty() {
         client.admin().alter_configs(&args.topic, changes).await?;
-        warn_if_ignored(args.changes.set.iter().map(|(key, _)| key));
+        warn_if_ignored(globals.color(), args.changes.set.iter().map(|(key, _)| key));
     }
     let (_, topic) = describe(&client, std::slice::from_ref(&args.topic)).await?.remove(0);
     let configs: Vec<ConfigView> = topic?.configs;

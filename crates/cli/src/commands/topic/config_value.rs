@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::units::plain;
+use crate::terminal::{Color, warn};
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
@@ -30,12 +31,10 @@ fn sorted_list(value: &str) -> String {
 }
 
 /// Prints a warning if one of the configs being set has no effect.
-pub(crate) fn warn_if_ignored<'a>(keys: impl IntoIterator<Item = &'a String>) {
+pub(crate) fn warn_if_ignored<'a>(color: Color, keys: impl IntoIterator<Item = &'a String>) {
     if keys.into_iter().any(|key| key == MIN_INSYNC_REPLICAS) {
-        eprintln!(
-            "warning: {MIN_INSYNC_REPLICAS} has no effect: a write is always acknowledged by a \
-             majority of the replicas"
-        );
+        let reason = "a write is always acknowledged by a majority of the replicas";
+        warn(color, &format!("{MIN_INSYNC_REPLICAS} has no effect: {reason}"));
     }
 }
 

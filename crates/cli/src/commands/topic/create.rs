@@ -54,7 +54,7 @@ pub(super) async fn run(globals: &Globals, args: &CreateArgs) -> Result<ExitCode
         }
     }
     if !created.is_empty() {
-        warn_if_ignored(args.configs.iter().map(|(key, _)| key));
+        warn_if_ignored(globals.color(), args.configs.iter().map(|(key, _)| key));
         globals.output().items("topic.create", &created, |_| {
             Page::new().table(COLUMNS, created.iter().map(Created::cells))
         })?;

@@ -23,7 +23,7 @@ pub(super) async fn run(globals: &Globals, args: &ConfigChanges) -> Result<ExitC
     } else {
         client.admin().check_topic_defaults(changes.clone()).await?;
         confirm_for_existing_topics(globals, &client, &changes).await?;
-        warn_if_ignored(args.set.iter().map(|(key, _)| key));
+        warn_if_ignored(globals.color(), args.set.iter().map(|(key, _)| key));
         client.admin().alter_topic_defaults(changes).await?
     };
     let configs: Vec<ConfigView> = defaults.into_iter().map(ConfigView::from).collect();
