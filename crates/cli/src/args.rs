@@ -123,13 +123,13 @@ mod tests {
     }
 
     #[test]
-    fn positions_that_begin_with_a_hyphen_are_no_flags() {
+    fn negative_positions_are_not_parsed_as_flags() {
         let cli = Cli::try_parse_from(["tidelog", "consume", "orders", "--from", "-5", "-n", "3"]);
         assert!(cli.is_ok(), "{cli:?}");
     }
 
     #[test]
-    fn globals_may_stand_behind_the_command() {
+    fn global_options_may_follow_the_command() {
         let cli = ["tidelog", "topic", "list", "-b", "a:1,b:2", "-o", "json", "--timeout", "2s"];
         let cli = Cli::try_parse_from(cli).unwrap();
         assert_eq!(cli.globals.bootstrap, ["a:1", "b:2"]);

@@ -37,6 +37,7 @@
 pub mod args;
 mod commands;
 mod connection;
+mod deprecated;
 mod lab;
 #[cfg(test)]
 mod repository_tests;

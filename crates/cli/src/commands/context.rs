@@ -105,7 +105,7 @@ fn show_target(globals: &Globals) -> Result<ExitCode, Failure> {
         name: target.context,
         bootstrap: target.bootstrap,
         cluster: target.cluster,
-        chosen_by: Some(target.because.to_string()),
+        chosen_by: Some(target.source.to_string()),
     };
     globals.output().item("context", &view, |_| view.page())?;
     Ok(ExitCode::SUCCESS)
@@ -220,13 +220,14 @@ impl View {
     }
 
     fn page(&self) -> Page {
-        let facts = [
+        let properties = [
             ("context", self.name.clone()),
             ("bootstrap", Some(self.bootstrap.join(","))),
             ("cluster", self.cluster.clone()),
             ("chosen by", self.chosen_by.clone()),
         ];
-        Page::new().facts(facts.into_iter().filter_map(|(name, value)| Some((name, value?))))
+        Page::new()
+            .properties(properties.into_iter().filter_map(|(name, value)| Some((name, value?))))
     }
 }
 

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_cannot_be_made_is_one_line() {
+    fn an_unwritable_directory_gives_a_one_line_error() {
         let failure = run(&ManArgs { dir: "/proc/nowhere/man".into() }, Cli::command())
             .unwrap_err()
             .to_string();

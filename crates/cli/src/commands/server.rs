@@ -30,7 +30,7 @@ pub(crate) struct ServerArgs {
     print_config: bool,
     /// Format of the log on stderr
     #[arg(long, value_name = "FORMAT")]
-    log_format: Option<LogForm>,
+    log_format: Option<LogFormatArg>,
     /// Log filter, such as info or info,tidelog_raft=debug
     #[arg(long, value_name = "FILTER")]
     log_level: Option<String>,
@@ -47,7 +47,7 @@ pub(crate) struct ServerArgs {
 
 /// How log lines are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum LogForm {
+pub(crate) enum LogFormatArg {
     /// Human-readable text
     Text,
     /// One JSON object per line
@@ -55,9 +55,9 @@ pub(crate) enum LogForm {
 }
 
 /// How long the process waits for blocking tasks after the broker has stopped.
-const LAST_WRITES: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// macOS reports no hard limit on open files, but may refuse a soft limit above `OPEN_MAX`.
+/// macOS reports no hard limit on open files, but may reject a soft limit above `OPEN_MAX`.
 const MACOS_OPEN_MAX: u64 = 10_240;
 
 /// Runs a broker, or only validates or prints its configuration.
@@ -79,17 +79,17 @@ pub(crate) fn run(args: &ServerArgs) -> Result<ExitCode, Failure> {
     if args.exit_with_parent {
         local::parent_watch();
     }
-    allow_open_files();
+    raise_open_file_limit();
     let runtime = runtime::server(args.worker_threads)?;
     let ended = runtime.block_on(serve(config, filter, args.stop_timeout));
     // Let pending disk writes finish, but don't wait for a DNS lookup that may hang forever.
-    runtime.shutdown_timeout(LAST_WRITES);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     ended
 }
 
 /// Raises the soft limit on open files to the hard limit. The soft limit is often only 1,024, for
 /// programs that use `select()`.
-fn allow_open_files() {
+fn raise_open_file_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
     let raised = raise(maximum).or_else(|err| match current {
@@ -112,8 +112,8 @@ impl ServerArgs {
         let mut config = load(self.config.as_deref())
             .map_err(|error| self.with_hint(Failure::usage(chain(&error))))?;
         match self.log_format {
-            Some(LogForm::Text) => config.log.format = LogFormat::Text,
-            Some(LogForm::Json) => config.log.format = LogFormat::Json,
+            Some(LogFormatArg::Text) => config.log.format = LogFormat::Text,
+            Some(LogFormatArg::Json) => config.log.format = LogFormat::Json,
             None => {}
         }
         Ok(config)
@@ -151,12 +151,12 @@ async fn serve(
     // A broker without a configured ID blocks here until the cluster assigns one.
     let broker = tokio::select! {
         biased;
-        () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
-        started = Broker::start(config, environment) => started.map_err(|error| not_started(&error))?,
+        () = interrupt.requested() => return Ok(ExitCode::SUCCESS),
+        started = Broker::start(config, environment) => started.map_err(|error| start_failure(&error))?,
     };
     tokio::select! {
         biased;
-        () = interrupt.asked() => {}
+        () = interrupt.requested() => {}
         ended = broker.wait() => {
             let failure = match ended {
                 Ok(()) => Failure::new("the broker stopped unexpectedly"),
@@ -170,7 +170,7 @@ async fn serve(
     Ok(ExitCode::SUCCESS)
 }
 
-fn not_started(error: &StartError) -> Failure {
+fn start_failure(error: &StartError) -> Failure {
     let failure = Failure::because("cannot start the broker", error);
     match error {
         StartError::Bind { .. } => failure.next_step(
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_that_is_missing_or_wrong_is_one_line() {
+    fn a_missing_or_invalid_configuration_gives_a_one_line_error() {
         let error = load(&["-c", "/nowhere/x.toml"]).unwrap_err();
         assert!(error.starts_with("/nowhere/x.toml: ") && !error.contains('\n'), "{error}");
         let error = load(&[]).unwrap_err();

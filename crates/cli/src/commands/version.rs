@@ -73,7 +73,7 @@ impl Version {
             vec![feature.level.to_string(), feature.name.to_owned(), feature.allows.to_owned()]
         };
         Page::new()
-            .facts([
+            .properties([
                 ("version", self.version.to_owned()),
                 ("commit", self.commit.to_owned()),
                 ("feature levels", FeatureLevels::SUPPORTED.to_string()),

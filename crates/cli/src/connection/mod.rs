@@ -38,7 +38,6 @@ pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     #[test]

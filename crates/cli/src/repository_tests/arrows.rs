@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The workspace crates that each crate may depend on.
-const ARROWS: &[(&str, &[&str])] = &[
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("log", &["types"]),
     ("state", &["types"]),
@@ -58,7 +58,7 @@ impl Manifest {
         names
     }
 
-    fn ours(&self) -> BTreeSet<String> {
+    fn workspace_dependencies(&self) -> BTreeSet<String> {
         let names = self.dependencies();
         names.iter().filter_map(|name| name.strip_prefix("tidelog-")).map(str::to_owned).collect()
     }
@@ -70,15 +70,15 @@ impl Manifest {
 }
 
 #[test]
-fn arrows_point_down_only() {
+fn crates_depend_only_on_lower_layers() {
     let manifests = Manifest::all();
-    assert_eq!(manifests.len(), ARROWS.len(), "every crate must be listed here");
+    assert_eq!(manifests.len(), ALLOWED_DEPENDENCIES.len(), "every crate must be listed here");
     for manifest in manifests {
-        let (_, allowed) = ARROWS
+        let (_, allowed) = ALLOWED_DEPENDENCIES
             .iter()
             .find(|(folder, _)| *folder == manifest.folder)
             .unwrap_or_else(|| panic!("{} is not listed here", manifest.folder));
-        for used in manifest.ours() {
+        for used in manifest.workspace_dependencies() {
             assert!(allowed.contains(&used.as_str()), "{} uses {used}", manifest.folder);
         }
     }
@@ -97,7 +97,7 @@ fn packages_are_named_after_their_folders() {
 }
 
 #[test]
-fn what_decides_and_what_stores_has_no_runtime() {
+fn pure_and_storage_crates_have_no_async_runtime() {
     for manifest in Manifest::all().iter().filter(|m| WITHOUT_RUNTIME.contains(&&*m.folder)) {
         for name in manifest.dependencies() {
             assert!(!RUNTIME.contains(&name.as_str()), "{} uses {name}", manifest.folder);
@@ -106,15 +106,15 @@ fn what_decides_and_what_stores_has_no_runtime() {
 }
 
 #[test]
-fn checker_uses_nothing_of_the_product_even_to_test_itself() {
+fn the_checker_has_no_dependency_on_the_product() {
     let manifests = Manifest::all();
     let checker = manifests.iter().find(|manifest| manifest.folder == "checker").unwrap();
-    let ours = |name: &String| name.starts_with("tidelog");
-    assert!(!checker.dependencies().iter().chain(&checker.dev_dependencies()).any(ours));
+    let is_tidelog = |name: &String| name.starts_with("tidelog");
+    assert!(!checker.dependencies().iter().chain(&checker.dev_dependencies()).any(is_tidelog));
 }
 
 #[test]
-fn openraft_and_sled_have_one_home_each() {
+fn openraft_and_sled_are_each_used_by_one_crate() {
     for (name, home) in [("openraft", "raft"), ("sled", "broker")] {
         for manifest in Manifest::all().iter().filter(|manifest| manifest.folder != home) {
             assert!(!manifest.dependencies().contains(name), "{} uses {name}", manifest.folder);

@@ -106,7 +106,7 @@ fn write(page: &mut String, text: &str) {
 }
 
 #[test]
-fn the_page_is_what_the_code_says() {
+fn the_page_is_up_to_date() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cli.md");
     let text = page();
     if std::env::var_os("UPDATE").is_some() {
@@ -117,7 +117,7 @@ fn the_page_is_what_the_code_says() {
 }
 
 #[test]
-fn the_page_has_what_help_has() {
+fn the_page_matches_the_help() {
     let page = page();
     for words in [
         "## tidelog topic create\n\nCreate ",

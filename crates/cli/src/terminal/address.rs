@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn other_text_is_refused() {
+    fn invalid_addresses_are_rejected() {
         for text in ["", ",", "7071", ":7071", "a:", "a:70000", "a b", "http://a:1", "::1:7071"] {
             assert!(normalize(&[text]).unwrap_err().to_string().contains("host:port"), "{text}");
         }

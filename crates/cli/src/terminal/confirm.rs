@@ -18,7 +18,7 @@ pub(crate) fn confirm(globals: &Globals, consequence: &str) -> Result<(), Failur
 /// Like [`confirm`], for a change that affects no cluster.
 ///
 /// # Errors
-/// When the answer is not yes, or stdin is not a terminal.
+/// If the user declines, or there is no terminal to prompt on.
 pub(crate) fn confirm_local(globals: &Globals, consequence: &str) -> Result<(), Failure> {
     if globals.yes {
         return Ok(());

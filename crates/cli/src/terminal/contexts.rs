@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_place_of_the_file_follows_the_specification() {
+    fn the_path_follows_the_xdg_specification() {
         let home = ("HOME", "/home/ada");
         let at = |path: &str| Some(PathBuf::from(path));
         assert_eq!(found(&[home]), at("/home/ada/.config/tidelog/config.toml"));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn contexts_round_trip() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("new").join("config.toml");
         assert_eq!(Contexts::read(&path).unwrap(), Contexts::default());
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_file_is_refused_with_what_is_wrong() {
+    fn an_invalid_file_is_rejected_with_the_cause() {
         for (text, words) in [
             ("current = \"x\"\n", "current context \"x\" is not defined"),
             ("[context.a]\nbootstrap = []\n", "context a has no bootstrap"),

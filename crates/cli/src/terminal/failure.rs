@@ -89,8 +89,8 @@ impl Failure {
 
     /// Rewrites the message, typically to add context.
     #[must_use]
-    pub(crate) fn at(mut self, place: impl FnOnce(&str) -> String) -> Self {
-        self.message = place(&self.message);
+    pub(crate) fn at(mut self, rewrite: impl FnOnce(&str) -> String) -> Self {
+        self.message = rewrite(&self.message);
         self
     }
 
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_pipe_is_no_error() {
+    fn a_broken_pipe_is_not_an_error() {
         let failure = |kind| Failure::from(io::Error::from(kind));
         assert!(failure(io::ErrorKind::BrokenPipe).lines().is_empty());
         assert_eq!(failure(io::ErrorKind::BrokenPipe).exit_code(), ExitCode::SUCCESS);

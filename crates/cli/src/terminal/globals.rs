@@ -62,12 +62,19 @@ impl Globals {
     /// Returns the flags that select the same cluster, with a leading space, for suggested
     /// commands.
     #[must_use]
-    pub fn place(&self) -> String {
+    pub fn cluster_flags(&self) -> String {
         match (&self.bootstrap[..], &self.context) {
             ([], None) => String::new(),
             ([], Some(context)) => format!(" --context {context}"),
             (brokers, _) => format!(" -b {}", brokers.join(",")),
         }
+    }
+
+    /// Returns the flags that select the same cluster.
+    #[deprecated(note = "renamed to `cluster_flags`")]
+    #[must_use]
+    pub fn place(&self) -> String {
+        self.cluster_flags()
     }
 
     /// Returns the writer for results, in the selected format.

@@ -16,7 +16,7 @@ const INTERRUPTED: i32 = 130;
 /// The first signal requests a graceful stop. The second exits the process immediately.
 #[derive(Clone, Debug)]
 pub(crate) struct Interrupt {
-    asked: watch::Receiver<bool>,
+    requested: watch::Receiver<bool>,
 }
 
 impl Interrupt {
@@ -27,14 +27,14 @@ impl Interrupt {
 
     /// Like [`Self::listen`], but also triggers when the reader of stdout exits, as with `| head`.
     /// An idle command would otherwise only notice at its next write, possibly hours later.
-    pub(crate) fn listen_to_reader() -> Result<Self, Failure> {
-        Self::listen_and(|ask| {
-            let ask = ask.clone();
+    pub(crate) fn listen_with_stdout() -> Result<Self, Failure> {
+        Self::listen_and(|request| {
+            let request = request.clone();
             // Poll on a thread. Async I/O would make stdout non-blocking for all processes that
             // share it.
             thread::spawn(move || {
-                wait_until_unread();
-                ask.send_replace(true);
+                wait_for_stdout_close();
+                request.send_replace(true);
             });
         })
     }
@@ -46,31 +46,31 @@ impl Interrupt {
         };
         let mut interrupt = listen(SignalKind::interrupt())?;
         let mut terminate = listen(SignalKind::terminate())?;
-        let (ask, asked) = watch::channel(false);
-        more(&ask);
+        let (request, requested) = watch::channel(false);
+        more(&request);
         tokio::spawn(async move {
             next(&mut interrupt, &mut terminate).await;
-            ask.send_replace(true);
+            request.send_replace(true);
             next(&mut interrupt, &mut terminate).await;
             process::exit(INTERRUPTED);
         });
-        Ok(Self { asked })
+        Ok(Self { requested })
     }
 
     /// Waits for the first signal. Cancel safe.
-    pub(crate) async fn asked(&mut self) {
+    pub(crate) async fn requested(&mut self) {
         // The sender's task never finishes, so an error means that the runtime is shutting down.
-        let _ = self.asked.wait_for(|asked| *asked).await;
+        let _ = self.requested.wait_for(|requested| *requested).await;
     }
 
     /// Returns whether a stop has been requested.
-    pub(crate) fn was_asked(&self) -> bool {
-        *self.asked.borrow()
+    pub(crate) fn is_requested(&self) -> bool {
+        *self.requested.borrow()
     }
 }
 
 /// Blocks until the reader of stdout closes it. Never returns if stdout is a file.
-fn wait_until_unread() {
+fn wait_for_stdout_close() {
     let stdout = io::stdout();
     loop {
         // poll() reports errors and hangups even if no events are requested.

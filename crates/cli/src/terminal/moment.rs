@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_moment_is_refused_with_examples() {
+    fn invalid_times_are_rejected_with_examples() {
         for text in ["", "-", "yesterday", "1h", "--1h", "-1", "2026-13-01", "1h ago"] {
             let error = text.parse::<Moment>().unwrap_err();
             assert!(error.to_string().contains("2026-11-02T10:00:00Z"), "{text}");

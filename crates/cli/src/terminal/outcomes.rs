@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_exit_code_tells_some_from_none() {
+    fn the_exit_code_distinguishes_partial_from_total_failure() {
         let finish = |succeeded, failed| {
             let failed = (0..failed).map(|at| Failure::new(format!("item {at}"))).collect();
             Outcomes { succeeded, failed }.finish()

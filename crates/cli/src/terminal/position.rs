@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beginnings_are_read() {
+    fn start_positions_are_parsed() {
         let cases = [
             ("start", From::Start),
             ("end", From::End),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_are_read() {
+    fn end_positions_are_parsed() {
         let cases = [
             ("end", Until::End),
             ("latest", Until::End),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn places_to_go_on_are_read() {
+    fn reset_positions_are_parsed() {
         let cases = [
             ("start", To::Start),
             ("end", To::End),
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_position_is_refused() {
+    fn invalid_positions_are_rejected() {
         for text in ["", "begin", "-", "-x", "+1", "1.5", "@", "@x", "9223372036854775808", "--5"] {
             assert!(text.parse::<From>().is_err(), "{text}");
             assert!(text.parse::<Until>().is_err(), "{text}");

@@ -24,12 +24,12 @@ pub(crate) fn bar(what: &'static str, total: u64) -> ProgressBar {
 
 /// A progress bar that also shows the current throughput.
 #[derive(Debug)]
-pub(crate) struct Live {
+pub(crate) struct ThroughputBar {
     bar: ProgressBar,
     seen: (Instant, u64, u64),
 }
 
-impl Live {
+impl ThroughputBar {
     /// Returns `None` if stderr is not a terminal.
     pub(crate) fn new(what: &'static str, total: u64) -> Option<Self> {
         let bar = bar(what, total);
@@ -57,7 +57,7 @@ impl Live {
     }
 }
 
-impl Drop for Live {
+impl Drop for ThroughputBar {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
     }
@@ -65,11 +65,11 @@ impl Drop for Live {
 
 /// Reports the progress of a command's steps.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Teller {
+pub(crate) struct Reporter {
     terminal: bool,
 }
 
-impl Teller {
+impl Reporter {
     pub(crate) fn new() -> Self {
         Self { terminal: stderr().is_terminal() }
     }
@@ -82,7 +82,7 @@ impl Teller {
     /// Starts a step of `total` items. Nothing is shown before the first [`Step::reach`].
     pub(crate) fn step(self, what: &'static str, total: u64) -> Step {
         let bar = bar(what, total);
-        Step { bar, plain: !self.terminal, what, total, told: 0, began: Instant::now() }
+        Step { bar, plain: !self.terminal, what, total, reported: 0, began: Instant::now() }
     }
 }
 
@@ -94,7 +94,7 @@ pub(crate) struct Step {
     what: &'static str,
     total: u64,
     /// The number of quarters reported so far, when printing plain lines.
-    told: u64,
+    reported: u64,
     began: Instant,
 }
 
@@ -104,8 +104,8 @@ impl Step {
         self.bar.set_position(done);
         let quarter = done * 4 / self.total.max(1);
         // `end` reports the last quarter.
-        if self.plain && quarter > self.told && done < self.total {
-            self.told = quarter;
+        if self.plain && quarter > self.reported && done < self.total {
+            self.reported = quarter;
             eprintln!("{}: {} of {}", self.what, thousands(done), thousands(self.total));
         }
     }

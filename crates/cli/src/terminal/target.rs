@@ -22,12 +22,12 @@ pub(crate) struct Target {
     /// The name of the context, if one was used.
     pub(crate) context: Option<String>,
     /// What selected this cluster.
-    pub(crate) because: Because,
+    pub(crate) source: Source,
 }
 
 /// The setting that selected the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Because {
+pub(crate) enum Source {
     /// `-b`.
     BootstrapFlag,
     /// `--context`.
@@ -42,7 +42,7 @@ pub(crate) enum Because {
     Default,
 }
 
-impl fmt::Display for Because {
+impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::BootstrapFlag => "--bootstrap",
@@ -85,45 +85,45 @@ impl Target {
         globals: &Globals,
         variable: impl Fn(&str) -> Option<OsString>,
     ) -> Result<Self, Failure> {
-        let plain = |bootstrap: Vec<String>, because| {
-            Ok(Self { bootstrap, cluster: None, context: None, because })
+        let plain = |bootstrap: Vec<String>, source| {
+            Ok(Self { bootstrap, cluster: None, context: None, source })
         };
         if !globals.bootstrap.is_empty() {
-            return plain(address::normalize(&globals.bootstrap)?, Because::BootstrapFlag);
+            return plain(address::normalize(&globals.bootstrap)?, Source::BootstrapFlag);
         }
         let file = path(&variable);
         if let Some(name) = &globals.context {
-            return Self::named(file, name, Because::ContextFlag);
+            return Self::named(file, name, Source::ContextFlag);
         }
         if let Some(list) = text(&variable, BOOTSTRAP)? {
             let list = address::normalize(&[list])
                 .map_err(|failure| failure.at(|cause| format!("{BOOTSTRAP}: {cause}")))?;
-            return plain(list, Because::BootstrapVariable);
+            return plain(list, Source::BootstrapVariable);
         }
         if let Some(name) = text(&variable, CONTEXT)? {
-            return Self::named(file, name.trim(), Because::ContextVariable);
+            return Self::named(file, name.trim(), Source::ContextVariable);
         }
         // Read the contexts file last, so that a broken file does not affect users who pass
         // brokers.
         let contexts = file.as_deref().map(Contexts::read).transpose()?.unwrap_or_default();
         match contexts.current.clone() {
-            Some(name) => Self::of(&contexts, &name, Because::Current),
-            None => plain(vec![DEFAULT.to_owned()], Because::Default),
+            Some(name) => Self::of(&contexts, &name, Source::Current),
+            None => plain(vec![DEFAULT.to_owned()], Source::Default),
         }
     }
 
-    fn named(file: Option<PathBuf>, name: &str, because: Because) -> Result<Self, Failure> {
+    fn named(file: Option<PathBuf>, name: &str, source: Source) -> Result<Self, Failure> {
         let contexts = file.as_deref().map(Contexts::read).transpose()?.unwrap_or_default();
-        Self::of(&contexts, name, because)
+        Self::of(&contexts, name, source)
     }
 
-    fn of(contexts: &Contexts, name: &str, because: Because) -> Result<Self, Failure> {
+    fn of(contexts: &Contexts, name: &str, source: Source) -> Result<Self, Failure> {
         let context = contexts.find(name)?;
         Ok(Self {
             bootstrap: address::normalize(&context.bootstrap)?,
             cluster: context.cluster.clone(),
             context: Some(name.to_owned()),
-            because,
+            source,
         })
     }
 }
@@ -161,29 +161,29 @@ mod tests {
                 None => (name == "TIDELOG_CONFIG").then(|| file.into()),
             };
             let target = Target::choose(&globals, variable).unwrap();
-            (target.bootstrap.join(","), target.because)
+            (target.bootstrap.join(","), target.source)
         };
         let both = [(BOOTSTRAP, "env:1,env:2"), (CONTEXT, "away")];
-        let got = |text: &str, because| (text.to_owned(), because);
+        let got = |text: &str, source| (text.to_owned(), source);
         assert_eq!(
             choose(&file, &["flag:1"], Some("away"), &both),
-            got("flag:1", Because::BootstrapFlag)
+            got("flag:1", Source::BootstrapFlag)
         );
         assert_eq!(
             choose(&file, &[], Some("away"), &both),
-            got("away:1,away:2", Because::ContextFlag)
+            got("away:1,away:2", Source::ContextFlag)
         );
-        assert_eq!(choose(&file, &[], None, &both), got("env:1,env:2", Because::BootstrapVariable));
+        assert_eq!(choose(&file, &[], None, &both), got("env:1,env:2", Source::BootstrapVariable));
         assert_eq!(
             choose(&file, &[], None, &[(BOOTSTRAP, ""), (CONTEXT, "away")]),
-            got("away:1,away:2", Because::ContextVariable)
+            got("away:1,away:2", Source::ContextVariable)
         );
-        assert_eq!(choose(&file, &[], None, &[]), got("home:1", Because::Current));
-        assert_eq!(choose(&empty, &[], None, &[]), got(DEFAULT, Because::Default));
+        assert_eq!(choose(&file, &[], None, &[]), got("home:1", Source::Current));
+        assert_eq!(choose(&empty, &[], None, &[]), got(DEFAULT, Source::Default));
     }
 
     #[test]
-    fn an_unknown_context_is_refused_with_those_that_there_are() {
+    fn the_error_for_an_unknown_context_lists_the_known_ones() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("config.toml");
         std::fs::write(&file, FILE).unwrap();

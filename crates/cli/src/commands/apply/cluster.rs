@@ -6,7 +6,7 @@ use tidelog_client::admin::{ConfigFacts, ConfigSource, NewTopic, TopicFacts};
 use tidelog_client::{Client, Error};
 use tidelog_types::TopicName;
 
-use super::difference::{Difference, Found, Pair};
+use super::difference::{Difference, Existing, Pair};
 use super::file::Declared;
 use super::reset::Inherited;
 use crate::terminal::{Failure, Outcomes};
@@ -15,48 +15,51 @@ use crate::terminal::{Failure, Outcomes};
 const CALL_TOPICS_MAX: usize = 100;
 
 /// Pairs each declared topic with its current state in the cluster, in file order.
-pub(super) async fn pairs(client: &Client, declared: Vec<Declared>) -> Result<Vec<Pair>, Failure> {
+pub(super) async fn fetch_pairs(
+    client: &Client,
+    declared: Vec<Declared>,
+) -> Result<Vec<Pair>, Failure> {
     // Older brokers cannot report the defaults. They only improve messages, so go on without them.
     let defaults = client.admin().topic_defaults().await.unwrap_or_default();
-    let mut found = BTreeMap::new();
+    let mut existing = BTreeMap::new();
     for declared in declared.chunks(CALL_TOPICS_MAX) {
         let names: Vec<TopicName> = declared.iter().map(|topic| topic.name.clone()).collect();
         for (name, topic) in client.admin().describe_topics(names).await? {
             match topic {
-                Ok(facts) => drop(found.insert(name, Found::new(facts, &defaults))),
+                Ok(info) => drop(existing.insert(name, Existing::new(info, &defaults))),
                 Err(Error::UnknownTopic { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
         }
     }
-    let pair = |declared: Declared| Pair { found: found.remove(&declared.name), declared };
+    let pair = |declared: Declared| Pair { existing: existing.remove(&declared.name), declared };
     Ok(declared.into_iter().map(pair).collect())
 }
 
 /// Asks the cluster to validate all changes without applying them.
 pub(super) async fn check(client: &Client, pairs: &[Pair]) -> Result<(), Failure> {
     let admin = client.admin();
-    let mut refused = Vec::new();
+    let mut rejections = Vec::new();
     for new in new_topics(pairs).chunks(CALL_TOPICS_MAX) {
         let topics = new.iter().map(|pair| new_topic(&pair.declared));
-        let answers = admin.check_topics(topics).await?;
-        for (pair, (_, answer)) in new.iter().zip(answers) {
-            refused.extend(answer.err().map(|error| refusal(pair, error)));
+        let results = admin.check_topics(topics).await?;
+        for (pair, (_, result)) in new.iter().zip(results) {
+            rejections.extend(result.err().map(|error| rejection(pair, error)));
         }
     }
-    for pair in pairs.iter().filter(|pair| pair.found.is_some()) {
+    for pair in pairs.iter().filter(|pair| pair.existing.is_some()) {
         let name = &pair.declared.name;
         if let Some((_, wanted)) = pair.more_partitions() {
-            let answer = admin.check_partitions(name, wanted).await;
-            refused.extend(answer.err().map(|error| refusal(pair, error)));
+            let result = admin.check_partitions(name, wanted).await;
+            rejections.extend(result.err().map(|error| rejection(pair, error)));
         }
         let changes = pair.config_changes();
         if !changes.is_empty() {
-            let answer = admin.check_configs(name, changes).await;
-            refused.extend(answer.err().map(|error| refusal(pair, error)));
+            let result = admin.check_configs(name, changes).await;
+            rejections.extend(result.err().map(|error| rejection(pair, error)));
         }
     }
-    refused.into_iter().reduce(Failure::and).map_or(Ok(()), Err)
+    rejections.into_iter().reduce(Failure::and).map_or(Ok(()), Err)
 }
 
 /// Applies all changes. A failed change does not stop the others.
@@ -68,21 +71,21 @@ pub(super) async fn change(
     let admin = client.admin();
     for new in new_topics(pairs).chunks(CALL_TOPICS_MAX) {
         let topics = new.iter().map(|pair| new_topic(&pair.declared));
-        let answers = admin.create_topics(topics).await?;
-        for (pair, (_, answer)) in new.iter().zip(answers) {
-            changes.note(pair, pair.creation(), answer.map(drop));
+        let results = admin.create_topics(topics).await?;
+        for (pair, (_, result)) in new.iter().zip(results) {
+            changes.record(pair, pair.creation(), result.map(drop));
         }
     }
-    for pair in pairs.iter().filter(|pair| pair.found.is_some()) {
+    for pair in pairs.iter().filter(|pair| pair.existing.is_some()) {
         let name = &pair.declared.name;
-        if let Some((there, wanted)) = pair.more_partitions() {
-            let answer = admin.create_partitions(name, wanted).await;
-            changes.note(pair, vec![pair.of_partitions(there, wanted)], answer);
+        if let Some((current, wanted)) = pair.more_partitions() {
+            let result = admin.create_partitions(name, wanted).await;
+            changes.record(pair, vec![pair.partitions_difference(current, wanted)], result);
         }
         let configs = pair.config_changes();
         if !configs.is_empty() {
-            let answer = admin.alter_configs(name, configs).await;
-            changes.note(pair, pair.of_configs(), answer);
+            let result = admin.alter_configs(name, configs).await;
+            changes.record(pair, pair.config_differences(), result);
         }
     }
     Ok((changes.differences, changes.outcomes))
@@ -96,18 +99,18 @@ struct Changes {
 }
 
 impl Changes {
-    fn note(&mut self, pair: &Pair, of: Vec<Difference>, answer: Result<(), Error>) {
-        let applied = answer.is_ok();
+    fn record(&mut self, pair: &Pair, of: Vec<Difference>, result: Result<(), Error>) {
+        let applied = result.is_ok();
         self.differences.extend(of.into_iter().map(|difference| difference.applied(applied)));
-        match answer {
+        match result {
             Ok(()) => self.outcomes.succeed(),
-            Err(error) => self.outcomes.fail(named(pair, error)),
+            Err(error) => self.outcomes.fail(with_location(pair, error)),
         }
     }
 }
 
 fn new_topics(pairs: &[Pair]) -> Vec<&Pair> {
-    pairs.iter().filter(|pair| pair.found.is_none()).collect()
+    pairs.iter().filter(|pair| pair.existing.is_none()).collect()
 }
 
 fn new_topic(declared: &Declared) -> NewTopic {
@@ -117,23 +120,23 @@ fn new_topic(declared: &Declared) -> NewTopic {
     declared.configs.iter().fold(topic, |topic, (key, value)| topic.config(key, value))
 }
 
-fn named(pair: &Pair, error: Error) -> Failure {
-    let Declared { name, place, .. } = &pair.declared;
-    Failure::from(error).at(|message| format!("{place}: topic {name}: {message}"))
+fn with_location(pair: &Pair, error: Error) -> Failure {
+    let Declared { name, location, .. } = &pair.declared;
+    Failure::from(error).at(|message| format!("{location}: topic {name}: {message}"))
 }
 
-fn refusal(pair: &Pair, error: Error) -> Failure {
-    named(pair, error).next_step("nothing was changed")
+fn rejection(pair: &Pair, error: Error) -> Failure {
+    with_location(pair, error).next_step("nothing was changed")
 }
 
-impl Found {
-    fn new(facts: TopicFacts, defaults: &[ConfigFacts]) -> Self {
-        let replication_factor = facts.replication_factor();
-        let own = facts.configs.into_iter().filter(|config| config.source == ConfigSource::Topic);
+impl Existing {
+    fn new(info: TopicFacts, defaults: &[ConfigFacts]) -> Self {
+        let replication_factor = info.replication_factor();
+        let own = info.configs.into_iter().filter(|config| config.source == ConfigSource::Topic);
         Self {
             replication_factor,
             // The cast is lossless: partition numbers are 32 bits.
-            partitions: facts.partitions.len() as u32,
+            partitions: info.partitions.len() as u32,
             configs: own.map(|config| (config.name, config.value)).collect(),
             inherited: defaults
                 .iter()

@@ -10,7 +10,7 @@ use crate::terminal::{Column, Failure, or_dash};
 
 /// A topic's current state in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct Existing {
     pub(super) partitions: u32,
     pub(super) replication_factor: u32,
     /// The configs that the topic overrides.
@@ -24,7 +24,7 @@ pub(super) struct Found {
 pub(super) struct Pair {
     pub(super) declared: Declared,
     /// `None` if the topic does not exist.
-    pub(super) found: Option<Found>,
+    pub(super) existing: Option<Existing>,
 }
 
 /// One setting that differs between the file and the cluster.
@@ -56,21 +56,25 @@ impl Pair {
     /// Returns all settings that differ.
     pub(super) fn differences(&self) -> Vec<Difference> {
         let mut all = self.creation();
-        if self.found.is_some() {
-            all.extend(self.more_partitions().map(|(from, to)| self.of_partitions(from, to)));
-            all.extend(self.fewer_partitions().map(|(from, to)| self.of_partitions(from, to)));
+        if self.existing.is_some() {
+            all.extend(
+                self.more_partitions().map(|(from, to)| self.partitions_difference(from, to)),
+            );
+            all.extend(
+                self.fewer_partitions().map(|(from, to)| self.partitions_difference(from, to)),
+            );
             all.extend(
                 self.other_replication_factor()
                     .map(|(from, to)| self.difference("replication_factor", Some(from), Some(to))),
             );
-            all.extend(self.of_configs());
+            all.extend(self.config_differences());
         }
         all
     }
 
     /// Returns the settings that creating the topic would apply, or nothing if the topic exists.
     pub(super) fn creation(&self) -> Vec<Difference> {
-        if self.found.is_some() {
+        if self.existing.is_some() {
             return Vec::new();
         }
         let mut all = vec![self.difference("topic", Some("absent"), Some("present"))];
@@ -80,34 +84,35 @@ impl Pair {
         {
             all.extend(number.iter().map(|n| self.difference(setting, None::<u32>, Some(n))));
         }
-        all.extend(self.of_configs());
+        all.extend(self.config_differences());
         all
     }
 
     /// Returns the current and the declared partition count, if partitions must be added.
     pub(super) fn more_partitions(&self) -> Option<(u32, u32)> {
-        self.partitions().filter(|(there, wanted)| wanted > there)
+        self.partitions().filter(|(current, wanted)| wanted > current)
     }
 
     fn fewer_partitions(&self) -> Option<(u32, u32)> {
-        self.partitions().filter(|(there, wanted)| wanted < there)
+        self.partitions().filter(|(current, wanted)| wanted < current)
     }
 
     fn partitions(&self) -> Option<(u32, u32)> {
-        Some((self.found.as_ref()?.partitions, self.declared.partitions?))
+        Some((self.existing.as_ref()?.partitions, self.declared.partitions?))
     }
 
     fn other_replication_factor(&self) -> Option<(u32, u32)> {
-        let there = self.found.as_ref()?.replication_factor;
-        self.declared.replication_factor.map(|wanted| (there, wanted)).filter(|(a, b)| a != b)
+        let current = self.existing.as_ref()?.replication_factor;
+        self.declared.replication_factor.map(|wanted| (current, wanted)).filter(|(a, b)| a != b)
     }
 
     /// Returns the configs to set, and with `None` those to reset.
     pub(super) fn config_changes(&self) -> Vec<(String, Option<String>)> {
-        let there = self.found.as_ref().map(|found| found.configs.clone()).unwrap_or_default();
+        let current =
+            self.existing.as_ref().map(|existing| existing.configs.clone()).unwrap_or_default();
         let wanted = &self.declared.configs;
-        let keys: BTreeSet<&String> = there.keys().chain(wanted.keys()).collect();
-        let differs = |key: &&String| there.get(*key) != wanted.get(*key);
+        let keys: BTreeSet<&String> = current.keys().chain(wanted.keys()).collect();
+        let differs = |key: &&String| current.get(*key) != wanted.get(*key);
         keys.into_iter()
             .filter(differs)
             .map(|key| (key.clone(), wanted.get(key).cloned()))
@@ -115,18 +120,19 @@ impl Pair {
     }
 
     /// Returns the configs that differ.
-    pub(super) fn of_configs(&self) -> Vec<Difference> {
-        let there = |key: &str| self.found.as_ref().and_then(|found| found.configs.get(key));
+    pub(super) fn config_differences(&self) -> Vec<Difference> {
+        let current =
+            |key: &str| self.existing.as_ref().and_then(|existing| existing.configs.get(key));
         let one = |(key, wanted): (String, Option<String>)| {
             let effective = self.inherited(&key).filter(|_| wanted.is_none()).cloned();
-            Difference { effective, ..self.difference(&key, there(&key), wanted) }
+            Difference { effective, ..self.difference(&key, current(&key), wanted) }
         };
         self.config_changes().into_iter().map(one).collect()
     }
 
     /// The configs whose effective value changes because the file omits them.
     pub(super) fn resets(&self) -> Vec<Reset<'_>> {
-        let own = self.found.iter().flat_map(|found| &found.configs);
+        let own = self.existing.iter().flat_map(|existing| &existing.configs);
         own.filter(|(key, _)| !self.declared.configs.contains_key(*key))
             .map(|(key, from)| Reset { key, from, to: self.inherited(key) })
             .filter(|reset| reset.to.is_none_or(|to| to.value != reset.from))
@@ -134,11 +140,11 @@ impl Pair {
     }
 
     fn inherited(&self, key: &str) -> Option<&Inherited> {
-        self.found.as_ref()?.inherited.get(key)
+        self.existing.as_ref()?.inherited.get(key)
     }
 
     /// Describes a difference in the partition count.
-    pub(super) fn of_partitions(&self, from: u32, to: u32) -> Difference {
+    pub(super) fn partitions_difference(&self, from: u32, to: u32) -> Difference {
         self.difference("partitions", Some(from), Some(to))
     }
 
@@ -159,21 +165,24 @@ impl Pair {
     }
 
     /// The differences that `apply` cannot resolve, one line each.
-    pub(super) fn refusal(&self) -> Option<Failure> {
+    pub(super) fn rejection(&self) -> Option<Failure> {
         let at = |reason: String| {
-            Failure::new(format!("{}: topic {} {reason}", self.declared.place, self.declared.name))
+            Failure::new(format!(
+                "{}: topic {} {reason}",
+                self.declared.location, self.declared.name
+            ))
         };
-        let fewer = self.fewer_partitions().map(|(there, wanted)| {
+        let fewer = self.fewer_partitions().map(|(current, wanted)| {
             at(format!(
-                "has {there} partitions, but the file says {wanted}, and partitions cannot be \
+                "has {current} partitions, but the file says {wanted}, and partitions cannot be \
                  removed"
             ))
-            .next_step(format!("nothing was changed: set partitions = {there}, or omit it"))
+            .next_step(format!("nothing was changed: set partitions = {current}, or omit it"))
         });
-        let other = self.other_replication_factor().map(|(there, wanted)| {
-            at(format!("has {there} replicas of each partition, but the file says {wanted}"))
+        let other = self.other_replication_factor().map(|(current, wanted)| {
+            at(format!("has {current} replicas of each partition, but the file says {wanted}"))
                 .next_step(format!(
-                    "nothing was changed: set replication_factor = {there}, or first run: \
+                    "nothing was changed: set replication_factor = {current}, or first run: \
                      tidelog topic set-replication-factor {} {wanted}",
                     self.declared.name
                 ))
@@ -204,18 +213,18 @@ pub(super) mod tests {
     use super::*;
     use crate::commands::apply::file::parse;
 
-    pub(crate) type There<'a> = (u32, u32, &'a [(&'a str, &'a str)]);
+    pub(crate) type Current<'a> = (u32, u32, &'a [(&'a str, &'a str)]);
 
-    pub(crate) fn pair(file: &str, found: Option<There>) -> Pair {
+    pub(crate) fn pair(file: &str, existing: Option<Current>) -> Pair {
         let text = format!("[[topic]]\nname = \"a\"\n{file}");
         let declared = parse("f", &text).unwrap().remove(0);
-        let found = found.map(|(partitions, replication_factor, configs)| Found {
+        let existing = existing.map(|(partitions, replication_factor, configs)| Existing {
             partitions,
             replication_factor,
             configs: configs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(),
             inherited: BTreeMap::new(),
         });
-        Pair { declared, found }
+        Pair { declared, existing }
     }
 
     /// `setting cluster file`, with dashes for what is absent.
@@ -224,25 +233,25 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_equal_or_not_named_does_not_differ() {
-        let there = Some((3, 3, &[("x", "1")][..]));
-        assert!(rows(&pair("partitions = 3\nconfigs = { x = 1 }", there)).is_empty());
-        assert!(rows(&pair("configs = { x = \"1\" }", there)).is_empty());
+    fn equal_or_omitted_settings_do_not_differ() {
+        let current = Some((3, 3, &[("x", "1")][..]));
+        assert!(rows(&pair("partitions = 3\nconfigs = { x = 1 }", current)).is_empty());
+        assert!(rows(&pair("configs = { x = \"1\" }", current)).is_empty());
         assert!(rows(&pair("", Some((9, 1, &[])))).is_empty());
     }
 
     #[test]
-    fn a_missing_topic_differs_in_all_that_the_file_says() {
+    fn a_missing_topic_differs_in_every_declared_setting() {
         let new = pair("partitions = 2\nconfigs = { x = 1 }", None);
         assert_eq!(rows(&new), ["topic absent present", "partitions - 2", "x - 1"]);
-        assert_eq!(new.refusal().map(|failure| failure.to_string()), None);
+        assert_eq!(new.rejection().map(|failure| failure.to_string()), None);
         assert_eq!(new.more_partitions(), None, "the partitions are created with the topic");
     }
 
     #[test]
-    fn configs_are_set_changed_and_taken_away() {
-        let there = Some((1, 1, &[("a", "1"), ("b", "2"), ("c", "3")][..]));
-        let pair = pair("configs = { b = 5, c = 3, d = 4 }", there);
+    fn configs_are_set_changed_and_reset() {
+        let current = Some((1, 1, &[("a", "1"), ("b", "2"), ("c", "3")][..]));
+        let pair = pair("configs = { b = 5, c = 3, d = 4 }", current);
         assert_eq!(rows(&pair), ["a 1 -", "b 2 5", "d - 4"]);
         let set = |key: &str, value: Option<&str>| (key.to_owned(), value.map(str::to_owned));
         let expected = [set("a", None), set("b", Some("5")), set("d", Some("4"))];
@@ -253,7 +262,7 @@ pub(super) mod tests {
     fn an_omitted_config_shows_its_effective_value_and_is_a_reset_if_that_differs() {
         let mut pair = pair("", Some((1, 1, &[("retention.ms", "-1"), ("segment.ms", "9")])));
         let inherited = |value: &str, source| Inherited { value: value.to_owned(), source };
-        pair.found.as_mut().unwrap().inherited = BTreeMap::from([
+        pair.existing.as_mut().unwrap().inherited = BTreeMap::from([
             ("retention.ms".to_owned(), inherited("1000", ConfigSource::Cluster)),
             ("segment.ms".to_owned(), inherited("9", ConfigSource::Default)),
         ]);
@@ -276,11 +285,11 @@ pub(super) mod tests {
             (rows(&grown), grown.more_partitions()),
             (vec!["partitions 3 5".into()], Some((3, 5)))
         );
-        assert!(grown.refusal().is_none());
+        assert!(grown.rejection().is_none());
         let shrunk = pair("partitions = 2\nreplication_factor = 1", Some((3, 3, &[])));
         assert_eq!(rows(&shrunk), ["partitions 3 2", "replication_factor 3 1"]);
         assert_eq!(shrunk.more_partitions(), None);
-        let lines = shrunk.refusal().unwrap().lines();
+        let lines = shrunk.rejection().unwrap().lines();
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(lines[0].starts_with("f line 2: topic a has 3 partitions"), "{lines:?}");
         assert!(lines[1].contains("has 3 replicas") && lines[1].contains("nothing was changed"));

@@ -26,7 +26,7 @@ const STDIN: &str = "-";
 pub(super) struct Declared {
     pub(super) name: TopicName,
     /// The line of the topic's name, for error messages.
-    pub(super) place: Place,
+    pub(super) location: Location,
     pub(super) partitions: Option<u32>,
     pub(super) replication_factor: Option<u32>,
     /// The topic's config overrides. Values are normalized so that they can be compared.
@@ -35,12 +35,12 @@ pub(super) struct Declared {
 
 /// A line of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Location {
     file: String,
     line: usize,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} line {}", self.file, self.line)
     }
@@ -95,9 +95,9 @@ pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Declared>, Failure> {
     for topic in parsed.topic {
         let at = topic.name.span().start;
         let declared = source.declared(topic)?;
-        if let Some(first) = lines.insert(declared.name.clone(), declared.place.line) {
+        if let Some(first) = lines.insert(declared.name.clone(), declared.location.line) {
             let problem = format!("topic {} is already declared on line {first}", declared.name);
-            return Err(source.wrong(at, &problem));
+            return Err(source.invalid(at, &problem));
         }
         all.push(declared);
     }
@@ -111,20 +111,20 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    fn place(&self, at: usize) -> Place {
+    fn location(&self, at: usize) -> Location {
         let line = self.text.get(..at).unwrap_or_default().matches('\n').count() + 1;
-        Place { file: self.file.to_owned(), line }
+        Location { file: self.file.to_owned(), line }
     }
 
-    fn wrong(&self, at: usize, problem: &str) -> Failure {
-        Failure::usage(format!("{}: {problem}", self.place(at)))
+    fn invalid(&self, at: usize, problem: &str) -> Failure {
+        Failure::usage(format!("{}: {problem}", self.location(at)))
     }
 
     fn invalid_toml(&self, error: &toml::de::Error) -> Failure {
         let at = error.span().map_or(0, |span| span.start);
-        let failure = self.wrong(at, &error.message().trim().replace('\n', ", "));
+        let failure = self.invalid(at, &error.message().trim().replace('\n', ", "));
         // Text copied from a web page often has non-breaking spaces, which look like ordinary ones.
-        match self.text.lines().nth(self.place(at).line - 1) {
+        match self.text.lines().nth(self.location(at).line - 1) {
             Some(line) if line.contains('\u{a0}') => {
                 failure.next_step("replace the non-breaking spaces (U+00A0) on that line")
             }
@@ -135,15 +135,15 @@ impl Source<'_> {
     fn declared(&self, topic: ParsedTopic) -> Result<Declared, Failure> {
         let at = topic.name.span().start;
         let name = TopicName::new(topic.name.get_ref())
-            .map_err(|error| self.wrong(at, &error.to_string()))?;
+            .map_err(|error| self.invalid(at, &error.to_string()))?;
         let count = |what: &str, value: Option<Spanned<Value>>| {
             value.map(|value| self.count(&name, what, &value)).transpose()
         };
         let partitions = count("partitions", topic.partitions)?;
         let replication_factor = count("replication_factor", topic.replication_factor)?;
         let configs = self.configs(&name, &topic.configs)?;
-        let place = self.place(at);
-        Ok(Declared { name, place, partitions, replication_factor, configs })
+        let location = self.location(at);
+        Ok(Declared { name, location, partitions, replication_factor, configs })
     }
 
     /// Reads a positive number. It may be quoted, as templates often produce it.
@@ -160,7 +160,7 @@ impl Source<'_> {
                 format!("invalid value for {what} of topic {topic}: expected a positive integer")
             }
         };
-        Err(self.wrong(value.span().start, &problem))
+        Err(self.invalid(value.span().start, &problem))
     }
 
     fn configs(
@@ -170,13 +170,13 @@ impl Source<'_> {
     ) -> Result<BTreeMap<String, String>, Failure> {
         let mut configs = BTreeMap::new();
         for (key, value) in table {
-            let wrong = |problem: String| {
-                self.wrong(value.span().start, &format!("topic {topic}: {problem}"))
+            let invalid = |problem: String| {
+                self.invalid(value.span().start, &format!("topic {topic}: {problem}"))
             };
-            for (key, value) in flatten(key, value.get_ref()).map_err(wrong)? {
+            for (key, value) in flatten(key, value.get_ref()).map_err(invalid)? {
                 // TOML itself allows both `retention.ms` and `"retention.ms"` in one table.
                 if configs.insert(key.clone(), value).is_some() {
-                    return Err(wrong(format!("{key:?} is set twice")));
+                    return Err(invalid(format!("{key:?} is set twice")));
                 }
             }
         }
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(orders.configs["retention.bytes"], "7");
         assert_eq!(orders.configs["segment.bytes"], "67108864");
         assert_eq!(
-            (bills.partitions, bills.place.to_string().as_str()),
+            (bills.partitions, bills.location.to_string().as_str()),
             (None, "topics.toml line 8")
         );
         assert_eq!(bills.configs["cleanup.policy"], "compact,delete");
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_file_is_one_line_with_its_place() {
+    fn an_invalid_file_gives_one_error_with_its_line() {
         for (text, words) in [
             ("", "f declares no topic; see"),
             ("[[topics]]\nname = \"a\"\n", "f line 1: unknown field `topics`"),

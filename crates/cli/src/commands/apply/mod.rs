@@ -29,7 +29,7 @@ pub(crate) fn diff(globals: &Globals, args: &DiffArgs) -> Result<ExitCode, Failu
     let declared = file::read(&args.file)?;
     block_on(async {
         let client = connect(globals).await?;
-        let pairs = cluster::pairs(&client, declared).await?;
+        let pairs = cluster::fetch_pairs(&client, declared).await?;
         let differences: Vec<_> = pairs.iter().flat_map(Pair::differences).collect();
         print(globals, "diff", None, &differences)?;
         Ok(if differences.is_empty() { ExitCode::SUCCESS } else { Exit::Differs.into() })
@@ -41,8 +41,8 @@ pub(crate) fn apply(globals: &Globals, args: &ApplyArgs) -> Result<ExitCode, Fai
     let declared = file::read(&args.file)?;
     block_on(async {
         let client = connect(globals).await?;
-        let pairs = cluster::pairs(&client, declared).await?;
-        if let Some(failure) = pairs.iter().filter_map(Pair::refusal).reduce(Failure::and) {
+        let pairs = cluster::fetch_pairs(&client, declared).await?;
+        if let Some(failure) = pairs.iter().filter_map(Pair::rejection).reduce(Failure::and) {
             return Err(failure);
         }
         cluster::check(&client, &pairs).await?;
@@ -84,8 +84,8 @@ fn print(
 fn print_warnings(color: Color, pairs: &[Pair]) {
     for pair in pairs {
         for reset in pair.resets() {
-            let Declared { place, name, .. } = &pair.declared;
-            warn(color, &format!("{place}: topic {name}: {reset}"));
+            let Declared { location, name, .. } = &pair.declared;
+            warn(color, &format!("{location}: topic {name}: {reset}"));
         }
     }
     warn_if_ignored(color, pairs.iter().flat_map(|pair| pair.declared.configs.keys()));
@@ -106,8 +106,8 @@ fn reset_configs(pairs: &[Pair]) -> Option<String> {
 
 fn added_partitions(pairs: &[Pair]) -> Option<String> {
     let grown = |pair: &Pair| {
-        let (there, wanted) = pair.more_partitions()?;
-        let more = plural(u64::from(wanted - there), "partition");
+        let (current, wanted) = pair.more_partitions()?;
+        let more = plural(u64::from(wanted - current), "partition");
         Some(format!("{more} to {}", pair.declared.name))
     };
     let grown: Vec<String> = pairs.iter().filter_map(grown).collect();

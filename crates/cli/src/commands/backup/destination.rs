@@ -43,12 +43,12 @@ pub(super) async fn find(
     name: &TopicName,
 ) -> Result<Destination, Failure> {
     let described = client.admin().describe_topics([name.clone()]).await?;
-    let facts = match described.into_iter().next() {
+    let info = match described.into_iter().next() {
         Some((_, Err(Error::UnknownTopic { .. }))) | None => {
             check(client, args, contents, name).await?;
             return Ok(Destination::Missing);
         }
-        Some((_, facts)) => facts?,
+        Some((_, info)) => info?,
     };
     if !args.resume {
         return Err(Failure::new(format!("topic {name} already exists")).next_step(
@@ -56,7 +56,7 @@ pub(super) async fn find(
              an interrupted import of this file",
         ));
     }
-    count_imported(client, contents, name, facts.partitions.len()).await.map(Destination::Partial)
+    count_imported(client, contents, name, info.partitions.len()).await.map(Destination::Partial)
 }
 
 /// Asks the cluster to validate the topic with its final configs, without creating it.

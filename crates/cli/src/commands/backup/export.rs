@@ -65,7 +65,7 @@ pub(crate) async fn run(globals: &Globals, args: &ExportArgs) -> Result<ExitCode
                 outcomes.fail(failure.at(named));
             }
         }
-        if interrupt.was_asked() {
+        if interrupt.is_requested() {
             break;
         }
     }
@@ -98,7 +98,7 @@ impl Export<'_> {
         };
         let (end, bytes) = tokio::select! {
             biased;
-            () = interrupt.asked() => return Err(Failure::new(interrupted)),
+            () = interrupt.requested() => return Err(Failure::new(interrupted)),
             written = self.write(BufWriter::with_capacity(BUFFER_BYTES, out)) => written?,
         };
         if let Some(draft) = draft {
@@ -109,12 +109,12 @@ impl Export<'_> {
 
     /// Writes the whole backup, and returns its end marker and its size in bytes.
     async fn write(&self, out: impl Write) -> Result<(End, u64), Failure> {
-        let facts = self.client.admin().describe_topic(self.topic).await?;
+        let info = self.client.admin().describe_topic(self.topic).await?;
         let name = |at: &tidelog_client::admin::PartitionFacts| TopicPartition {
             topic: self.topic.clone(),
             partition: at.partition,
         };
-        let partitions: Vec<_> = facts.partitions.iter().map(name).collect();
+        let partitions: Vec<_> = info.partitions.iter().map(name).collect();
         // Fetch committed offsets before end offsets, so that no commit points past the backup.
         let commits = match self.groups {
             true => groups::committed(self.client, self.topic).await?,
@@ -124,7 +124,7 @@ impl Export<'_> {
         let mut ends = offsets::list(self.client, &partitions, OffsetAt::Latest).await?;
         let write_error = write_error(self.file);
 
-        let head = head(&facts, &self.client.cluster_id());
+        let head = head(&info, &self.client.cluster_id());
         let mut writer = Writer::begin(out, &head).map_err(&write_error)?;
         commits.iter().try_for_each(|commit| writer.commit(commit)).map_err(&write_error)?;
         let total = ends.iter().zip(&starts).map(|(end, start)| end.0.saturating_sub(start.0));
@@ -199,16 +199,16 @@ fn explain_read_error(failure: Failure) -> Failure {
     }
 }
 
-fn head(facts: &TopicFacts, cluster: &str) -> Head {
-    let own = facts.configs.iter().filter(|config| config.source != ConfigSource::Default);
+fn head(info: &TopicFacts, cluster: &str) -> Head {
+    let own = info.configs.iter().filter(|config| config.source != ConfigSource::Default);
     Head {
         tidelog_backup: VERSION,
-        topic: facts.name.to_string(),
+        topic: info.name.to_string(),
         cluster: cluster.to_owned(),
         exported: Zone::Utc.show(now()),
         // The cast is safe because partition counts are 32-bit.
-        partitions: facts.partitions.len() as u32,
-        replication_factor: facts.replication_factor(),
+        partitions: info.partitions.len() as u32,
+        replication_factor: info.replication_factor(),
         configs: own.map(|config| (config.name.clone(), config.value.clone())).collect(),
     }
 }

@@ -29,13 +29,13 @@ pub(super) async fn committed(client: &Client, topic: &TopicName) -> Result<Vec<
     let admin = client.admin();
     let mut commits = Vec::new();
     for group in admin.list_groups().await? {
-        let facts = match admin.describe_group(group.group.as_str()).await {
-            Ok(facts) => facts,
+        let info = match admin.describe_group(group.group.as_str()).await {
+            Ok(info) => info,
             // The group was deleted after it was listed.
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => continue,
             Err(error) => return Err(error.into()),
         };
-        let of_topic = facts.partitions.into_iter().filter(|at| at.partition.topic == *topic);
+        let of_topic = info.partitions.into_iter().filter(|at| at.partition.topic == *topic);
         commits.extend(of_topic.filter_map(|at| {
             let committed = at.committed?;
             Some(Commit {
@@ -80,19 +80,19 @@ pub(super) async fn check(
     overwrite: bool,
 ) -> Result<(), Failure> {
     for (group, moved) in groups {
-        let facts = match client.admin().describe_group(group).await {
-            Ok(facts) => facts,
+        let info = match client.admin().describe_group(group).await {
+            Ok(info) => info,
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => continue,
             Err(error) => return Err(error.into()),
         };
-        if !facts.members.is_empty() {
+        if !info.members.is_empty() {
             return Err(Failure::new(format!("cannot import offsets: group {group} has members"))
                 .next_step(
                     "nothing was written: stop the group's consumers, or skip offsets with \
                      --no-groups",
                 ));
         }
-        if !overwrite && has_others(&facts, topic, moved) {
+        if !overwrite && has_others(&info, topic, moved) {
             return Err(Failure::new(format!(
                 "group {group} already has committed offsets for {topic}"
             ))
@@ -106,8 +106,8 @@ pub(super) async fn check(
 }
 
 /// Whether the group has committed offsets for the topic that differ from the imported ones.
-fn has_others(facts: &GroupFacts, topic: &TopicName, moved: &[Moved]) -> bool {
-    let of_topic = facts.partitions.iter().filter(|at| at.partition.topic == *topic);
+fn has_others(info: &GroupFacts, topic: &TopicName, moved: &[Moved]) -> bool {
+    let of_topic = info.partitions.iter().filter(|at| at.partition.topic == *topic);
     let mut committed =
         of_topic.filter_map(|at| Some((at.partition.partition.0, at.committed.as_ref()?.offset.0)));
     committed.any(|(partition, offset)| {

@@ -56,7 +56,7 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
         Destination::Partial(held) => {
             tokio::select! {
                 biased;
-                () = interrupt.asked() => return Err(Failure::new("interrupted, nothing was written")),
+                () = interrupt.requested() => return Err(Failure::new("interrupted, nothing was written")),
                 compared = import.compare_beginning(&held) => compared?,
             }
             Some(held)
@@ -64,7 +64,7 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
     };
     let filled = tokio::select! {
         biased;
-        () = interrupt.asked() => Err(Failure::new("interrupted")),
+        () = interrupt.requested() => Err(Failure::new("interrupted")),
         filled = import.fill(held.as_deref(), &groups) => filled,
     };
     filled.map_err(|failure| partial_import(globals, args, &topic, &failure))?;
@@ -95,7 +95,7 @@ fn partial_import(
         _ => "",
     };
     // Include the cluster flags, so that a copied command runs against the same cluster.
-    let at = globals.place();
+    let at = globals.cluster_flags();
     Failure::new(format!("topic {topic} is only partially imported: {lines}")).next_step(format!(
         "resume with `tidelog topic import {file}{into}{groups} --resume{at}`, or delete the \
          topic: tidelog topic delete {topic}{at}"

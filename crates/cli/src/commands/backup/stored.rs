@@ -5,14 +5,14 @@ use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 
 use super::progress::Progress;
 use super::sums::Sums;
-use crate::commands::consume::{Bounded, consumed};
+use crate::commands::consume::{BoundedReader, consumed};
 use crate::terminal::Failure;
 
 /// Reads each partition from its start position up to its end.
 pub(super) async fn reader(
     client: &Client,
     ranges: impl IntoIterator<Item = (TopicPartition, Position, Offset)>,
-) -> Result<Bounded, Failure> {
+) -> Result<BoundedReader, Failure> {
     // Set both `Until::End` and explicit ends, so that reading an empty range also terminates.
     let mut reader = client.reader().until(Until::End);
     let mut ends = Vec::new();
@@ -20,7 +20,7 @@ pub(super) async fn reader(
         reader = reader.partition(&partition.topic, partition.partition, start);
         ends.push((partition, end));
     }
-    Ok(Bounded::new(reader.build().await?, Some(ends)))
+    Ok(BoundedReader::new(reader.build().await?, Some(ends)))
 }
 
 /// Computes the checksums of the first `counts` records of each partition, starting at offset 0.

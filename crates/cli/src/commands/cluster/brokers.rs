@@ -58,7 +58,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
-    let brokers = look(&connect(globals).await?).await?;
+    let brokers = fetch(&connect(globals).await?).await?;
     globals.output().items("cluster.brokers", &brokers, |_| {
         Page::new().table(COLUMNS, brokers.iter().map(BrokerView::cells))
     })?;
@@ -66,7 +66,7 @@ pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
 }
 
 /// Describes all brokers.
-pub(crate) async fn look(client: &Client) -> Result<Vec<BrokerView>, Failure> {
+pub(crate) async fn fetch(client: &Client) -> Result<Vec<BrokerView>, Failure> {
     let cluster = client.admin().cluster().await?;
     let mut all: Vec<TopicView> = Vec::new();
     for (_, topic) in describe(client, &[]).await? {

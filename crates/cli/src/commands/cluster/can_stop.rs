@@ -13,7 +13,7 @@ use crate::connection::connect;
 use crate::terminal::{Column, Exit, Failure, Globals, Page, parse_duration};
 
 /// How often `--wait` repeats the check.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const KIND: &str = "cluster.can-stop";
 /// The name shown for the metadata Raft group.
 const METADATA: &str = "(metadata)";
@@ -35,7 +35,7 @@ pub(crate) struct CanStopArgs {
 
 /// The result of the check.
 #[derive(Debug, Serialize)]
-struct Answer {
+struct StopCheck {
     broker: u32,
     can_stop: bool,
     summary: String,
@@ -53,34 +53,34 @@ fn name(partition: Option<&TopicPartition>) -> String {
     partition.map_or_else(|| METADATA.to_owned(), TopicPartition::to_string)
 }
 
-fn said(risk: &StopRisk) -> String {
+fn format_risk(risk: &StopRisk) -> String {
     format!("{}: {}", name(risk.partition.as_ref()), risk.reason)
 }
 
 pub(super) async fn run(globals: &Globals, args: &CanStopArgs) -> Result<ExitCode, Failure> {
-    let told = ask(globals, args).await?;
-    let risks = told.risks.into_iter();
-    let answer = Answer {
+    let response = poll(globals, args).await?;
+    let risks = response.risks.into_iter();
+    let check = StopCheck {
         broker: args.broker,
-        can_stop: told.can_stop,
-        summary: told.summary,
-        risk_count: told.risk_count,
+        can_stop: response.can_stop,
+        summary: response.summary,
+        risk_count: response.risk_count,
         risks: risks
             .map(|risk| Risk { partition: name(risk.partition.as_ref()), reason: risk.reason })
             .collect(),
     };
-    globals.output().item(KIND, &answer, |_| answer.page())?;
-    Ok(if answer.can_stop { ExitCode::SUCCESS } else { Exit::Unhealthy.into() })
+    globals.output().item(KIND, &check, |_| check.page())?;
+    Ok(if check.can_stop { ExitCode::SUCCESS } else { Exit::Unhealthy.into() })
 }
 
-async fn ask(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure> {
+async fn poll(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure> {
     let deadline = Instant::now() + args.wait.unwrap_or_default();
     let client = loop {
         match connect(globals).await {
             // With `--wait`, retry: the broker may only be busy, and a pre-stop hook that fails
             // early would let it be stopped unchecked.
-            Err(_) if args.wait.is_some() && Instant::now() + PAUSE < deadline => {
-                sleep(PAUSE).await;
+            Err(_) if args.wait.is_some() && Instant::now() + POLL_INTERVAL < deadline => {
+                sleep(POLL_INTERVAL).await;
             }
             connected => break connected?,
         }
@@ -88,14 +88,14 @@ async fn ask(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure> 
     let admin = client.admin();
     let mut reason = String::new();
     loop {
-        let told = admin.can_stop(BrokerId(args.broker)).await;
-        let is_over = Instant::now() + PAUSE >= deadline;
-        match told {
-            Ok(told) if told.can_stop || is_over => return Ok(told),
-            Err(error) if is_over || !error.is_retriable() => return Err(error.into()),
-            Ok(told) => {
+        let response = admin.can_stop(BrokerId(args.broker)).await;
+        let timed_out = Instant::now() + POLL_INTERVAL >= deadline;
+        match response {
+            Ok(response) if response.can_stop || timed_out => return Ok(response),
+            Err(error) if timed_out || !error.is_retriable() => return Err(error.into()),
+            Ok(response) => {
                 // Print the reason whenever it changes, so the user can tell if waiting will help.
-                let now = told.risks.first().map_or(told.summary, said);
+                let now = response.risks.first().map_or(response.summary, format_risk);
                 if now != reason {
                     eprintln!("waiting: {now}");
                     reason = now;
@@ -103,11 +103,11 @@ async fn ask(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure> 
             }
             Err(_) => {}
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-impl Answer {
+impl StopCheck {
     fn page(&self) -> Page {
         let page = Page::new().verdict(self.can_stop, self.summary.clone());
         if self.risks.is_empty() {

@@ -10,11 +10,11 @@ use tidelog_types::BrokerId;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::connect;
-use crate::terminal::progress::Teller;
+use crate::terminal::progress::Reporter;
 use crate::terminal::{Exit, Failure, Globals, Interrupt, Page, parse_duration, plural};
 
 /// How often to poll the drain's progress.
-const PAUSE: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const KIND: &str = "cluster.drain";
 
 /// Arguments of `cluster drain`.
@@ -36,7 +36,7 @@ pub(crate) struct DrainArgs {
 
 /// The drain's status.
 #[derive(Debug, Serialize)]
-struct Drained {
+struct DrainStatus {
     broker: u32,
     draining: bool,
     /// The number of replicas still on the broker.
@@ -50,10 +50,10 @@ pub(super) async fn run(globals: &Globals, args: &DrainArgs) -> Result<ExitCode,
     let id = args.broker;
     if args.cancel {
         let replicas = admin.cancel_drain(broker).await?;
-        let told = Drained { broker: id, draining: false, replicas, drained: false };
+        let response = DrainStatus { broker: id, draining: false, replicas, drained: false };
         let there = plural(replicas.into(), "partition");
         let sentence = format!("cancelled the drain of broker {id}, which still hosts {there}");
-        globals.output().item(KIND, &told, |_| Page::new().sentence(sentence))?;
+        globals.output().item(KIND, &response, |_| Page::new().sentence(sentence))?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut replicas = admin.drain_broker(broker).await?;
@@ -61,7 +61,7 @@ pub(super) async fn run(globals: &Globals, args: &DrainArgs) -> Result<ExitCode,
         replicas = wait(&admin, args, replicas).await?;
     }
     let drained = replicas == 0 && !args.detach;
-    let told = Drained { broker: id, draining: true, replicas, drained };
+    let response = DrainStatus { broker: id, draining: true, replicas, drained };
     let page = match drained {
         true => Page::new()
             .verdict(true, format!("broker {id} is drained"))
@@ -73,7 +73,7 @@ pub(super) async fn run(globals: &Globals, args: &DrainArgs) -> Result<ExitCode,
             ))
             .sentence("follow the progress: tidelog cluster brokers"),
     };
-    globals.output().item(KIND, &told, |_| page)?;
+    globals.output().item(KIND, &response, |_| page)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -82,7 +82,7 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
     let id = args.broker;
     let mut interrupt = Interrupt::listen()?;
     let deadline = args.wait.map(|wait| Instant::now() + wait);
-    let mut step = Teller::new().step("draining", replicas.into());
+    let mut step = Reporter::new().step("draining", replicas.into());
     let mut left = replicas;
     // The responding broker may have stale metadata, so only treat a missing drain as cancelled
     // after seeing it once.
@@ -109,20 +109,20 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
             return Ok(0);
         }
         let rest = format!("{} left on broker {id}", plural(left.into(), "partition"));
-        if deadline.is_some_and(|deadline| Instant::now() + PAUSE >= deadline) {
-            return Err(goes_on(Failure::new(format!("timed out with {rest}")), id));
+        if deadline.is_some_and(|deadline| Instant::now() + POLL_INTERVAL >= deadline) {
+            return Err(with_resume_hint(Failure::new(format!("timed out with {rest}")), id));
         }
         tokio::select! {
             biased;
-            () = interrupt.asked() => {
-                return Err(goes_on(Failure::new(format!("interrupted with {rest}")), id));
+            () = interrupt.requested() => {
+                return Err(with_resume_hint(Failure::new(format!("interrupted with {rest}")), id));
             }
-            () = sleep(PAUSE) => {}
+            () = sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
-fn goes_on(failure: Failure, id: u32) -> Failure {
+fn with_resume_hint(failure: Failure, id: u32) -> Failure {
     failure.exit(Exit::Failed).next_step(format!(
         "the drain continues: run this again to wait, or cancel it: tidelog cluster drain {id} \
          --cancel"

@@ -47,9 +47,9 @@ pub(super) async fn run(
 ) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let admin = client.admin();
-    let would = admin.check_finalize(args.level.map(FeatureLevel)).await?;
-    let behind = behind(&admin.cluster().await?, would.level);
-    let upgrade = Upgrade::new(args.dry_run, would, behind);
+    let plan = admin.check_finalize(args.level.map(FeatureLevel)).await?;
+    let behind = behind(&admin.cluster().await?, plan.level);
+    let upgrade = Upgrade::new(args.dry_run, plan, behind);
     if !args.dry_run && upgrade.is_change() {
         confirm(globals, &upgrade.consequence())?;
         // Request the level that the user confirmed, even if a higher one is possible by now.
@@ -72,16 +72,16 @@ fn behind(cluster: &ClusterFacts, level: FeatureLevel) -> Vec<u32> {
 }
 
 impl Upgrade {
-    fn new(dry_run: bool, would: Finalized, behind: Vec<u32>) -> Self {
-        let features = would.features.into_iter().map(|feature| FeatureView {
+    fn new(dry_run: bool, plan: Finalized, behind: Vec<u32>) -> Self {
+        let features = plan.features.into_iter().map(|feature| FeatureView {
             level: feature.level.0,
             name: feature.name,
             allows: feature.allows,
         });
         Self {
             dry_run,
-            previous_level: would.previous.0,
-            level: would.level.0,
+            previous_level: plan.previous.0,
+            level: plan.level.0,
             features: features.collect(),
             behind,
         }
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_names_both_levels_their_features_and_that_there_is_no_way_back() {
+    fn the_prompt_names_the_levels_and_features_and_warns_that_it_is_irreversible() {
         let text = upgrade(1, 3).consequence();
         assert!(text.contains("from 1 to 3 (f2, f3) and cannot be undone"), "{text}");
         assert!(upgrade(1, 3).is_change() && !upgrade(3, 3).is_change());

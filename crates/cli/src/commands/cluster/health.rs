@@ -17,7 +17,7 @@ use crate::terminal::moment::now;
 use crate::terminal::{Exit, Failure, Globals, Interrupt, Output, Page, Zone};
 
 /// How often `--watch` polls.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const KIND: &str = "cluster.health";
 /// The maximum number of partitions named in text output. JSON lists all that the broker returns.
 const NAMES_MAX: usize = 10;
@@ -69,7 +69,7 @@ pub(super) async fn run(globals: &Globals, args: &HealthArgs) -> Result<ExitCode
     if args.watch || args.exit_when_healthy {
         return watch(globals, args).await;
     }
-    let health = look(&connect(globals).await?).await?;
+    let health = fetch(&connect(globals).await?).await?;
     health.print(globals.output())?;
     Ok(health.exit())
 }
@@ -77,17 +77,17 @@ pub(super) async fn run(globals: &Globals, args: &HealthArgs) -> Result<ExitCode
 /// Prints the health whenever it changes. An unreachable cluster counts as unhealthy, not as an
 /// error, so that scripts can wait for a cluster to start.
 async fn watch(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure> {
-    let mut interrupt = Interrupt::listen_to_reader()?;
+    let mut interrupt = Interrupt::listen_with_stdout()?;
     let mut shown = None;
     let mut client = None;
     loop {
-        let health = match look_again(globals, &mut client).await {
+        let health = match refresh(globals, &mut client).await {
             Ok(health) => health,
             Err(failure) => HealthView::unreachable(&failure),
         };
         let exit = health.exit();
         let healthy = health.healthy;
-        if shown.as_ref().is_none_or(|shown| !health.tells_the_same(shown)) {
+        if shown.as_ref().is_none_or(|shown| !health.is_equivalent(shown)) {
             health.print(globals.output())?;
             shown = Some(health);
         }
@@ -96,24 +96,24 @@ async fn watch(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure
         }
         tokio::select! {
             biased;
-            () = interrupt.asked() => return Ok(exit),
-            () = sleep(PAUSE) => {}
+            () = interrupt.requested() => return Ok(exit),
+            () = sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
-async fn look_again(globals: &Globals, client: &mut Option<Client>) -> Result<HealthView, Failure> {
+async fn refresh(globals: &Globals, client: &mut Option<Client>) -> Result<HealthView, Failure> {
     let connected = match client.take() {
         Some(client) => client,
         None => connect(globals).await?,
     };
-    let health = look(&connected).await?;
+    let health = fetch(&connected).await?;
     *client = Some(connected);
     Ok(health)
 }
 
 /// Fetches the cluster's health.
-pub(crate) async fn look(client: &Client) -> Result<HealthView, Failure> {
+pub(crate) async fn fetch(client: &Client) -> Result<HealthView, Failure> {
     Ok(client.admin().health().await?.into())
 }
 
@@ -155,13 +155,13 @@ impl HealthView {
     }
 
     /// Compares two reports, ignoring elapsed time and which broker responded.
-    fn tells_the_same(&self, other: &Self) -> bool {
-        let at_rest = |view: &Self| Self {
+    fn is_equivalent(&self, other: &Self) -> bool {
+        let without_timers = |view: &Self| Self {
             answered_by: None,
-            outages: view.outages.iter().map(Outage::at_rest).collect(),
+            outages: view.outages.iter().map(Outage::without_timers).collect(),
             ..view.clone()
         };
-        at_rest(self) == at_rest(other)
+        without_timers(self) == without_timers(other)
     }
 
     fn exit(&self) -> ExitCode {
@@ -174,16 +174,16 @@ impl HealthView {
 
     fn page(&self, now: Timestamp, zone: Zone) -> Page {
         let names = |ids: &[u32]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-        let facts = [
+        let properties = [
             ("dead brokers", names(&self.dead_brokers)),
             ("full or hanging disks", names(&self.low_on_space)),
             ("clock skew", names(&self.clocks_off)),
-            ("without leader", shortened(&self.leaderless, self.leaderless_count)),
-            ("under-replicated", shortened(&self.under_replicated, self.under_replicated_count)),
+            ("without leader", abbreviate(&self.leaderless, self.leaderless_count)),
+            ("under-replicated", abbreviate(&self.under_replicated, self.under_replicated_count)),
         ];
         let page = Page::new()
             .verdict(self.healthy, format!("{}: {}", self.status, self.summary))
-            .facts(facts.into_iter().filter(|(_, names)| !names.is_empty()));
+            .properties(properties.into_iter().filter(|(_, names)| !names.is_empty()));
         let page = self.one_way_links.iter().fold(page, |page, link| page.sentence(link.line()));
         self.outages
             .iter()
@@ -202,7 +202,7 @@ impl OneWayLink {
 }
 
 /// Lists the first few names and counts the rest.
-fn shortened(names: &[String], count: u32) -> String {
+fn abbreviate(names: &[String], count: u32) -> String {
     let shown = names.len().min(NAMES_MAX);
     let more = (count as usize).saturating_sub(shown);
     let names = names[..shown].join(" ");
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_is_named_and_only_that() {
+    fn only_problems_are_listed() {
         let good = HealthView { healthy: true, status: "healthy", ..HealthView::default() };
         let shown = format!("{:?}", good.page(now(), Zone::Utc));
         assert!(!shown.contains("dead brokers"), "{shown}");
@@ -237,8 +237,8 @@ mod tests {
     #[test]
     fn long_lists_are_shortened() {
         let names: Vec<String> = (0..12).map(|number| format!("t/{number}")).collect();
-        assert!(shortened(&names, 1200).ends_with("t/9 and 1190 more"));
-        assert_eq!(shortened(&names[..2], 2), "t/0 t/1");
-        assert_eq!(shortened(&[], 0), "");
+        assert!(abbreviate(&names, 1200).ends_with("t/9 and 1190 more"));
+        assert_eq!(abbreviate(&names[..2], 2), "t/0 t/1");
+        assert_eq!(abbreviate(&[], 0), "");
     }
 }

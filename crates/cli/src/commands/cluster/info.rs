@@ -25,13 +25,13 @@ pub(crate) struct Info {
 }
 
 pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
-    let info = look(&connect(globals).await?).await?;
+    let info = fetch(&connect(globals).await?).await?;
     globals.output().item("cluster.info", &info, |_| info.page())?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Fetches the summary.
-pub(crate) async fn look(client: &Client) -> Result<Info, Failure> {
+pub(crate) async fn fetch(client: &Client) -> Result<Info, Failure> {
     let cluster = client.admin().cluster().await?;
     let topics = client.admin().list_topics().await?;
     Ok(Info {
@@ -50,7 +50,7 @@ pub(crate) async fn look(client: &Client) -> Result<Info, Failure> {
 
 impl Info {
     fn page(&self) -> Page {
-        Page::new().facts([
+        Page::new().properties([
             ("cluster", self.cluster_id.clone()),
             ("controller", or_dash(self.controller)),
             ("brokers", format!("{} ({} alive)", self.brokers, self.live_brokers)),

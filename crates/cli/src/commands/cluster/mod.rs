@@ -15,9 +15,9 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-pub(crate) use brokers::look as brokers;
-pub(crate) use health::look as health;
-pub(crate) use info::look as info;
+pub(crate) use brokers::fetch as brokers;
+pub(crate) use health::fetch as health;
+pub(crate) use info::fetch as info;
 
 use crate::terminal::{Failure, Globals, block_on};
 

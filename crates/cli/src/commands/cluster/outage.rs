@@ -21,42 +21,42 @@ pub(super) struct Outage {
     pub(super) draining: bool,
     pub(super) replicas: u32,
     pub(super) moving: u32,
-    pub(super) rebuilt_on: Vec<Share>,
+    pub(super) rebuilt_on: Vec<RebuildTarget>,
     pub(super) without_place: u32,
     pub(super) without_quorum: u32,
 }
 
 /// The number of replicas that would be rebuilt on one broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Share {
+pub(super) struct RebuildTarget {
     pub(super) broker: u32,
     pub(super) replicas: u32,
 }
 
 impl From<OutageFacts> for Outage {
-    fn from(facts: OutageFacts) -> Self {
+    fn from(info: OutageFacts) -> Self {
         let ms = |span: Duration| span.as_millis() as u64;
-        let share = |(broker, replicas): (tidelog_types::BrokerId, u32)| Share {
+        let share = |(broker, replicas): (tidelog_types::BrokerId, u32)| RebuildTarget {
             broker: broker.0,
             replicas,
         };
         Self {
-            broker: facts.broker.0,
-            gone_ms: facts.gone.map(ms),
-            rebuild_in_ms: facts.rebuild_in.map(ms),
-            draining: facts.draining,
-            replicas: facts.replicas,
-            moving: facts.moving,
-            rebuilt_on: facts.rebuilt_on.into_iter().map(share).collect(),
-            without_place: facts.without_place,
-            without_quorum: facts.without_quorum,
+            broker: info.broker.0,
+            gone_ms: info.gone.map(ms),
+            rebuild_in_ms: info.rebuild_in.map(ms),
+            draining: info.draining,
+            replicas: info.replicas,
+            moving: info.moving,
+            rebuilt_on: info.rebuilt_on.into_iter().map(share).collect(),
+            without_place: info.without_place,
+            without_quorum: info.without_quorum,
         }
     }
 }
 
 impl Outage {
     /// Returns a copy without the running timers, so that elapsed time does not count as a change.
-    pub(super) fn at_rest(&self) -> Self {
+    pub(super) fn without_timers(&self) -> Self {
         let due = self.rebuild_in_ms.map(|left| u64::from(left > 0));
         Self { gone_ms: None, rebuild_in_ms: due, ..self.clone() }
     }
@@ -69,9 +69,9 @@ impl Outage {
         };
         let mut line =
             format!("broker {} has been down for at least {}", self.broker, seconds(gone));
-        let can: u32 = self.rebuilt_on.iter().map(|share| share.replicas).sum();
-        if can > 0 {
-            line += &format!("; {}", self.rebuilt(can, rebuild_after_ms, now, zone));
+        let rebuildable: u32 = self.rebuilt_on.iter().map(|share| share.replicas).sum();
+        if rebuildable > 0 {
+            line += &format!("; {}", self.rebuilt(rebuildable, rebuild_after_ms, now, zone));
         }
         if self.moving > 0 {
             line += &format!("; {} being rebuilt", are(self.moving));
@@ -96,16 +96,22 @@ impl Outage {
         line
     }
 
-    fn rebuilt(&self, can: u32, after_ms: Option<u64>, now: Timestamp, zone: Zone) -> String {
+    fn rebuilt(
+        &self,
+        rebuildable: u32,
+        after_ms: Option<u64>,
+        now: Timestamp,
+        zone: Zone,
+    ) -> String {
         let onto: Vec<_> = self.rebuilt_on.iter().map(|share| share.broker.to_string()).collect();
         let onto = match onto.as_slice() {
             [one] => format!("broker {one}"),
             [most @ .., last] => format!("brokers {} and {last}", most.join(", ")),
             [] => String::new(),
         };
-        let what = plural(can.into(), "replica");
+        let what = plural(rebuildable.into(), "replica");
         match self.rebuild_in_ms {
-            Some(0) => format!("{what} {} due to be rebuilt on {onto} now", be(can)),
+            Some(0) => format!("{what} {} due to be rebuilt on {onto} now", be(rebuildable)),
             Some(left) => {
                 let at = Timestamp(now.0.saturating_add(left as i64));
                 format!("{what} will be rebuilt on {onto} at {}", zone.show(at))
@@ -142,8 +148,8 @@ mod tests {
     }
 
     #[test]
-    fn it_says_where_replicas_go_and_when_or_why_not() {
-        let on = |broker, replicas| Share { broker, replicas };
+    fn the_line_shows_the_rebuild_plan_or_why_there_is_none() {
+        let on = |broker, replicas| RebuildTarget { broker, replicas };
         let outage = Outage {
             broker: 2,
             gone_ms: Some(130_999),
@@ -195,13 +201,13 @@ mod tests {
     }
 
     #[test]
-    fn time_that_passes_is_no_news() {
+    fn elapsed_time_is_not_a_change() {
         let of = |gone_ms, left| Outage {
             gone_ms: Some(gone_ms),
             rebuild_in_ms: Some(left),
             ..Outage::default()
         };
-        assert_eq!(of(1, 10).at_rest(), of(2, 9).at_rest());
-        assert_ne!(of(1, 10).at_rest(), of(11, 0).at_rest());
+        assert_eq!(of(1, 10).without_timers(), of(2, 9).without_timers());
+        assert_ne!(of(1, 10).without_timers(), of(11, 0).without_timers());
     }
 }

@@ -48,12 +48,12 @@ pub(crate) struct ConsumeArgs {
     pub(crate) partitions: Vec<u32>,
     /// The output format of records.
     #[command(flatten)]
-    pub(crate) shown: Shown,
+    pub(crate) record_format: RecordFormat,
 }
 
 /// The output format of records.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Shown {
+pub(crate) struct RecordFormat {
     /// Print each record using a template: %t topic, %p partition, %o offset, %k key, %v value, %h
     /// headers, %T timestamp, %K key size, %V value size, \n newline
     #[arg(short, long, value_name = "TEMPLATE", conflicts_with = "json")]

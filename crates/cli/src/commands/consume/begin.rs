@@ -5,7 +5,7 @@ use tidelog_client::{Client, Position, Until as ReadUntil};
 use tidelog_types::{Offset, PartitionId, TopicPartition};
 
 use super::args::ConsumeArgs;
-use super::bounded::Bounded;
+use super::bounded::BoundedReader;
 use crate::connection::offsets::last_records;
 use crate::connection::{offsets, partition_count, unknown_partition};
 use crate::terminal::moment::{Moment, now};
@@ -17,7 +17,7 @@ pub(super) async fn reader(
     client: &Client,
     args: &ConsumeArgs,
     globals: &Globals,
-) -> Result<Bounded, Failure> {
+) -> Result<BoundedReader, Failure> {
     let zone = globals.zone();
     let partitions = partitions(client, args).await?;
     let starts = starts(client, &args.from, &partitions, zone).await?;
@@ -44,7 +44,7 @@ pub(super) async fn reader(
             (builder.until(ReadUntil::End), Some(ends))
         }
     };
-    Ok(Bounded::new(builder.build().await?, ends))
+    Ok(BoundedReader::new(builder.build().await?, ends))
 }
 
 /// Returns the partitions selected with `-p`, or all partitions of the topics.

@@ -7,12 +7,12 @@ use tidelog_types::{Offset, TopicPartition};
 
 /// Reads until every partition has reached its end offset.
 #[derive(Debug)]
-pub(crate) struct Bounded {
+pub(crate) struct BoundedReader {
     reader: Reader,
     ends: Option<Ends>,
 }
 
-impl Bounded {
+impl BoundedReader {
     /// Limits `reader` to `ends`, if given. The reader may also finish earlier by itself.
     pub(crate) fn new(reader: Reader, ends: Option<Vec<(TopicPartition, Offset)>>) -> Self {
         Self { reader, ends: ends.map(Ends::new) }

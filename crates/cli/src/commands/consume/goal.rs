@@ -53,7 +53,7 @@ impl Goal {
     }
 
     /// Returns whether `offset` is before the partition's end.
-    pub(super) fn takes(&self, partition: &TopicPartition, offset: Offset) -> bool {
+    pub(super) fn includes(&self, partition: &TopicPartition, offset: Offset) -> bool {
         self.ends.get(partition).is_some_and(|end| offset < *end)
     }
 
@@ -70,7 +70,7 @@ impl Goal {
     }
 
     /// Records the positions of `consumer`. All records that it returned must have been printed.
-    pub(super) fn see(&mut self, consumer: &Consumer) {
+    pub(super) fn observe(&mut self, consumer: &Consumer) {
         for position in consumer.positions() {
             if let Some(next) = position.next {
                 self.reach(&position.partition, next);
@@ -78,9 +78,9 @@ impl Goal {
         }
     }
 
-    /// Like [`Goal::see`], but also fetches the offsets that other members have committed.
-    pub(super) async fn look(&mut self, consumer: &Consumer) -> Result<(), Failure> {
-        self.see(consumer);
+    /// Like [`Goal::observe`], but also fetches the offsets that other members have committed.
+    pub(super) async fn refresh(&mut self, consumer: &Consumer) -> Result<(), Failure> {
+        self.observe(consumer);
         if self.is_reached() {
             return Ok(());
         }
@@ -107,22 +107,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_goal_is_reached_in_every_partition_or_not_at_all() {
+    fn the_goal_is_reached_only_when_all_partitions_are_finished() {
         let name = |partition| TopicPartition {
             topic: TopicName::new("orders").unwrap(),
             partition: PartitionId(partition),
         };
         let ends = vec![(name(0), Offset(2)), (name(1), Offset(0)), (name(2), Offset(5))];
         let mut goal = Goal::new(ends, &From::Start);
-        assert!(goal.takes(&name(0), Offset(1)) && !goal.takes(&name(0), Offset(2)));
-        assert!(!goal.takes(&name(1), Offset(0)), "the end is the start");
-        assert!(!goal.takes(&name(3), Offset(0)), "a partition that came later");
+        assert!(goal.includes(&name(0), Offset(1)) && !goal.includes(&name(0), Offset(2)));
+        assert!(!goal.includes(&name(1), Offset(0)), "the end is the start");
+        assert!(!goal.includes(&name(3), Offset(0)), "a partition that came later");
         goal.reach(&name(0), Offset(2));
         goal.reach(&name(2), Offset(4));
         assert!(!goal.is_reached());
         // The member started past the end, or another member committed the offset.
         goal.reach(&name(2), Offset(9));
         assert!(goal.is_reached());
-        assert!(goal.takes(&name(2), Offset(4)), "a redelivered record is printed again");
+        assert!(goal.includes(&name(2), Offset(4)), "a redelivered record is printed again");
     }
 }

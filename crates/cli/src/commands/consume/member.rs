@@ -17,7 +17,7 @@ use crate::terminal::{Failure, Interrupt, Zone, chain, shell_word};
 /// The maximum number of records printed between flushes.
 const BATCH_RECORDS_MAX: usize = 1_000;
 /// How often to check whether the group has reached `--until`.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long one receive waits for records. It is long because an idle member has nothing to do.
 const RECORDS_WAIT: Duration = Duration::from_secs(3_600);
 
@@ -63,25 +63,25 @@ enum Stop {
 
 impl Printer {
     async fn print(&mut self, interrupt: &mut Interrupt) -> Result<(), Stop> {
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while self.left > 0 && !interrupt.was_asked() {
+        let mut polls = interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while self.left > 0 && !interrupt.is_requested() {
             let max = usize::try_from(self.left).unwrap_or(usize::MAX).min(BATCH_RECORDS_MAX);
             let received = tokio::select! {
                 biased;
-                () = interrupt.asked() => break,
-                _ = looks.tick(), if self.goal.is_some() => None,
+                () = interrupt.requested() => break,
+                _ = polls.tick(), if self.goal.is_some() => None,
                 received = self.consumer.recv_batch(max, RECORDS_WAIT) => Some(received),
             };
             match received.transpose().map_err(Stop::Consumer)? {
                 Some(Some(batch)) => {
                     self.write(&batch)?;
-                    self.goal.iter_mut().for_each(|goal| goal.see(&self.consumer));
+                    self.goal.iter_mut().for_each(|goal| goal.observe(&self.consumer));
                 }
                 Some(None) => return Ok(()),
                 None => {
                     if let Some(goal) = &mut self.goal {
-                        goal.look(&self.consumer).await.map_err(Stop::Other)?;
+                        goal.refresh(&self.consumer).await.map_err(Stop::Other)?;
                     }
                 }
             }
@@ -100,14 +100,14 @@ impl Printer {
         let Some(first) = batch.first() else { return Ok(()) };
         let name = TopicPartition { topic: first.topic.clone(), partition: first.partition };
         let taken = |record: &&ConsumerRecord| {
-            self.goal.as_ref().is_none_or(|goal| goal.takes(&name, record.offset))
+            self.goal.as_ref().is_none_or(|goal| goal.includes(&name, record.offset))
         };
         let count = batch.iter().take_while(taken).count();
-        let (before, behind) = batch.split_at(count);
+        let (before, after) = batch.split_at(count);
         self.print_all(before).map_err(|error| Stop::Other(error.into()))?;
         before.iter().for_each(ConsumerRecord::mark);
         self.left = self.left.saturating_sub(before.len() as u64);
-        if !behind.is_empty() {
+        if !after.is_empty() {
             // Leave records past the end uncommitted for the next run, and stop fetching more.
             self.consumer.pause([name]);
         }

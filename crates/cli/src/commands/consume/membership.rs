@@ -104,9 +104,9 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_together_is_one_line() {
+    fn conflicting_options_give_a_one_line_error() {
         let long = "x".repeat(256);
-        for (words, said) in [
+        for (words, expected) in [
             ("orders --instance a", "name the group with -g"),
             ("orders -g billing -p 0", "--partition cannot be used with --group"),
             ("orders -g billing --from 5", "--from 5 cannot be used with --group"),
@@ -115,7 +115,7 @@ mod tests {
             (&format!("orders -g billing --instance {long}"), "instance id has 256 bytes"),
         ] {
             let error = membership(words).unwrap_err();
-            assert!(error.contains(said) && !error.contains('\n'), "{words}: {error}");
+            assert!(error.contains(expected) && !error.contains('\n'), "{words}: {error}");
         }
     }
 }

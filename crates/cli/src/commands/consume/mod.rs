@@ -11,10 +11,10 @@ mod stream;
 
 use std::process::ExitCode;
 
-pub(crate) use args::{ConsumeArgs, Shown};
-pub(crate) use bounded::Bounded;
+pub(crate) use args::{ConsumeArgs, RecordFormat};
+pub(crate) use bounded::BoundedReader;
 pub(crate) use sink::Sink;
-pub(crate) use stream::{consumed, pour};
+pub(crate) use stream::{consumed, print_records};
 
 use membership::Membership;
 
@@ -32,10 +32,10 @@ async fn consume(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Fail
     // With `--until`, a closed stdout must not count as an interrupt: the caller has to learn
     // whether all records were read.
     let mut interrupt = match args.until {
-        None => Interrupt::listen_to_reader()?,
+        None => Interrupt::listen_with_stdout()?,
         Some(_) => Interrupt::listen()?,
     };
-    let sink = Sink::stdout(&args.shown, globals.output().is_json(), globals.zone());
+    let sink = Sink::stdout(&args.record_format, globals.output().is_json(), globals.zone());
     match membership {
         Some(membership) => {
             member::run(&client, args, membership, sink, globals.zone(), &mut interrupt).await?;
@@ -43,7 +43,7 @@ async fn consume(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Fail
         }
         None => {
             let reader = begin::reader(&client, args, globals).await?;
-            pour(reader, sink, args.number, args.until.is_some(), &mut interrupt).await
+            print_records(reader, sink, args.number, args.until.is_some(), &mut interrupt).await
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufWriter, Stdout, Write};
 
-use super::args::Shown;
+use super::args::RecordFormat;
 use crate::terminal::record::{Consumed, Template};
 use crate::terminal::{Zone, record};
 
@@ -14,12 +14,12 @@ const BUFFER_BYTES: usize = 64 * 1024;
 #[derive(Debug)]
 pub(crate) struct Sink<W: Write = Stdout> {
     out: BufWriter<W>,
-    form: Form,
+    encoding: Encoding,
     zone: Zone,
 }
 
 #[derive(Debug)]
-enum Form {
+enum Encoding {
     /// The value and a line feed. A tombstone is an empty line; `--json` tells them apart.
     Value,
     Json,
@@ -27,31 +27,31 @@ enum Form {
 }
 
 impl Sink {
-    pub(crate) fn stdout(shown: &Shown, json: bool, zone: Zone) -> Self {
-        Self::new(io::stdout(), shown, json, zone)
+    pub(crate) fn stdout(record_format: &RecordFormat, json: bool, zone: Zone) -> Self {
+        Self::new(io::stdout(), record_format, json, zone)
     }
 }
 
 impl<W: Write> Sink<W> {
     /// Writes JSON if either `json` (from `-o`) or `shown.json` is set.
-    fn new(out: W, shown: &Shown, json: bool, zone: Zone) -> Self {
-        let form = match &shown.format {
-            Some(template) => Form::Template(template.clone()),
-            None if shown.json || json => Form::Json,
-            None => Form::Value,
+    fn new(out: W, record_format: &RecordFormat, json: bool, zone: Zone) -> Self {
+        let encoding = match &record_format.format {
+            Some(template) => Encoding::Template(template.clone()),
+            None if record_format.json || json => Encoding::Json,
+            None => Encoding::Value,
         };
-        Self { out: BufWriter::with_capacity(BUFFER_BYTES, out), form, zone }
+        Self { out: BufWriter::with_capacity(BUFFER_BYTES, out), encoding, zone }
     }
 
     /// Writes one record.
     pub(crate) fn write(&mut self, record: &Consumed) -> io::Result<()> {
-        match &self.form {
-            Form::Value => {
+        match &self.encoding {
+            Encoding::Value => {
                 self.out.write_all(record.content.value.as_deref().unwrap_or_default())?;
                 self.out.write_all(b"\n")
             }
-            Form::Json => record::write(&mut self.out, record, self.zone),
-            Form::Template(template) => template.write(&mut self.out, record, self.zone),
+            Encoding::Json => record::write(&mut self.out, record, self.zone),
+            Encoding::Template(template) => template.write(&mut self.out, record, self.zone),
         }
     }
 
@@ -68,9 +68,9 @@ mod tests {
     use super::*;
     use crate::terminal::record::Content;
 
-    fn written(shown: &Shown, json: bool, value: Option<&'static [u8]>) -> Vec<u8> {
+    fn written(record_format: &RecordFormat, json: bool, value: Option<&'static [u8]>) -> Vec<u8> {
         let mut out = Vec::new();
-        let mut sink = Sink::new(&mut out, shown, json, Zone::Utc);
+        let mut sink = Sink::new(&mut out, record_format, json, Zone::Utc);
         let record = Consumed {
             topic: TopicName::new("orders").unwrap(),
             partition: PartitionId(0),
@@ -85,12 +85,12 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_a_line_as_it_is() {
-        let raw = Shown { format: None, json: false };
+    fn a_value_is_printed_unchanged_on_one_line() {
+        let raw = RecordFormat { format: None, json: false };
         assert_eq!(written(&raw, false, Some(b"\xff\r")), b"\xff\r\n");
         assert_eq!(written(&raw, false, None), b"\n");
         assert!(written(&raw, true, None).starts_with(b"{\"topic\":\"orders\""));
-        let template = Shown { format: Some("%o".parse().unwrap()), json: false };
+        let template = RecordFormat { format: Some("%o".parse().unwrap()), json: false };
         assert_eq!(written(&template, false, None), b"1");
     }
 }

@@ -7,7 +7,7 @@ use std::task::Poll;
 
 use tidelog_client::{ErrorCode, ReadError, ReadRecord};
 
-use super::bounded::Bounded;
+use super::bounded::BoundedReader;
 use super::sink::Sink;
 use crate::terminal::record::{Consumed, Content};
 use crate::terminal::{Failure, Interrupt, Outcomes, chain};
@@ -18,8 +18,8 @@ use crate::terminal::{Failure, Interrupt, Outcomes, chain};
 ///
 /// The sink is flushed only before waiting and at the end, so available records are written in
 /// batches.
-pub(crate) async fn pour(
-    mut reader: Bounded,
+pub(crate) async fn print_records(
+    mut reader: BoundedReader,
     mut sink: Sink,
     number: Option<u64>,
     to_end: bool,
@@ -28,7 +28,7 @@ pub(crate) async fn pour(
     let mut outcomes = Outcomes::default();
     let mut left = number.unwrap_or(u64::MAX);
     while left > 0 {
-        if interrupt.was_asked() {
+        if interrupt.is_requested() {
             if to_end {
                 outcomes.fail(Failure::new("interrupted before reaching --until"));
             }
@@ -42,7 +42,7 @@ pub(crate) async fn pour(
                     sink.flush()?;
                     tokio::select! {
                         biased;
-                        () = interrupt.asked() => continue,
+                        () = interrupt.requested() => continue,
                         received = receive => received,
                     }
                 }

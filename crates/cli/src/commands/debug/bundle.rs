@@ -15,7 +15,7 @@ use super::archive::Archive;
 use super::{cluster, data};
 use crate::commands::version;
 use crate::terminal::output::{json_item, json_items};
-use crate::terminal::progress::Teller;
+use crate::terminal::progress::Reporter;
 use crate::terminal::{Exit, Failure, Globals, Page, plural};
 
 /// The timeout for each part, so that one unresponsive broker cannot block the bundle.
@@ -75,7 +75,8 @@ pub(super) async fn run(globals: &Globals, args: &BundleArgs) -> Result<ExitCode
         ))
     });
     let archive = Archive::create(&path).map_err(|error| not_written(&path, &error))?;
-    let mut bundle = Bundle { archive, path, parts: 0, missing: Vec::new(), teller: Teller::new() };
+    let mut bundle =
+        Bundle { archive, path, parts: 0, missing: Vec::new(), reporter: Reporter::new() };
     bundle.put("README.txt".to_owned(), Ok(README.into()))?;
     bundle.put("version.json".to_owned(), version::json().map_err(Failure::from))?;
     cluster::gather(globals, &mut bundle).await?;
@@ -91,7 +92,7 @@ pub(super) struct Bundle {
     path: PathBuf,
     parts: u64,
     missing: Vec<Missing>,
-    teller: Teller,
+    reporter: Reporter,
 }
 
 impl Bundle {
@@ -117,7 +118,7 @@ impl Bundle {
         match part {
             Ok(bytes) => {
                 self.archive.add(&name, &bytes).map_err(not_written)?;
-                self.teller.say(&format!("{name}: {}", HumanBytes(bytes.len() as u64)));
+                self.reporter.say(&format!("{name}: {}", HumanBytes(bytes.len() as u64)));
                 self.parts += 1;
             }
             Err(failure) => {
@@ -126,7 +127,7 @@ impl Bundle {
                 self.archive
                     .add(&format!("{name}.error.txt"), line.as_bytes())
                     .map_err(not_written)?;
-                self.teller.say(&format!("{name}: missing: {reason}"));
+                self.reporter.say(&format!("{name}: missing: {reason}"));
                 self.missing.push(Missing { part: name, reason });
             }
         }

@@ -133,8 +133,8 @@ async fn groups(client: &Client) -> Result<Groups, Failure> {
     for listed in admin.list_groups().await? {
         let name = listed.group.to_string();
         match admin.describe_group(&name).await {
-            Ok(facts) => {
-                let (group, lag, untold) = group::views(facts);
+            Ok(info) => {
+                let (group, lag, untold) = group::views(info);
                 let untold = untold.iter().map(ToString::to_string).collect();
                 groups.push(Group { group, lag, untold });
             }

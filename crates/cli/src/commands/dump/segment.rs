@@ -140,7 +140,7 @@ impl SegmentView {
     }
 
     fn page(&self, zone: Zone) -> Page {
-        let mut page = Page::new().facts([
+        let mut page = Page::new().properties([
             ("file", self.file.clone()),
             ("group", self.group.clone()),
             ("size", plural(self.bytes, "byte")),

@@ -59,7 +59,7 @@ pub(crate) struct SeekArgs {
     /// comma-separated. The default is every partition that the group is assigned or has an offset
     /// for
     #[arg(long = "topic", value_name = "TOPIC[/PARTITION]", value_delimiter = ',')]
-    pub(crate) topics: Vec<Part>,
+    pub(crate) topics: Vec<Selector>,
     /// Show the new offsets without changing anything
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -84,25 +84,25 @@ pub(crate) struct DeleteOffsetsArgs {
         value_delimiter = ',',
         required = true
     )]
-    pub(crate) topics: Vec<Part>,
+    pub(crate) topics: Vec<Selector>,
 }
 
 /// A topic with all its partitions, or one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct Selector {
     pub(crate) topic: TopicName,
     /// `None` selects all partitions of the topic.
     pub(crate) partition: Option<PartitionId>,
 }
 
-impl Part {
+impl Selector {
     /// Returns whether `partition` is selected.
     pub(super) fn contains(&self, partition: &TopicPartition) -> bool {
         self.topic == partition.topic && self.partition.is_none_or(|one| one == partition.partition)
     }
 }
 
-impl FromStr for Part {
+impl FromStr for Selector {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -135,20 +135,21 @@ mod tests {
     }
 
     #[test]
-    fn a_seek_names_its_place_and_its_partitions() {
+    fn seek_takes_a_position_and_partitions() {
         let args = seek(&["billing", "--to", "@-1h", "--topic", "a,b/2", "--topic", "c"]).unwrap();
         assert_eq!(args.to, "@-1h".parse().unwrap());
-        let parts = args.topics.iter().map(|part| (part.topic.as_str(), part.partition));
-        let parts: Vec<_> = parts.collect();
+        let selectors =
+            args.topics.iter().map(|selector| (selector.topic.as_str(), selector.partition));
+        let selectors: Vec<_> = selectors.collect();
         let expected = [("a", None), ("b", Some(PartitionId(2))), ("c", None)];
-        assert_eq!(parts, expected);
+        assert_eq!(selectors, expected);
         assert!(!args.dry_run);
         // A negative offset parses, so that it can be rejected later with OFFSET_OUT_OF_RANGE.
         assert_eq!(seek(&["billing", "--to", "-5"]).unwrap().to, To::Offset(-5));
     }
 
     #[test]
-    fn what_is_missing_or_no_place_is_refused() {
+    fn missing_or_invalid_arguments_are_rejected() {
         for words in [
             &["billing"][..],
             &["--to", "start"],
@@ -164,10 +165,10 @@ mod tests {
     #[test]
     fn a_topic_contains_its_partitions_and_a_partition_itself() {
         let of = |text: &str| topic_partition(text).unwrap();
-        let topic: Part = "a".parse().unwrap();
+        let topic: Selector = "a".parse().unwrap();
         assert!(topic.contains(&of("a/0")) && topic.contains(&of("a/7")));
         assert!(!topic.contains(&of("b/0")));
-        let one: Part = "a/7".parse().unwrap();
+        let one: Selector = "a/7".parse().unwrap();
         assert!(one.contains(&of("a/7")) && !one.contains(&of("a/0")));
     }
 }

@@ -20,10 +20,10 @@ struct Deleted {
 pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode, Failure> {
     let group = group_name(&args.group)?;
     let admin = connect(globals).await?.admin();
-    let facts = admin.describe_group(group.as_str()).await?;
-    if !facts.members.is_empty() {
+    let info = admin.describe_group(group.as_str()).await?;
+    if !info.members.is_empty() {
         // Fail before prompting, since the broker would reject the request.
-        let members = plural(facts.members.len() as u64, "member");
+        let members = plural(info.members.len() as u64, "member");
         let word = shell_word(group.as_str());
         return Err(Failure::new(format!(
             "group {group} has {members} ({})",
@@ -31,7 +31,7 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
         ))
         .next_step(format!("stop them first; list them: tidelog group describe {word}")));
     }
-    let committed = facts.partitions.iter().filter(|partition| partition.committed.is_some());
+    let committed = info.partitions.iter().filter(|partition| partition.committed.is_some());
     let offsets = plural(committed.count() as u64, "partition");
     confirm(
         globals,

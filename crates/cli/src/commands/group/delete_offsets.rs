@@ -6,7 +6,7 @@ use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_types::{GroupName, Offset, TopicPartition};
 
-use super::args::{DeleteOffsetsArgs, Part};
+use super::args::{DeleteOffsetsArgs, Selector};
 use super::name::group_name;
 use crate::connection::{connect, partition_count, unknown_partition};
 use crate::terminal::{Column, Failure, Globals, Outcomes, Page, confirm, plural, shell_word};
@@ -33,11 +33,11 @@ pub(super) async fn run(globals: &Globals, args: &DeleteOffsetsArgs) -> Result<E
         &format!("this deletes the committed offsets of group {group} for {partitions}"),
     )?;
     let items = committed.iter().map(|(partition, _)| partition.clone());
-    let answers = client.admin().delete_group_offsets(group.as_str(), items).await?;
+    let results = client.admin().delete_group_offsets(group.as_str(), items).await?;
     let mut outcomes = Outcomes::default();
     let mut deleted = Vec::new();
-    for ((partition, answer), (_, offset)) in answers.into_iter().zip(committed) {
-        match answer {
+    for ((partition, result), (_, offset)) in results.into_iter().zip(committed) {
+        match result {
             Ok(()) => {
                 deleted.push(Deleted {
                     topic: partition.topic.to_string(),
@@ -63,7 +63,7 @@ pub(super) async fn run(globals: &Globals, args: &DeleteOffsetsArgs) -> Result<E
 async fn committed(
     client: &Client,
     group: &GroupName,
-    parts: &[Part],
+    selectors: &[Selector],
 ) -> Result<Vec<(TopicPartition, Offset)>, Failure> {
     let known = client.admin().describe_group(group.as_str()).await?.partitions;
     let known = known.into_iter().filter_map(|partition| {
@@ -72,18 +72,23 @@ async fn committed(
     });
     let known: Vec<_> = known.collect();
     // Don't require the topics to exist: the offsets of a deleted topic can be deleted too.
-    for part in parts {
-        if !known.iter().any(|(partition, _)| part.contains(partition)) {
-            return Err(missing(client, group, part).await?);
+    for selector in selectors {
+        if !known.iter().any(|(partition, _)| selector.contains(partition)) {
+            return Err(missing(client, group, selector).await?);
         }
     }
-    let wanted = |partition: &TopicPartition| parts.iter().any(|part| part.contains(partition));
+    let wanted =
+        |partition: &TopicPartition| selectors.iter().any(|selector| selector.contains(partition));
     Ok(known.into_iter().filter(|(partition, _)| wanted(partition)).collect())
 }
 
 /// Builds the error for a topic or partition without committed offsets.
-async fn missing(client: &Client, group: &GroupName, part: &Part) -> Result<Failure, Failure> {
-    let Part { topic, partition } = part;
+async fn missing(
+    client: &Client,
+    group: &GroupName,
+    selector: &Selector,
+) -> Result<Failure, Failure> {
+    let Selector { topic, partition } = selector;
     let count = partition_count(client, topic).await?;
     let name = match partition {
         Some(partition) => {

@@ -16,18 +16,18 @@ use crate::connection::offsets::compacted_topics;
 use crate::terminal::{Failure, Globals, Interrupt, Outcomes, Output};
 
 /// The refresh interval of `--watch`.
-const PERIOD: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The ANSI sequence that moves the cursor home and clears the screen.
 const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
 
 pub(super) async fn run(globals: &Globals, args: &DescribeArgs) -> Result<ExitCode, Failure> {
     let group = group_name(&args.group)?;
     let admin = connect(globals).await?.admin();
-    let facts = admin.describe_group(group.as_str()).await?;
+    let info = admin.describe_group(group.as_str()).await?;
     if args.watch {
-        return watch(globals.output(), args, &admin, facts).await;
+        return watch(globals.output(), args, &admin, info).await;
     }
-    show(globals.output(), args, &admin, facts).await?.finish()
+    show(globals.output(), args, &admin, info).await?.finish()
 }
 
 /// Shows the group repeatedly, until it is deleted or a signal arrives. Retriable errors are
@@ -36,32 +36,32 @@ async fn watch(
     output: Output,
     args: &DescribeArgs,
     admin: &Admin,
-    facts: GroupFacts,
+    info: GroupFacts,
 ) -> Result<ExitCode, Failure> {
-    let mut interrupt = Interrupt::listen_to_reader()?;
-    let mut ticks = interval(PERIOD);
+    let mut interrupt = Interrupt::listen_with_stdout()?;
+    let mut ticks = interval(REFRESH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.tick().await;
     let screen = io::stdout().is_terminal() && !output.is_json();
-    let mut next = Some(facts);
+    let mut next = Some(info);
     loop {
-        if let Some(facts) = next.take() {
+        if let Some(info) = next.take() {
             if screen {
                 io::stdout().write_all(CLEAR)?;
             }
             // Ignore partitions whose leader did not respond: they show dashes until a later
             // refresh.
-            show(output, args, admin, facts).await?;
+            show(output, args, admin, info).await?;
         }
-        let look = async {
+        let refresh = async {
             ticks.tick().await;
             admin.describe_group(&args.group).await
         };
         tokio::select! {
             biased;
-            () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
-            described = look => match described {
-                Ok(facts) => next = Some(facts),
+            () = interrupt.requested() => return Ok(ExitCode::SUCCESS),
+            described = refresh => match described {
+                Ok(info) => next = Some(info),
                 Err(error) if error.is_retriable() => {
                     writeln!(io::stderr(), "{}", Failure::from(error))?;
                 }
@@ -76,26 +76,26 @@ async fn show(
     output: Output,
     args: &DescribeArgs,
     admin: &Admin,
-    facts: GroupFacts,
+    info: GroupFacts,
 ) -> Result<Outcomes, Failure> {
     let mut outcomes = Outcomes::default();
     if !args.lag {
-        let group = GroupView::from(&facts);
+        let group = GroupView::from(&info);
         output.item("group.describe", &group, |_| group.page())?;
         return Ok(outcomes);
     }
-    let is_upper_bound = lags_in_compacted_topic(admin, &facts).await;
-    let lag = Lag::from(facts);
+    let is_upper_bound = lags_in_compacted_topic(admin, &info).await;
+    let lag = Lag::from(info);
     output.items("group.lag", &lag.partitions, |zone| lag.page(zone, is_upper_bound))?;
-    lag.partitions.iter().skip(lag.untold.len()).for_each(|_| outcomes.succeed());
-    lag.untold.into_iter().for_each(|failure| outcomes.fail(failure));
+    lag.partitions.iter().skip(lag.errors.len()).for_each(|_| outcomes.succeed());
+    lag.errors.into_iter().for_each(|failure| outcomes.fail(failure));
     Ok(outcomes)
 }
 
 /// Whether the group's lag may include offsets whose records were compacted away.
-async fn lags_in_compacted_topic(admin: &Admin, facts: &GroupFacts) -> bool {
+async fn lags_in_compacted_topic(admin: &Admin, info: &GroupFacts) -> bool {
     let behind =
-        facts.partitions.iter().filter(|it| matches!(it.lag, Some(Ok(lag)) if lag.records > 0));
+        info.partitions.iter().filter(|it| matches!(it.lag, Some(Ok(lag)) if lag.records > 0));
     let topics = behind.map(|it| it.partition.topic.clone()).collect();
     // "At most" is also true when the topics cannot be described.
     compacted_topics(admin, topics).await.map_or(true, |compacted| !compacted.is_empty())

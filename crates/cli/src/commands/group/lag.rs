@@ -12,7 +12,7 @@ pub(super) struct Lag {
     title: String,
     pub(super) partitions: Vec<PartitionLag>,
     /// The errors of partitions whose end offset could not be fetched.
-    pub(super) untold: Vec<Failure>,
+    pub(super) errors: Vec<Failure>,
 }
 
 /// A group's lag in one partition. Unknown values are `None`.
@@ -72,23 +72,23 @@ impl From<GroupFacts> for Lag {
             let member = group.members.iter().find(|one| one.id == *member);
             member.map(|member| member.client_id.clone())
         };
-        let (mut partitions, mut untold) = (Vec::new(), Vec::new());
-        for facts in group.partitions {
-            let client_id = facts.member.as_ref().and_then(client_id);
-            let (lag, failure) = PartitionLag::read(facts);
+        let (mut partitions, mut errors) = (Vec::new(), Vec::new());
+        for info in group.partitions {
+            let client_id = info.member.as_ref().and_then(client_id);
+            let (lag, failure) = PartitionLag::read(info);
             partitions.push(PartitionLag { client_id, ..lag });
-            untold.extend(failure);
+            errors.extend(failure);
         }
         let members = plural(group.members.len() as u64, "member");
         let title = format!("Group {}: {}, {members}", group.group, state(group.state));
-        Self { title, partitions, untold }
+        Self { title, partitions, errors }
     }
 }
 
 impl PartitionLag {
     /// Returns the partition's row, and an error if its end offset could not be fetched.
-    fn read(facts: GroupPartition) -> (Self, Option<Failure>) {
-        let GroupPartition { partition, member, committed, lag, .. } = facts;
+    fn read(info: GroupPartition) -> (Self, Option<Failure>) {
+        let GroupPartition { partition, member, committed, lag, .. } = info;
         let (lag, failure) = match lag.transpose() {
             Ok(lag) => (lag, None),
             Err(error) => {
@@ -133,10 +133,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_known_is_a_dash() {
-        let held =
+    fn unknown_values_are_shown_as_dashes() {
+        let unknown =
             PartitionLag { topic: "a".into(), member: Some("m".into()), ..Default::default() };
-        assert_eq!(held.cells(Zone::Utc), ["a", "0", "-", "-", "-", "-", "m", "-", "-", "-"]);
+        assert_eq!(unknown.cells(Zone::Utc), ["a", "0", "-", "-", "-", "-", "m", "-", "-", "-"]);
         let behind = PartitionLag {
             committed: Some(4),
             committed_ms: Some(0),
@@ -144,7 +144,7 @@ mod tests {
             lag_records: Some(5),
             deleted_records: Some(0),
             lag_seconds: Some(3.26),
-            ..held
+            ..unknown
         };
         assert_eq!(
             behind.cells(Zone::Utc),

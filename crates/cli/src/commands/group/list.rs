@@ -24,7 +24,7 @@ struct Listed {
     group: String,
     state: &'static str,
     members: u32,
-    /// The sum over all partitions. Absent if a partition's leader did not answer in time.
+    /// The sum over all partitions. Absent if a partition's leader did not respond in time.
     lag_records: Option<u64>,
 }
 

@@ -23,10 +23,10 @@ use tidelog_client::admin::GroupFacts;
 use crate::terminal::{Failure, Globals, block_on};
 
 /// Returns a group's description, its lag per partition, and the errors from fetching that lag.
-pub(crate) fn views(facts: GroupFacts) -> (GroupView, Vec<PartitionLag>, Vec<Failure>) {
-    let group = GroupView::from(&facts);
-    let Lag { partitions, untold, .. } = Lag::from(facts);
-    (group, partitions, untold)
+pub(crate) fn views(info: GroupFacts) -> (GroupView, Vec<PartitionLag>, Vec<Failure>) {
+    let group = GroupView::from(&info);
+    let Lag { partitions, errors, .. } = Lag::from(info);
+    (group, partitions, errors)
 }
 
 /// Runs a `group` subcommand.

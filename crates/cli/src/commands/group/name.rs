@@ -8,15 +8,15 @@ use crate::terminal::Failure;
 
 /// Validates a group ID, so that an invalid one fails before any prompt or request.
 pub(crate) fn group_name(text: &str) -> Result<GroupName, Failure> {
-    GroupName::new(text).map_err(|error| wrong(&error))
+    GroupName::new(text).map_err(|error| invalid_id(&error))
 }
 
 /// Validates a static member's instance ID.
 pub(crate) fn instance_id(text: &str) -> Result<InstanceId, Failure> {
-    InstanceId::new(text).map_err(|error| wrong(&error))
+    InstanceId::new(text).map_err(|error| invalid_id(&error))
 }
 
-fn wrong(error: &dyn Display) -> Failure {
+fn invalid_id(error: &dyn Display) -> Failure {
     // Don't print the ID: it may be very long or contain control characters.
     Failure::usage(format!("{error} ({})", ErrorCode::InvalidGroupId))
         .next_step("choose 1 to 255 bytes without control characters")
@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_id_is_one_line_without_the_id() {
+    fn the_error_for_an_invalid_id_omits_the_id() {
         for id in ["", "a\nb", &"x".repeat(256)] {
             let failure = group_name(id).unwrap_err().to_string();
             assert!(failure.starts_with("group id "), "{failure}");

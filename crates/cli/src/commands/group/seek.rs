@@ -8,20 +8,20 @@ use tidelog_client::admin::{Admin, OffsetAt, PerItem, Sought};
 use tidelog_client::{Client, Position};
 use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, TopicPartition};
 
-use super::args::{Part, SeekArgs};
+use super::args::{SeekArgs, Selector};
 use super::name::group_name;
 use crate::connection::{connect, partition_count, unknown_partition};
 use crate::terminal::position::To;
 use crate::terminal::{Column, Failure, Globals, Outcomes, Page, Zone, confirm, or_dash, plural};
 
 /// Tells the user that a validation error left all offsets unchanged.
-const UNMOVED: &str = "no offsets were changed";
+const UNCHANGED: &str = "no offsets were changed";
 /// The maximum number of partitions named in the prompt. The table lists all of them.
 const NAMED_MAX: usize = 10;
 
 /// The offset reset of one partition.
 #[derive(Debug, Serialize)]
-struct Move {
+struct OffsetReset {
     topic: String,
     partition: u32,
     /// The previously committed offset, if any.
@@ -52,20 +52,21 @@ pub(super) async fn run(globals: &Globals, args: &SeekArgs) -> Result<ExitCode, 
         check_starts(&admin, &plan, offset).await?;
     }
     if args.dry_run {
-        let moves: Vec<_> = plan.iter().map(|(at, sought)| Move::new(at, *sought, false)).collect();
-        print(globals, &moves)?;
+        let resets: Vec<_> =
+            plan.iter().map(|(at, reset)| OffsetReset::new(at, *reset, false)).collect();
+        print(globals, &resets)?;
         return Ok(ExitCode::SUCCESS);
     }
     confirm(globals, &consequence(&group, &plan))?;
     // Use the offsets that the user confirmed: `start`, `end` or a time may resolve differently
     // now.
-    let targets = plan.into_iter().map(|(at, sought)| (at, Position::Offset(sought.offset)));
+    let targets = plan.into_iter().map(|(at, reset)| (at, Position::Offset(reset.offset)));
     let mut outcomes = Outcomes::default();
-    let mut moves = Vec::new();
-    for (at, sought) in admin.seek_group(group.as_str(), targets, false).await? {
-        match sought {
-            Ok(sought) => {
-                moves.push(Move::new(&at, sought, true));
+    let mut resets = Vec::new();
+    for (at, reset) in admin.seek_group(group.as_str(), targets, false).await? {
+        match reset {
+            Ok(reset) => {
+                resets.push(OffsetReset::new(&at, reset, true));
                 outcomes.succeed();
             }
             Err(error) => {
@@ -73,13 +74,13 @@ pub(super) async fn run(globals: &Globals, args: &SeekArgs) -> Result<ExitCode, 
             }
         }
     }
-    print(globals, &moves)?;
+    print(globals, &resets)?;
     outcomes.finish()
 }
 
-fn print(globals: &Globals, moves: &[Move]) -> Result<(), Failure> {
-    let page = |_| Page::new().table(COLUMNS, moves.iter().map(Move::cells));
-    Ok(globals.output().items("group.seek", moves, page)?)
+fn print(globals: &Globals, resets: &[OffsetReset]) -> Result<(), Failure> {
+    let page = |_| Page::new().table(COLUMNS, resets.iter().map(OffsetReset::cells));
+    Ok(globals.output().items("group.seek", resets, page)?)
 }
 
 /// Converts `--to` to a position, rejecting negative offsets.
@@ -101,9 +102,9 @@ fn position(to: &To, zone: Zone) -> Result<Position, Failure> {
 async fn partitions(
     client: &Client,
     group: &GroupName,
-    parts: &[Part],
+    selectors: &[Selector],
 ) -> Result<BTreeSet<TopicPartition>, Failure> {
-    if parts.is_empty() {
+    if selectors.is_empty() {
         let known = client.admin().describe_group(group.as_str()).await?.partitions;
         let all: BTreeSet<_> = known.into_iter().map(|partition| partition.partition).collect();
         if all.is_empty() {
@@ -113,7 +114,7 @@ async fn partitions(
         return Ok(all);
     }
     let mut named = BTreeSet::new();
-    for Part { topic, partition } in parts {
+    for Selector { topic, partition } in selectors {
         let count = partition_count(client, topic).await?;
         let partitions = match partition {
             Some(one) => one.0..one.0.saturating_add(1),
@@ -131,11 +132,11 @@ async fn partitions(
 }
 
 /// Returns the planned resets, or an error if any partition cannot be reset.
-fn plan(sought: PerItem<TopicPartition, Sought>) -> Result<Vec<(TopicPartition, Sought)>, Failure> {
+fn plan(reset: PerItem<TopicPartition, Sought>) -> Result<Vec<(TopicPartition, Sought)>, Failure> {
     let (mut plan, mut first, mut failed) = (Vec::new(), None, 0);
-    for (at, sought) in sought {
-        match sought {
-            Ok(sought) => plan.push((at, sought)),
+    for (at, reset) in reset {
+        match reset {
+            Ok(reset) => plan.push((at, reset)),
             Err(error) => {
                 failed += 1;
                 first.get_or_insert(error);
@@ -149,8 +150,8 @@ fn plan(sought: PerItem<TopicPartition, Sought>) -> Result<Vec<(TopicPartition, 
         failed => format!("{message}, and {}", plural(failed - 1, "more partition")),
     });
     Err(failure.next_step(match out_of_range {
-        true => format!("{UNMOVED}: use --to end, or name other partitions with --topic"),
-        false => format!("{UNMOVED}: check `tidelog cluster health`, then try again"),
+        true => format!("{UNCHANGED}: use --to end, or name other partitions with --topic"),
+        false => format!("{UNCHANGED}: check `tidelog cluster health`, then try again"),
     }))
 }
 
@@ -167,35 +168,35 @@ async fn check_starts(
             let code = ErrorCode::OffsetOutOfRange;
             let below =
                 format!("offset {offset} is below the log start offset {start} of {at} ({code})");
-            return Err(Failure::new(below).next_step(format!("{UNMOVED}: use --to start")));
+            return Err(Failure::new(below).next_step(format!("{UNCHANGED}: use --to start")));
         }
     }
     Ok(())
 }
 
 fn consequence(group: &GroupName, plan: &[(TopicPartition, Sought)]) -> String {
-    let one = |(at, sought): &(TopicPartition, Sought)| {
-        format!("{at} {} -> {}", or_dash(sought.before), sought.offset)
+    let one = |(at, reset): &(TopicPartition, Sought)| {
+        format!("{at} {} -> {}", or_dash(reset.before), reset.offset)
     };
     let named: Vec<String> = plan.iter().take(NAMED_MAX).map(one).collect();
     let more = match plan.len().saturating_sub(NAMED_MAX) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    let does = match plan.iter().all(|(_, sought)| sought.before.is_none()) {
+    let does = match plan.iter().all(|(_, reset)| reset.before.is_none()) {
         true => format!("this sets the initial offsets of group {group}"),
         false => format!("this resets the offsets of group {group}"),
     };
     format!("{does}: {}{more}", named.join(", "))
 }
 
-impl Move {
-    fn new(at: &TopicPartition, sought: Sought, moved: bool) -> Self {
+impl OffsetReset {
+    fn new(at: &TopicPartition, reset: Sought, moved: bool) -> Self {
         Self {
             topic: at.topic.to_string(),
             partition: at.partition.0,
-            from: sought.before.map(|offset| offset.0),
-            to: sought.offset.0,
+            from: reset.before.map(|offset| offset.0),
+            to: reset.offset.0,
             moved,
         }
     }
@@ -215,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_positions_and_negative_ones_are_none() {
+    fn positions_are_parsed_and_negative_offsets_rejected() {
         let read = |text: &str| position(&text.parse().unwrap(), Zone::Utc);
         assert_eq!(read("start").unwrap(), Position::Earliest);
         assert_eq!(read("end").unwrap(), Position::Latest);

@@ -28,12 +28,12 @@ struct MemberView {
     session_timeout_ms: u64,
     topics: Vec<String>,
     topic_pattern: Option<String>,
-    holdings: Vec<HoldingView>,
+    holdings: Vec<AssignmentView>,
 }
 
 /// A partition that is assigned to a member.
 #[derive(Debug, Serialize)]
-struct HoldingView {
+struct AssignmentView {
     topic: String,
     partition: u32,
     granted_epoch: u32,
@@ -57,7 +57,7 @@ impl GroupView {
     pub(super) fn page(&self) -> Page {
         Page::new()
             .heading(format!("Group {}", self.group))
-            .facts([
+            .properties([
                 ("state", self.state.to_owned()),
                 ("epoch", self.epoch.to_string()),
                 ("coordinator", or_dash(self.coordinator)),
@@ -74,7 +74,7 @@ impl MemberView {
             self.client_id.clone(),
             or_dash(self.instance_id.as_ref()),
             self.holdings.len().to_string(),
-            held(&self.holdings),
+            format_assignment(&self.holdings),
             self.epoch.to_string(),
             format!("{}s", seconds(Duration::from_millis(self.session_timeout_ms))),
             self.subscribed(),
@@ -88,11 +88,11 @@ impl MemberView {
 }
 
 /// Formats partitions by topic, such as `orders/0,2-4 payments/1`. A `!` marks those being revoked.
-fn held(holdings: &[HoldingView]) -> String {
+fn format_assignment(holdings: &[AssignmentView]) -> String {
     let mut text = String::new();
     let mut rest = holdings;
     while let Some(first) = rest.first() {
-        let follows = |(at, holding): &(usize, &HoldingView)| {
+        let follows = |(at, holding): &(usize, &AssignmentView)| {
             holding.topic == first.topic
                 && holding.revoking == first.revoking
                 && u64::from(holding.partition) == u64::from(first.partition) + *at as u64
@@ -147,7 +147,7 @@ impl From<&GroupFacts> for GroupView {
 
 impl From<MemberFacts> for MemberView {
     fn from(member: MemberFacts) -> Self {
-        let mut holdings: Vec<_> = member.holdings.into_iter().map(HoldingView::from).collect();
+        let mut holdings: Vec<_> = member.holdings.into_iter().map(AssignmentView::from).collect();
         holdings.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         Self {
             member: member.id,
@@ -163,7 +163,7 @@ impl From<MemberFacts> for MemberView {
     }
 }
 
-impl From<HoldingFacts> for HoldingView {
+impl From<HoldingFacts> for AssignmentView {
     fn from(holding: HoldingFacts) -> Self {
         Self {
             topic: holding.partition.topic.to_string(),
@@ -178,18 +178,18 @@ impl From<HoldingFacts> for HoldingView {
 mod tests {
     use super::*;
 
-    fn holding(topic: &str, partition: u32, revoking: bool) -> HoldingView {
-        HoldingView { topic: topic.to_owned(), partition, granted_epoch: 1, revoking }
+    fn holding(topic: &str, partition: u32, revoking: bool) -> AssignmentView {
+        AssignmentView { topic: topic.to_owned(), partition, granted_epoch: 1, revoking }
     }
 
     #[test]
-    fn holdings_are_ranges_by_topic() {
+    fn assignments_are_shown_as_ranges_by_topic() {
         let some = [("a", 0), ("a", 2), ("a", 3), ("a", 4), ("b", 5)];
         let some = some.map(|(topic, partition)| holding(topic, partition, false));
-        assert_eq!(held(&some), "a/0,2-4 b/5");
+        assert_eq!(format_assignment(&some), "a/0,2-4 b/5");
         let moving = [holding("a", 0, false), holding("a", 1, true), holding("a", 2, false)];
-        assert_eq!(held(&moving), "a/0,1!,2");
-        assert_eq!(held(&[]), "-");
+        assert_eq!(format_assignment(&moving), "a/0,1!,2");
+        assert_eq!(format_assignment(&[]), "-");
     }
 
     #[test]

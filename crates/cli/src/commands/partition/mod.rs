@@ -11,7 +11,7 @@ mod transfer;
 use std::process::ExitCode;
 
 pub(crate) use args::{PartitionCommand, topic_partition};
-pub(crate) use raft::look_at_all as rafts;
+pub(crate) use raft::describe_all as rafts;
 
 use crate::terminal::{Failure, Globals, block_on};
 

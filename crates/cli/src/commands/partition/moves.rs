@@ -16,7 +16,7 @@ use crate::connection::connect;
 use crate::terminal::{Column, Exit, Failure, Globals, Page, confirm, ids, plural};
 
 /// How often `--wait` polls the progress.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The status of one partition's move.
 #[derive(Debug, Serialize)]
@@ -48,19 +48,20 @@ pub(super) async fn run(globals: &Globals, args: &MoveArgs) -> Result<ExitCode, 
     }
     // Validate first, so that the user is not asked to confirm an invalid move.
     admin.check_moves(args.moves.clone()).await?;
-    confirm_fewer(globals, args, &look(&client, args).await?)?;
+    confirm_fewer(globals, args, &describe_moving(&client, args).await?)?;
     admin.move_partitions(args.moves.clone()).await?;
     let deadline = args.wait.map(|wait| Instant::now() + wait);
-    let mut views = look(&client, args).await?;
+    let mut views = describe_moving(&client, args).await?;
     while let Some(deadline) = deadline {
-        let is_there = views.iter().all(|(name, view)| is_there(args, name, view));
-        if is_there || Instant::now() + PAUSE >= deadline {
+        let is_complete = views.iter().all(|(name, view)| is_complete(args, name, view));
+        if is_complete || Instant::now() + POLL_INTERVAL >= deadline {
             break;
         }
-        sleep(PAUSE).await;
-        views = look(&client, args).await?;
+        sleep(POLL_INTERVAL).await;
+        views = describe_moving(&client, args).await?;
     }
-    let moved = views.iter().map(|(name, view)| Moved::new(name, view, is_there(args, name, view)));
+    let moved =
+        views.iter().map(|(name, view)| Moved::new(name, view, is_complete(args, name, view)));
     let moved: Vec<Moved> = moved.collect();
     let row = |(name, view): &(TopicPartition, PartitionView)| {
         vec![name.to_string(), ids(&view.replicas), view.moving()]
@@ -106,7 +107,7 @@ fn confirm_fewer(
 
 /// Returns whether a partition's move is complete. Also compares the replicas, because a broker
 /// with stale metadata shows the old ones as settled.
-fn is_there(args: &MoveArgs, name: &TopicPartition, view: &PartitionView) -> bool {
+fn is_complete(args: &MoveArgs, name: &TopicPartition, view: &PartitionView) -> bool {
     let wanted = args.moves.iter().find(|one| one.partition == *name);
     let wanted = wanted.into_iter().flat_map(|one| one.replicas.iter().map(|id| id.0));
     let wanted: BTreeSet<u32> = wanted.collect();
@@ -114,7 +115,7 @@ fn is_there(args: &MoveArgs, name: &TopicPartition, view: &PartitionView) -> boo
 }
 
 /// Describes the partitions that are being moved.
-async fn look(
+async fn describe_moving(
     client: &Client,
     args: &MoveArgs,
 ) -> Result<Vec<(TopicPartition, PartitionView)>, Failure> {

@@ -23,7 +23,7 @@ const PARTITIONS_PER_CALL: usize = 1_000;
 
 /// A partition's Raft group, as reported by its replicas.
 #[derive(Debug, Serialize)]
-pub(crate) struct GroupView {
+pub(crate) struct RaftGroupView {
     topic: String,
     partition: u32,
     leader: Option<u32>,
@@ -71,24 +71,26 @@ pub(super) async fn run(globals: &Globals, args: &RaftArgs) -> Result<ExitCode, 
         brokers.iter().find(|broker| broker.id == *id).map(|broker| broker.address.clone())
     };
     let partitions = std::slice::from_ref(name);
-    let asked = replicas.iter().map(|id| ask_for_many(&admin, *id, address(id), partitions));
-    let answers: Vec<_> = join_all(asked).await.into_iter().flatten().map(|(_, it)| it).collect();
-    let group = GroupView::new(name, &answers);
+    let requests =
+        replicas.iter().map(|id| describe_on_broker(&admin, *id, address(id), partitions));
+    let responses: Vec<_> =
+        join_all(requests).await.into_iter().flatten().map(|(_, it)| it).collect();
+    let group = RaftGroupView::new(name, &responses);
     globals.output().item("partition.raft", &group, |_| group.page())?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Describes the Raft groups of all partitions, batching the requests to each broker.
-pub(crate) async fn look_at_all(client: &Client) -> Result<Vec<GroupView>, Failure> {
+pub(crate) async fn describe_all(client: &Client) -> Result<Vec<RaftGroupView>, Failure> {
     let admin = client.admin();
     let names = admin.list_topics().await?.into_iter().map(|topic| topic.name);
     let mut on: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
     for (name, topic) in admin.describe_topics(names).await? {
         // Skip a topic that was just deleted or cannot be described: the bundle's topic section
         // reports it.
-        for facts in topic.iter().flat_map(|topic| &topic.partitions) {
-            for replica in &facts.replicas {
-                let partition = TopicPartition { topic: name.clone(), partition: facts.partition };
+        for info in topic.iter().flat_map(|topic| &topic.partitions) {
+            for replica in &info.replicas {
+                let partition = TopicPartition { topic: name.clone(), partition: info.partition };
                 on.entry(*replica).or_default().push(partition);
             }
         }
@@ -97,33 +99,33 @@ pub(crate) async fn look_at_all(client: &Client) -> Result<Vec<GroupView>, Failu
     let address = |id: BrokerId| {
         brokers.iter().find(|broker| broker.id == id).map(|broker| broker.address.clone())
     };
-    let asked =
-        on.iter().map(|(id, partitions)| ask_for_many(&admin, *id, address(*id), partitions));
-    let mut answers: BTreeMap<TopicPartition, Vec<Answer>> = BTreeMap::new();
-    for (partition, answer) in join_all(asked).await.into_iter().flatten() {
-        answers.entry(partition).or_default().push(answer);
+    let requests =
+        on.iter().map(|(id, partitions)| describe_on_broker(&admin, *id, address(*id), partitions));
+    let mut responses: BTreeMap<TopicPartition, Vec<Response>> = BTreeMap::new();
+    for (partition, response) in join_all(requests).await.into_iter().flatten() {
+        responses.entry(partition).or_default().push(response);
     }
-    Ok(answers.iter().map(|(name, answers)| GroupView::new(name, answers)).collect())
+    Ok(responses.iter().map(|(name, responses)| RaftGroupView::new(name, responses)).collect())
 }
 
-async fn ask_for_many(
+async fn describe_on_broker(
     admin: &Admin,
     id: BrokerId,
     address: Option<String>,
     partitions: &[TopicPartition],
-) -> Vec<(TopicPartition, Answer)> {
-    let mut told = Vec::with_capacity(partitions.len());
+) -> Vec<(TopicPartition, Response)> {
+    let mut reported = Vec::with_capacity(partitions.len());
     for some in partitions.chunks(PARTITIONS_PER_CALL) {
         let problem = match &address {
             None => "the broker's address is unknown".to_owned(),
             Some(address) => {
                 let call = admin.describe_rafts_at(address, some.to_vec());
                 match timeout(REPLICA_TIMEOUT, call).await {
-                    Ok(Ok(answers)) => {
-                        let answer = |(partition, facts): (_, Result<_, Error>)| {
-                            (partition, (id, facts.map_err(|error| chain(&error))))
+                    Ok(Ok(responses)) => {
+                        let response = |(partition, info): (_, Result<_, Error>)| {
+                            (partition, (id, info.map_err(|error| chain(&error))))
                         };
-                        told.extend(answers.into_iter().map(answer));
+                        reported.extend(responses.into_iter().map(response));
                         continue;
                     }
                     Ok(Err(error)) => chain(&error),
@@ -131,38 +133,39 @@ async fn ask_for_many(
                 }
             }
         };
-        told.extend(some.iter().map(|partition| (partition.clone(), (id, Err(problem.clone())))));
+        reported
+            .extend(some.iter().map(|partition| (partition.clone(), (id, Err(problem.clone())))));
     }
-    told
+    reported
 }
 
 /// A replica's Raft state, or the reason why it could not be fetched.
-type Answer = (BrokerId, Result<RaftFacts, String>);
+type Response = (BrokerId, Result<RaftFacts, String>);
 
-impl GroupView {
-    fn new(name: &TopicPartition, answers: &[Answer]) -> Self {
-        let told = || answers.iter().filter_map(|(_, told)| told.as_ref().ok());
+impl RaftGroupView {
+    fn new(name: &TopicPartition, responses: &[Response]) -> Self {
+        let reported = || responses.iter().filter_map(|(_, reported)| reported.as_ref().ok());
         // If two replicas claim to be leader, the one with the higher term is the current one.
-        let leader = told().filter(|facts| facts.leads).max_by_key(|facts| facts.term);
-        let newest = leader.or_else(|| told().max_by_key(|facts| facts.term));
-        let replica = |(id, told): &Answer| {
-            let known = leader.and_then(|facts| facts.replicas.iter().find(|r| r.broker == *id));
-            ReplicaView::new(*id, told, known, leader.map(|facts| facts.answered_by))
+        let leader = reported().filter(|info| info.leads).max_by_key(|info| info.term);
+        let newest = leader.or_else(|| reported().max_by_key(|info| info.term));
+        let replica = |(id, reported): &Response| {
+            let known = leader.and_then(|info| info.replicas.iter().find(|r| r.broker == *id));
+            ReplicaView::new(*id, reported, known, leader.map(|info| info.answered_by))
         };
         Self {
             topic: name.topic.to_string(),
             partition: name.partition.0,
-            leader: newest.and_then(|facts| facts.leader).map(|broker| broker.0),
-            term: newest.map(|facts| facts.term.0),
-            log_start: newest.map(|facts| facts.log_start.0),
-            high_watermark: newest.map(|facts| facts.high_watermark.0),
-            replicas: answers.iter().map(replica).collect(),
+            leader: newest.and_then(|info| info.leader).map(|broker| broker.0),
+            term: newest.map(|info| info.term.0),
+            log_start: newest.map(|info| info.log_start.0),
+            high_watermark: newest.map(|info| info.high_watermark.0),
+            replicas: responses.iter().map(replica).collect(),
         }
     }
 
     fn page(&self) -> Page {
         Page::new()
-            .facts([
+            .properties([
                 ("partition", format!("{}/{}", self.topic, self.partition)),
                 ("leader", or_dash(self.leader)),
                 ("term", or_dash(self.term)),
@@ -176,11 +179,11 @@ impl GroupView {
 impl ReplicaView {
     fn new(
         id: BrokerId,
-        told: &Result<RaftFacts, String>,
+        reported: &Result<RaftFacts, String>,
         known: Option<&ReplicaFacts>,
         leader: Option<BrokerId>,
     ) -> Self {
-        let own = told.as_ref().ok();
+        let own = reported.as_ref().ok();
         let index = |of: fn(&RaftFacts) -> Option<LogIndex>| own.and_then(of).map(|index| index.0);
         let role = match (leader == Some(id), known.is_none_or(|replica| replica.voter)) {
             (true, _) => "leader",
@@ -190,15 +193,15 @@ impl ReplicaView {
         Self {
             broker: id.0,
             role,
-            term: own.map(|facts| facts.term.0),
-            last_index: index(|facts| facts.last_log),
-            committed_index: index(|facts| facts.committed),
-            applied_index: index(|facts| facts.applied),
-            purged_index: index(|facts| facts.purged),
+            term: own.map(|info| info.term.0),
+            last_index: index(|info| info.last_log),
+            committed_index: index(|info| info.committed),
+            applied_index: index(|info| info.applied),
+            purged_index: index(|info| info.purged),
             matched_index: known.and_then(|replica| replica.matched).map(|index| index.0),
             lag_entries: known.and_then(|replica| replica.lag_entries),
-            problem: match told {
-                Ok(facts) => facts.quarantined.as_ref().map(|why| format!("quarantined: {why}")),
+            problem: match reported {
+                Ok(info) => info.quarantined.as_ref().map(|why| format!("quarantined: {why}")),
                 Err(problem) => Some(problem.clone()),
             },
         }

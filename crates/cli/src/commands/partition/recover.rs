@@ -15,7 +15,7 @@ use crate::connection::connect;
 use crate::terminal::{Column, Exit, Failure, Globals, Page, Zone, confirm, plural};
 
 /// The timeout for recovering all Raft groups.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const KIND: &str = "partition.unsafe-recover";
 
@@ -32,12 +32,12 @@ const COLUMNS: &[Column] = &[
 struct Report {
     from: u32,
     lost: Vec<u32>,
-    groups: Vec<GroupReport>,
+    groups: Vec<RaftGroupReport>,
     gone: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
-struct GroupReport {
+struct RaftGroupReport {
     partition: String,
     end_offset: u64,
     high_watermark: u64,
@@ -74,7 +74,7 @@ pub(super) async fn run(globals: &Globals, args: &UnsafeRecoverArgs) -> Result<E
         return Err(failure.exit(Exit::Failed));
     }
     confirm(globals, &consequence(args, &plan, ready))?;
-    let done = admin.unsafe_recover_at(&address, from, &plan.lost, &args.partitions, PATIENCE);
+    let done = admin.unsafe_recover_at(&address, from, &plan.lost, &args.partitions, TIMEOUT);
     let report = Report::new(args, &done.await?);
     report.print(globals)?;
     let left = report.groups.iter().filter(|group| group.refusal.is_some()).count() as u64;
@@ -100,12 +100,12 @@ fn ids(brokers: &[BrokerId]) -> String {
 }
 
 impl Report {
-    fn new(args: &UnsafeRecoverArgs, told: &UnsafeRecovery) -> Self {
+    fn new(args: &UnsafeRecoverArgs, reported: &UnsafeRecovery) -> Self {
         Self {
             from: args.from,
-            lost: told.lost.iter().map(|broker| broker.0).collect(),
-            groups: told.groups.iter().map(GroupReport::new).collect(),
-            gone: told.gone.iter().map(ToString::to_string).collect(),
+            lost: reported.lost.iter().map(|broker| broker.0).collect(),
+            groups: reported.groups.iter().map(RaftGroupReport::new).collect(),
+            gone: reported.gone.iter().map(ToString::to_string).collect(),
         }
     }
 
@@ -115,15 +115,17 @@ impl Report {
 
     fn page(&self, zone: Zone) -> Page {
         let lost: Vec<_> = self.lost.iter().map(ToString::to_string).collect();
-        let mut facts = vec![("from", self.from.to_string()), ("lost", lost.join(" "))];
+        let mut properties = vec![("from", self.from.to_string()), ("lost", lost.join(" "))];
         if !self.gone.is_empty() {
-            facts.push(("without any replica", self.gone.join(" ")));
+            properties.push(("without any replica", self.gone.join(" ")));
         }
-        Page::new().facts(facts).table(COLUMNS, self.groups.iter().map(|group| group.cells(zone)))
+        Page::new()
+            .properties(properties)
+            .table(COLUMNS, self.groups.iter().map(|group| group.cells(zone)))
     }
 }
 
-impl GroupReport {
+impl RaftGroupReport {
     fn new(group: &RecoveredGroup) -> Self {
         let name = group.partition.as_ref();
         Self {

@@ -13,12 +13,12 @@ use crate::connection::{connect, replicas};
 use crate::terminal::{Column, Exit, Failure, Globals, Page, chain};
 
 /// Effectively no timeout: a replica may fill a whole disk, and the user can press Ctrl-C.
-const PATIENCE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// One replica's scrub result. `mended` lists repaired corruption, `stepped_out` the corruption
 /// that caused a quarantine, and `left` the corruption that remains.
 #[derive(Debug, Serialize)]
-struct Scrubbed {
+struct ScrubResult {
     broker: u32,
     bytes: u64,
     mended: Vec<String>,
@@ -32,7 +32,7 @@ struct Scrubbed {
 struct Report {
     topic: String,
     partition: u32,
-    replicas: Vec<Scrubbed>,
+    replicas: Vec<ScrubResult>,
 }
 
 const COLUMNS: &[Column] =
@@ -43,7 +43,7 @@ pub(super) async fn run(globals: &Globals, args: &ScrubArgs) -> Result<ExitCode,
     let admin = client.admin();
     let name = &args.partition;
     let replicas = replicas(&admin, name).await?;
-    let asked: Vec<BrokerId> = match args.broker.map(BrokerId) {
+    let requests: Vec<BrokerId> = match args.broker.map(BrokerId) {
         Some(broker) if replicas.contains(&broker) => vec![broker],
         Some(broker) => {
             let has = replicas.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
@@ -58,15 +58,15 @@ pub(super) async fn run(globals: &Globals, args: &ScrubArgs) -> Result<ExitCode,
     let address = |id: BrokerId| {
         brokers.iter().find(|broker| broker.id == id).map(|broker| broker.address.clone())
     };
-    let asked = asked.into_iter().map(|id| scrub(&admin, id, address(id), args));
+    let requests = requests.into_iter().map(|id| scrub(&admin, id, address(id), args));
     let report = Report {
         topic: name.topic.to_string(),
         partition: name.partition.0,
-        replicas: join_all(asked).await,
+        replicas: join_all(requests).await,
     };
-    let rows = report.replicas.iter().flat_map(Scrubbed::rows);
+    let rows = report.replicas.iter().flat_map(ScrubResult::rows);
     globals.output().item("partition.scrub", &report, |_| Page::new().table(COLUMNS, rows))?;
-    if report.replicas.iter().all(Scrubbed::is_well) {
+    if report.replicas.iter().all(ScrubResult::is_intact) {
         return Ok(ExitCode::SUCCESS);
     }
     let failure =
@@ -76,38 +76,43 @@ pub(super) async fn run(globals: &Globals, args: &ScrubArgs) -> Result<ExitCode,
         .next_step(format!("check their status: tidelog partition raft {name}")))
 }
 
-async fn scrub(admin: &Admin, id: BrokerId, address: Option<String>, args: &ScrubArgs) -> Scrubbed {
+async fn scrub(
+    admin: &Admin,
+    id: BrokerId,
+    address: Option<String>,
+    args: &ScrubArgs,
+) -> ScrubResult {
     let rate = args.rate.map_or(0, |mb| u64::from(mb) * 1_000_000);
-    let told = match address {
-        Some(address) => admin.scrub_at(&address, &args.partition, rate, PATIENCE).await,
-        None => return Scrubbed::new(id, Err("the broker's address is unknown".to_owned())),
+    let reported = match address {
+        Some(address) => admin.scrub_at(&address, &args.partition, rate, TIMEOUT).await,
+        None => return ScrubResult::new(id, Err("the broker's address is unknown".to_owned())),
     };
-    Scrubbed::new(id, told.map_err(|error| chain(&error)))
+    ScrubResult::new(id, reported.map_err(|error| chain(&error)))
 }
 
-impl Scrubbed {
-    fn new(id: BrokerId, told: Result<ScrubFacts, String>) -> Self {
-        let (facts, problem) = match told {
-            Ok(facts) => (facts, None),
+impl ScrubResult {
+    fn new(id: BrokerId, reported: Result<ScrubFacts, String>) -> Self {
+        let (info, problem) = match reported {
+            Ok(info) => (info, None),
             Err(problem) => (ScrubFacts::default(), Some(problem)),
         };
-        let (bytes, mended) = (facts.bytes, facts.mended);
-        let (stepped_out, left) = (facts.stepped_out, facts.left);
+        let (bytes, mended) = (info.bytes, info.mended);
+        let (stepped_out, left) = (info.stepped_out, info.left);
         Self { broker: id.0, bytes, mended, stepped_out, left, problem }
     }
 
     /// Returns whether the replica was scrubbed and has no remaining corruption.
-    fn is_well(&self) -> bool {
+    fn is_intact(&self) -> bool {
         self.stepped_out.is_empty() && self.left.is_empty() && self.problem.is_none()
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        let told = |what: &'static str| move |line: &String| format!("{what}: {line}");
+        let reported = |what: &'static str| move |line: &String| format!("{what}: {line}");
         let mut lines: Vec<String> = Vec::new();
-        lines.extend(self.mended.iter().map(told("repaired")));
-        lines.extend(self.stepped_out.iter().map(told("quarantined until repaired")));
-        lines.extend(self.left.iter().map(told("not repaired")));
-        lines.extend(self.problem.iter().map(told("not scrubbed")));
+        lines.extend(self.mended.iter().map(reported("repaired")));
+        lines.extend(self.stepped_out.iter().map(reported("quarantined until repaired")));
+        lines.extend(self.left.iter().map(reported("not repaired")));
+        lines.extend(self.problem.iter().map(reported("not scrubbed")));
         if lines.is_empty() {
             lines.push("none".to_owned());
         }

@@ -20,11 +20,11 @@ struct Transferred {
 pub(super) async fn run(globals: &Globals, args: &TransferArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let item = (args.partition.clone(), Some(BrokerId(args.to)));
-    let mut answers = client.admin().transfer_leaders([item]).await;
-    let Some((_, answer)) = answers.pop() else {
+    let mut responses = client.admin().transfer_leaders([item]).await;
+    let Some((_, response)) = responses.pop() else {
         return Err(Failure::new(format!("the response does not include {}", args.partition)));
     };
-    let leader = answer?.broker;
+    let leader = response?.broker;
     let done = Transferred {
         topic: args.partition.topic.to_string(),
         partition: args.partition.partition.0,

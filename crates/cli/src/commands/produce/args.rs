@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use tidelog_types::{PartitionId, TopicName};
 
-use super::shape::{Encoding, Shape};
+use super::line_format::{Encoding, LineFormat};
 use crate::terminal::Codec;
 use crate::terminal::record::{Content, Input};
 
@@ -58,10 +58,10 @@ impl ProduceArgs {
     }
 
     /// Returns how lines are converted to records.
-    pub(super) fn shape(&self) -> Result<Shape, String> {
+    pub(super) fn line_format(&self) -> Result<LineFormat, String> {
         let partition = self.partition.map(PartitionId);
         if self.json {
-            return Ok(Shape::Json { partition, repartition: self.repartition });
+            return Ok(LineFormat::Json { partition, repartition: self.repartition });
         }
         let headers = self.headers.iter().map(|text| header(text.clone().into_vec()));
         let content = Content {
@@ -71,11 +71,11 @@ impl ProduceArgs {
         };
         let input = Input { content, partition, timestamp: None };
         Ok(match self.key_separator.clone().map(OsString::into_vec) {
-            None => Shape::Value(input),
+            None => LineFormat::Value(input),
             Some(separator) if separator.is_empty() => {
                 return Err("--key-separator is empty".to_owned());
             }
-            Some(separator) => Shape::Keyed(input, separator),
+            Some(separator) => LineFormat::Keyed(input, separator),
         })
     }
 }
@@ -104,15 +104,15 @@ mod tests {
         args: ProduceArgs,
     }
 
-    fn shape(words: &[&str]) -> Result<Shape, String> {
+    fn line_format(words: &[&str]) -> Result<LineFormat, String> {
         let words = ["produce", "orders"].iter().chain(words);
-        Line::try_parse_from(words).map_err(|error| error.to_string())?.args.shape()
+        Line::try_parse_from(words).map_err(|error| error.to_string())?.args.line_format()
     }
 
     #[test]
     fn raw_lines_share_key_and_headers() {
-        let shape = shape(&["-k", "", "-H", "a=1", "-H", "a=", "-p", "2"]).unwrap();
-        let input = shape.read(vec![0xff, b'\r']).unwrap();
+        let line_format = line_format(&["-k", "", "-H", "a=1", "-H", "a=", "-p", "2"]).unwrap();
+        let input = line_format.read(vec![0xff, b'\r']).unwrap();
         let expected = Content {
             key: Some(Bytes::new()),
             value: Some(vec![0xff, b'\r'].into()),
@@ -124,8 +124,8 @@ mod tests {
 
     #[test]
     fn the_first_separator_ends_the_key() {
-        let shape = shape(&["-K", "::", "-H", "a=1"]).unwrap();
-        let read = |line: &str| shape.read(line.into()).map(|input| input.content);
+        let line_format = line_format(&["-K", "::", "-H", "a=1"]).unwrap();
+        let read = |line: &str| line_format.read(line.into()).map(|input| input.content);
         let content = |key: &'static str, value: &'static str| Content {
             key: Some(key.into()),
             value: Some(value.into()),
@@ -137,10 +137,10 @@ mod tests {
     }
 
     #[test]
-    fn json_lines_say_their_partition_unless_told_otherwise() {
+    fn flags_override_the_partition_in_json() {
         let read = |words: &[&str]| {
             let line = br#"{"value":"v","partition":5}"#;
-            shape(words).unwrap().read(line.to_vec()).unwrap().partition
+            line_format(words).unwrap().read(line.to_vec()).unwrap().partition
         };
         assert_eq!(read(&["--json"]), Some(PartitionId(5)));
         assert_eq!(read(&["--json", "-p", "1"]), Some(PartitionId(1)));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_words_are_refused() {
+    fn invalid_arguments_are_rejected() {
         for words in [
             &["-H", "novalue"][..],
             &["-H", "=x"],
@@ -160,7 +160,7 @@ mod tests {
             &["--tombstone"],
             &["--repartition"],
         ] {
-            assert!(shape(words).is_err(), "{words:?}");
+            assert!(line_format(words).is_err(), "{words:?}");
         }
     }
 }

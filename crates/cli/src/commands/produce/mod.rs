@@ -1,19 +1,19 @@
 //! `tidelog produce`: produces records from stdin.
 
 mod args;
+mod line_format;
 mod records;
-mod sending;
-mod shape;
+mod sender;
 mod stdin;
 mod tally;
 
 use std::process::ExitCode;
 
 pub(crate) use args::ProduceArgs;
-pub(crate) use sending::{failure, to_record};
+pub(crate) use sender::{failure, to_record};
 
-use sending::Sending;
-use shape::Shape;
+use line_format::LineFormat;
+use sender::RecordSender;
 
 use crate::connection::{connect, limits};
 use crate::terminal::{Failure, Globals, Interrupt, block_on};
@@ -23,11 +23,15 @@ const BUFFER_BYTES_MIN: usize = 32 << 20;
 
 /// Produces the records on stdin and prints their partitions and offsets.
 pub(crate) fn run(globals: &Globals, args: ProduceArgs) -> Result<ExitCode, Failure> {
-    let shape = args.shape().map_err(Failure::usage)?;
-    block_on(produce(globals, &args, shape))
+    let line_format = args.line_format().map_err(Failure::usage)?;
+    block_on(produce(globals, &args, line_format))
 }
 
-async fn produce(globals: &Globals, args: &ProduceArgs, shape: Shape) -> Result<ExitCode, Failure> {
+async fn produce(
+    globals: &Globals,
+    args: &ProduceArgs,
+    line_format: LineFormat,
+) -> Result<ExitCode, Failure> {
     let output = globals.output();
     let client = connect(globals).await?;
     // Describe the topic before reading stdin, so that a mistyped name does not consume any input.
@@ -41,12 +45,12 @@ async fn produce(globals: &Globals, args: &ProduceArgs, shape: Shape) -> Result<
     }
     let producer = builder.build().await?;
     let mut interrupt = Interrupt::listen()?;
-    let mut sending = Sending::new(producer, args.topic.clone(), limits.partitions, output);
-    match (shape, args.tombstone) {
-        (Shape::Value(input), true) => sending.tombstone(input).await?,
-        (shape, _) => {
-            sending.take_all(stdin::read(shape, args.encoding())?, &mut interrupt).await?
+    let mut sender = RecordSender::new(producer, args.topic.clone(), limits.partitions, output);
+    match (line_format, args.tombstone) {
+        (LineFormat::Value(input), true) => sender.tombstone(input).await?,
+        (line_format, _) => {
+            sender.send_all(stdin::read(line_format, args.encoding())?, &mut interrupt).await?
         }
     }
-    sending.finish().await
+    sender.finish().await
 }

@@ -4,7 +4,7 @@ use std::io::{self, BufReader, Read};
 
 use tidelog_broker::config::TextReader;
 
-use super::shape::{Encoding, Shape};
+use super::line_format::{Encoding, LineFormat};
 use crate::terminal::Failure;
 use crate::terminal::record::{Input, LINE_BYTES_MAX, Splitter, read_line};
 
@@ -21,7 +21,7 @@ pub(super) struct Numbered {
 /// Reads records line by line.
 pub(super) struct Records<'a> {
     input: BufReader<Box<dyn Read + 'a>>,
-    shape: &'a Shape,
+    line_format: &'a LineFormat,
     encoding: Encoding,
     splitter: Splitter,
     /// The number of the last line that was read.
@@ -32,7 +32,7 @@ impl<'a> Records<'a> {
     /// Waits for the first bytes of text input, to detect its encoding.
     pub(super) fn new(
         input: impl Read + 'a,
-        shape: &'a Shape,
+        line_format: &'a LineFormat,
         encoding: Encoding,
     ) -> Result<Self, Failure> {
         let input: Box<dyn Read> = match encoding {
@@ -42,7 +42,7 @@ impl<'a> Records<'a> {
             Encoding::Raw => Box::new(input),
         };
         let input = BufReader::with_capacity(BUFFER_BYTES, input);
-        Ok(Self { input, shape, encoding, splitter: Splitter::default(), line: 0 })
+        Ok(Self { input, line_format, encoding, splitter: Splitter::default(), line: 0 })
     }
 
     /// Reads one line and appends the records that end on it. Returns the length of the line, or
@@ -55,11 +55,11 @@ impl<'a> Records<'a> {
             return Ok(None);
         };
         let bytes = line.len();
-        if matches!(self.shape, Shape::Json { .. }) {
+        if matches!(self.line_format, LineFormat::Json { .. }) {
             for document in self.splitter.push(self.line, &line) {
                 records.push(self.record(document.line, document.json)?);
             }
-        } else if !self.shape.skips(&line) {
+        } else if !self.line_format.skips(&line) {
             records.push(self.record(self.line, line)?);
         }
         Ok(Some(bytes))
@@ -86,7 +86,10 @@ impl<'a> Records<'a> {
             line.drain(..BOM.len());
         }
         let is_whole_input = self.line == 1 && !has_line_feed;
-        if is_whole_input && !matches!(self.shape, Shape::Json { .. }) && has_cr_line_ends(&line) {
+        if is_whole_input
+            && !matches!(self.line_format, LineFormat::Json { .. })
+            && has_cr_line_ends(&line)
+        {
             return Err(Failure::new("the input has CR line endings, and would become one record")
                 .next_step(
                     "convert it with `tr '\\r' '\\n'`, or pass --raw to keep the exact bytes",
@@ -96,8 +99,10 @@ impl<'a> Records<'a> {
     }
 
     fn record(&self, line: u64, text: Vec<u8>) -> Result<Numbered, Failure> {
-        let input =
-            self.shape.read(text).map_err(|cause| Failure::new(format!("line {line}: {cause}")))?;
+        let input = self
+            .line_format
+            .read(text)
+            .map_err(|cause| Failure::new(format!("line {line}: {cause}")))?;
         Ok(Numbered { line, input })
     }
 }
@@ -121,8 +126,13 @@ mod tests {
     use super::*;
 
     /// Each record as `line key=value`.
-    fn read(input: &[u8], shape: &Shape, encoding: Encoding) -> Result<Vec<String>, String> {
-        let mut reader = Records::new(input, shape, encoding).map_err(|error| error.to_string())?;
+    fn read(
+        input: &[u8],
+        line_format: &LineFormat,
+        encoding: Encoding,
+    ) -> Result<Vec<String>, String> {
+        let mut reader =
+            Records::new(input, line_format, encoding).map_err(|error| error.to_string())?;
         let mut records = Vec::new();
         while reader.read(&mut records).map_err(|error| error.to_string())?.is_some() {}
         let show = |Numbered { line, input }| {
@@ -133,14 +143,14 @@ mod tests {
         Ok(records.into_iter().map(show).collect())
     }
 
-    const JSON: Shape = Shape::Json { partition: None, repartition: false };
+    const JSON: LineFormat = LineFormat::Json { partition: None, repartition: false };
 
     #[test]
     fn every_way_to_save_a_file_gives_the_same_records() {
-        let keyed = Shape::Keyed(Input::default(), b":".to_vec());
+        let keyed = LineFormat::Keyed(Input::default(), b":".to_vec());
         let json = "{\"key\":\"a\",\"value\":\"1\"}\n\n{\n\"key\":\"b\",\n\"value\":\"2\"\n}\n";
-        for (shape, clean, expected) in [
-            (Shape::Value(Input::default()), "ab\n\ncd\n", &["1 =ab", "2 =", "3 =cd"][..]),
+        for (line_format, clean, expected) in [
+            (LineFormat::Value(Input::default()), "ab\n\ncd\n", &["1 =ab", "2 =", "3 =cd"][..]),
             (keyed, "a:1\n \nb:2\n\n", &["1 a=1", "3 b=2"]),
             (JSON, json, &["1 a=1", "3 b=2"]),
         ] {
@@ -148,24 +158,26 @@ mod tests {
             let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
             for input in [clean.as_bytes(), clean.trim_end().as_bytes(), windows.as_bytes(), &utf16]
             {
-                assert_eq!(read(input, &shape, Encoding::Text).unwrap(), expected);
+                assert_eq!(read(input, &line_format, Encoding::Text).unwrap(), expected);
             }
         }
     }
 
     #[test]
     fn raw_input_keeps_every_byte() {
-        let (input, shape) =
-            ("\u{feff}a\r\n\u{feff}b\r".as_bytes(), Shape::Value(Input::default()));
+        let (input, line_format) =
+            ("\u{feff}a\r\n\u{feff}b\r".as_bytes(), LineFormat::Value(Input::default()));
         let raw = [r"1 =\xef\xbb\xbfa\r", r"2 =\xef\xbb\xbfb\r"];
-        assert_eq!(read(input, &shape, Encoding::Raw).unwrap(), raw);
-        assert_eq!(read(input, &shape, Encoding::Text).unwrap(), ["1 =a", "2 =b"]);
+        assert_eq!(read(input, &line_format, Encoding::Raw).unwrap(), raw);
+        assert_eq!(read(input, &line_format, Encoding::Text).unwrap(), ["1 =a", "2 =b"]);
     }
 
     #[test]
     fn errors_name_the_line_and_the_cause() {
-        let error = |input: &[u8], shape: &Shape| read(input, shape, Encoding::Text).unwrap_err();
-        let plain = Shape::Value(Input::default());
+        let error = |input: &[u8], line_format: &LineFormat| {
+            read(input, line_format, Encoding::Text).unwrap_err()
+        };
+        let plain = LineFormat::Value(Input::default());
         assert!(error(b"a\rb\r", &plain).contains("CR line endings"));
         assert!(error(b"\xff\xfea\0\n\0b", &plain).starts_with("line 2: the UTF-16 text ends"));
         assert!(error(b"\n{\n\"value\":", &JSON).starts_with("line 2: EOF while parsing"));

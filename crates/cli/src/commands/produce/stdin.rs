@@ -5,8 +5,8 @@ use std::thread;
 
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
+use super::line_format::{Encoding, LineFormat};
 use super::records::{Numbered, Records};
-use super::shape::{Encoding, Shape};
 use crate::terminal::Failure;
 
 /// The maximum records per chunk. Larger chunks use more memory, and smaller ones cause more
@@ -14,39 +14,43 @@ use crate::terminal::Failure;
 const CHUNK_RECORDS_MAX: usize = 1024;
 const CHUNK_BYTES_MAX: usize = 256 * 1024;
 /// The number of chunks that may be queued for the producer.
-const CHUNKS_WAITING: usize = 4;
+const CHUNKS_QUEUED_MAX: usize = 4;
 
 /// A chunk of parsed records, optionally followed by the error that stopped the reading.
 #[derive(Debug)]
 pub(super) struct Chunk {
     pub(super) records: Vec<Numbered>,
-    pub(super) broken: Option<Failure>,
+    pub(super) error: Option<Failure>,
 }
 
 /// Starts the reader thread. The channel closes after the last line or the first invalid one.
-pub(super) fn read(shape: Shape, encoding: Encoding) -> Result<Receiver<Chunk>, Failure> {
-    let (chunks, receiver) = mpsc::channel(CHUNKS_WAITING);
-    let work = move || pump(io::stdin().lock(), &shape, encoding, &chunks);
+pub(super) fn read(
+    line_format: LineFormat,
+    encoding: Encoding,
+) -> Result<Receiver<Chunk>, Failure> {
+    let (chunks, receiver) = mpsc::channel(CHUNKS_QUEUED_MAX);
+    let work = move || pump(io::stdin().lock(), &line_format, encoding, &chunks);
     let thread = thread::Builder::new().name("stdin".into()).spawn(work);
     thread.map_err(|error| Failure::because("cannot start the stdin thread", &error))?;
     Ok(receiver)
 }
 
-fn pump(input: impl Read, shape: &Shape, encoding: Encoding, chunks: &Sender<Chunk>) {
-    let sent = Records::new(input, shape, encoding).and_then(|records| send_all(records, chunks));
+fn pump(input: impl Read, line_format: &LineFormat, encoding: Encoding, chunks: &Sender<Chunk>) {
+    let sent =
+        Records::new(input, line_format, encoding).and_then(|records| read_chunks(records, chunks));
     if let Err(failure) = sent {
         // If the receiver is gone, it has a failure of its own to report.
-        let _ = chunks.blocking_send(Chunk { records: Vec::new(), broken: Some(failure) });
+        let _ = chunks.blocking_send(Chunk { records: Vec::new(), error: Some(failure) });
     }
 }
 
-fn send_all(mut input: Records<'_>, chunks: &Sender<Chunk>) -> Result<(), Failure> {
+fn read_chunks(mut input: Records<'_>, chunks: &Sender<Chunk>) -> Result<(), Failure> {
     loop {
         let mut records = Vec::new();
         let more = fill(&mut input, &mut records);
         // The receiver is dropped after a record fails, so stop reading.
         let gone =
-            !records.is_empty() && chunks.blocking_send(Chunk { records, broken: None }).is_err();
+            !records.is_empty() && chunks.blocking_send(Chunk { records, error: None }).is_err();
         if gone || !more? {
             return Ok(());
         }
@@ -72,33 +76,33 @@ mod tests {
     use super::*;
     use crate::terminal::record::Input;
 
-    fn all(input: &[u8], shape: &Shape) -> (Vec<u64>, Option<String>) {
+    fn all(input: &[u8], line_format: &LineFormat) -> (Vec<u64>, Option<String>) {
         let (chunks, mut receiver) = mpsc::channel(1024);
-        pump(input, shape, Encoding::Text, &chunks);
+        pump(input, line_format, Encoding::Text, &chunks);
         drop(chunks);
         let mut lines = Vec::new();
-        let mut broken = None;
+        let mut error = None;
         while let Some(chunk) = receiver.blocking_recv() {
-            assert!(broken.is_none() && chunk.records.len() <= CHUNK_RECORDS_MAX);
+            assert!(error.is_none() && chunk.records.len() <= CHUNK_RECORDS_MAX);
             lines.extend(chunk.records.iter().map(|record| record.line));
-            broken = chunk.broken.map(|failure| failure.to_string());
+            error = chunk.error.map(|failure| failure.to_string());
         }
-        (lines, broken)
+        (lines, error)
     }
 
     #[test]
     fn every_line_comes_in_order() {
         let input = "x\n".repeat(3 * CHUNK_RECORDS_MAX + 1);
-        let (lines, broken) = all(input.as_bytes(), &Shape::Value(Input::default()));
+        let (lines, error) = all(input.as_bytes(), &LineFormat::Value(Input::default()));
         assert!(lines.iter().copied().eq(1..=3 * CHUNK_RECORDS_MAX as u64 + 1));
-        assert_eq!(broken, None);
+        assert_eq!(error, None);
     }
 
     #[test]
-    fn a_line_that_is_no_record_ends_it_behind_the_good_ones() {
-        let json = Shape::Json { partition: None, repartition: false };
-        let (lines, broken) = all(b"{\"value\":\"a\"}\n{}\n{\"value\":\"c\"}\n", &json);
+    fn reading_stops_at_the_first_invalid_line() {
+        let json = LineFormat::Json { partition: None, repartition: false };
+        let (lines, error) = all(b"{\"value\":\"a\"}\n{}\n{\"value\":\"c\"}\n", &json);
         assert_eq!(lines, [1]);
-        assert!(broken.unwrap().starts_with("line 2: missing field `value`"));
+        assert!(error.unwrap().starts_with("line 2: missing field `value`"));
     }
 }

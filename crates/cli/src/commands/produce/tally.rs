@@ -25,12 +25,12 @@ struct Range {
 pub(super) struct Summary {
     topic: String,
     acked: u64,
-    partitions: Vec<Share>,
+    partitions: Vec<PartitionSummary>,
 }
 
 /// The records written to one partition. The offset range may include other producers' records.
 #[derive(Debug, Serialize)]
-struct Share {
+struct PartitionSummary {
     partition: u32,
     records: u64,
     first_offset: u64,
@@ -61,7 +61,7 @@ impl Tally {
 
     /// Builds the result to print.
     pub(super) fn summary(&self, topic: &TopicName) -> Summary {
-        let share = |(partition, range): (&PartitionId, &Range)| Share {
+        let share = |(partition, range): (&PartitionId, &Range)| PartitionSummary {
             partition: partition.0,
             records: range.records,
             first_offset: range.first.0,
@@ -78,7 +78,7 @@ impl Tally {
 impl Summary {
     /// Renders the summary as a table.
     pub(super) fn page(&self) -> Page {
-        let cells = |share: &Share| {
+        let cells = |share: &PartitionSummary| {
             let numbers = [share.records, share.first_offset, share.last_offset];
             let numbers = numbers.iter().map(ToString::to_string);
             std::iter::once(share.partition.to_string()).chain(numbers).collect()

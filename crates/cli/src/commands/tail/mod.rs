@@ -8,7 +8,7 @@ use clap::Args;
 use tidelog_client::{Client, Position, Until};
 use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 
-use crate::commands::consume::{Bounded, Shown, Sink, consumed, pour};
+use crate::commands::consume::{BoundedReader, RecordFormat, Sink, consumed, print_records};
 use crate::connection::offsets::last_records;
 use crate::connection::{connect, partition_count};
 use crate::terminal::record::Consumed;
@@ -33,7 +33,7 @@ pub(crate) struct TailArgs {
     number: u64,
     /// The output format of records.
     #[command(flatten)]
-    shown: Shown,
+    record_format: RecordFormat,
 }
 
 /// Prints the last records of a topic and follows it.
@@ -43,13 +43,13 @@ pub(crate) fn run(globals: &Globals, args: TailArgs) -> Result<ExitCode, Failure
 
 async fn tail(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
-    let mut interrupt = Interrupt::listen_to_reader()?;
+    let mut interrupt = Interrupt::listen_with_stdout()?;
     let count = partition_count(&client, &args.topic).await?;
     let name = |partition| TopicPartition { topic: args.topic.clone(), partition };
     let partitions: Vec<_> = (0..count).map(|number| name(PartitionId(number))).collect();
     let ranges = tokio::select! {
         biased;
-        () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
+        () = interrupt.requested() => return Ok(ExitCode::SUCCESS),
         ranges = last_records(&client, &partitions, args.number) => ranges?,
     };
 
@@ -58,14 +58,14 @@ async fn tail(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
     for (partition, range) in partitions.iter().zip(&ranges) {
         let read = tokio::select! {
             biased;
-            () = interrupt.asked() => return Ok(ExitCode::SUCCESS),
+            () = interrupt.requested() => return Ok(ExitCode::SUCCESS),
             read = read(&client, partition, range.start, range.end) => read?,
         };
         // Merge after each partition to bound memory: a record dropped here cannot be among the
         // newest overall.
         last = newest::newest(vec![last, read], number);
     }
-    let mut sink = Sink::stdout(&args.shown, globals.output().is_json(), globals.zone());
+    let mut sink = Sink::stdout(&args.record_format, globals.output().is_json(), globals.zone());
     for record in &last {
         sink.write(record)?;
     }
@@ -75,8 +75,8 @@ async fn tail(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
         let end = Position::Offset(range.end);
         follow = follow.partition(&partition.topic, partition.partition, end);
     }
-    let follow = Bounded::new(follow.build().await?, None);
-    pour(follow, sink, None, false, &mut interrupt).await
+    let follow = BoundedReader::new(follow.build().await?, None);
+    print_records(follow, sink, None, false, &mut interrupt).await
 }
 
 /// Reads the records of a partition in `start..end`.

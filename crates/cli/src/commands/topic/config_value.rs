@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::units::plain;
+use super::units::convert_units;
 use crate::terminal::{Color, warn};
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
@@ -19,7 +19,7 @@ pub(crate) fn normalize(key: &str, value: &str) -> String {
         (_, Ok(ratio)) if key.ends_with(".ratio") => ratio.to_string(),
         // Only ratios have decimals. In `retention.ms=60.000` the dot may be a thousands separator.
         (_, Ok(_)) => value.to_owned(),
-        _ => plain(key, value),
+        _ => convert_units(key, value),
     }
 }
 

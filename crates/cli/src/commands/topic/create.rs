@@ -31,11 +31,11 @@ const COLUMNS: &[Column] = &[
 pub(super) async fn run(globals: &Globals, args: &CreateArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let wanted = args.topics.iter().map(|name| new_topic(name, args));
-    let answers = client.admin().create_topics(wanted).await?;
+    let results = client.admin().create_topics(wanted).await?;
     let mut outcomes = Outcomes::default();
     let mut created = Vec::new();
-    for (name, answer) in answers {
-        match answer {
+    for (name, result) in results {
+        match result {
             Ok(topic) => {
                 created.push(Created {
                     name: name.to_string(),

@@ -42,8 +42,8 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
     confirm(globals, &consequence(&found))?;
     let mut outcomes = Outcomes::default();
     let mut deleted = Vec::new();
-    for (name, answer) in client.admin().delete_topics(names).await? {
-        match answer {
+    for (name, result) in client.admin().delete_topics(names).await? {
+        match result {
             Ok(()) => {
                 deleted.push(Deleted { name: name.to_string() });
                 outcomes.succeed();

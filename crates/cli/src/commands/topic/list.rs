@@ -54,7 +54,7 @@ pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks all live brokers at once, and skips those that fail: other replicas stand in for theirs.
+/// Asks all live brokers at once, and skips those that fail: other replicas report the size.
 async fn replica_sizes(admin: &Admin) -> Result<ReplicaSizes, Failure> {
     let ask = async |broker: BrokerFacts| {
         let response = timeout(SIZES_TIMEOUT, admin.replica_sizes(&broker.address)).await;

@@ -93,8 +93,8 @@ async fn offsets(
     };
     // Drop the errors: such a partition is shown without offsets, and `cluster health` shows the
     // cause.
-    let told = join_all(by_leader.values().map(ask)).await.into_iter().flatten().flatten();
-    told.filter_map(|(name, listed)| Some((name, listed.ok()?.offset))).collect()
+    let responses = join_all(by_leader.values().map(ask)).await.into_iter().flatten().flatten();
+    responses.filter_map(|(name, listed)| Some((name, listed.ok()?.offset))).collect()
 }
 
 /// Returns the quarantined replicas on live brokers, omitting brokers that don't respond in time.
@@ -103,8 +103,8 @@ async fn out_of_service(admin: &Admin) -> BTreeSet<(u32, TopicPartition)> {
         return BTreeSet::new();
     };
     let ask = async |broker: BrokerFacts| {
-        let told = timeout(OFFSETS_TIMEOUT, admin.out_of_service(&broker.address)).await;
-        let out = told.into_iter().flatten().flatten();
+        let responses = timeout(OFFSETS_TIMEOUT, admin.out_of_service(&broker.address)).await;
+        let out = responses.into_iter().flatten().flatten();
         out.map(|partition| (broker.id.0, partition)).collect::<Vec<_>>()
     };
     let live = cluster.brokers.into_iter().filter(|broker| broker.alive);

@@ -22,12 +22,12 @@ struct Plan {
 
 impl Plan {
     /// Builds the error for a trim past the partition's end offset.
-    fn ends_below(&self) -> Failure {
+    fn past_end_error(&self) -> Failure {
         let (Self { partition, end, before, .. }, code) = (self, ErrorCode::OffsetOutOfRange);
         let why = format!("the partition ends at offset {end}");
         let failure =
             Failure::new(format!("cannot trim {partition} to offset {before}: {why} ({code})"));
-        failure.code(Some(code)).next_step(ALL_OF_IT)
+        failure.code(Some(code)).next_step(TRIM_ALL_HINT)
     }
 }
 
@@ -40,7 +40,7 @@ struct Trimmed {
     deleted: u64,
 }
 
-const ALL_OF_IT: &str = "pass --before end to delete all of its records";
+const TRIM_ALL_HINT: &str = "pass --before end to delete all of its records";
 
 const COLUMNS: &[Column] =
     &[Column::text("PARTITION"), Column::number("LOG START"), Column::number("DELETED")];
@@ -52,7 +52,7 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
     let plans = plan(&client, globals, partitions, &args.before).await?;
     // Validate every partition before trimming any, because a trim cannot be undone.
     if let Some(short) = plans.iter().find(|plan| plan.before > plan.end) {
-        return Err(short.ends_below());
+        return Err(short.past_end_error());
     }
     let plans: Vec<_> = plans.into_iter().filter(|plan| plan.before > plan.log_start).collect();
     if !plans.is_empty() {
@@ -60,11 +60,11 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
     }
     let starts: Vec<_> = plans.iter().map(|plan| plan.log_start).collect();
     let items = plans.into_iter().map(|plan| (plan.partition, Some(plan.before)));
-    let answers = client.admin().trim_partitions(items).await;
+    let results = client.admin().trim_partitions(items).await;
     let mut outcomes = Outcomes::default();
     let mut trimmed = Vec::new();
-    for ((partition, answer), before) in answers.into_iter().zip(starts) {
-        match answer {
+    for ((partition, result), before) in results.into_iter().zip(starts) {
+        match result {
             Ok(log_start) => {
                 trimmed.push(Trimmed {
                     topic: partition.topic.to_string(),
@@ -77,7 +77,7 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
             Err(error) => {
                 let mut failure = Failure::from(error).at(|why| format!("{partition}: {why}"));
                 if failure.is(ErrorCode::OffsetOutOfRange) {
-                    failure = failure.next_step(ALL_OF_IT);
+                    failure = failure.next_step(TRIM_ALL_HINT);
                 }
                 outcomes.fail(failure);
             }

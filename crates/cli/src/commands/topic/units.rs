@@ -4,7 +4,7 @@ use tidelog_broker::config::{parse_duration, parse_size};
 
 /// Converts `7d` to 604800000 if the key ends in `.ms`, and `64MiB` to 67108864 if it ends in
 /// `.bytes`. Any other value is returned unchanged, for the broker to validate.
-pub(crate) fn plain(key: &str, value: &str) -> String {
+pub(crate) fn convert_units(key: &str, value: &str) -> String {
     let number = match key.rsplit_once('.') {
         Some((_, "ms")) => milliseconds(value),
         Some((_, "bytes")) => parse_size(value).ok(),
@@ -37,7 +37,7 @@ mod tests {
             ("retention.bytes", "7d", "7d"),
             ("cleanup.policy", "7d", "7d"),
         ] {
-            assert_eq!(plain(key, value), expected, "{key}={value}");
+            assert_eq!(convert_units(key, value), expected, "{key}={value}");
         }
     }
 }

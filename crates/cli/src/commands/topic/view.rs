@@ -59,7 +59,7 @@ impl TopicView {
     pub(super) fn describe(&self, page: Page, zone: Zone) -> Page {
         let page = page
             .heading(format!("Topic {}", self.name))
-            .facts([
+            .properties([
                 ("id", self.id.clone()),
                 ("created", zone.show(Timestamp(self.created_ms))),
                 ("replicas", self.replication_factor.to_string()),
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_known_is_a_dash() {
+    fn unknown_values_are_shown_as_dashes() {
         let mut partition = PartitionView {
             partition: 0,
             leader: None,

@@ -18,6 +18,6 @@ pub(crate) async fn compacted_topics(
     }
     let compacts = |it: &ConfigFacts| it.name == "cleanup.policy" && it.value.contains("compact");
     let mut described = admin.describe_topics(topics).await?;
-    described.retain(|(_, facts)| facts.as_ref().is_ok_and(|it| it.configs.iter().any(compacts)));
+    described.retain(|(_, info)| info.as_ref().is_ok_and(|it| it.configs.iter().any(compacts)));
     Ok(described.into_iter().map(|(topic, _)| topic).collect())
 }

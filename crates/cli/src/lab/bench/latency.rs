@@ -56,7 +56,7 @@ pub(super) struct Percentiles {
 
 impl Percentiles {
     /// The labels and values for text output.
-    pub(super) fn facts(&self) -> [(&'static str, String); 4] {
+    pub(super) fn properties(&self) -> [(&'static str, String); 4] {
         [
             ("p50 ms", format!("{:.2}", self.p50_ms)),
             ("p99 ms", format!("{:.2}", self.p99_ms)),

@@ -32,7 +32,7 @@ impl Rate {
     }
 
     /// The labels and values for text output.
-    pub(super) fn facts(&self) -> [(&'static str, String); 4] {
+    pub(super) fn properties(&self) -> [(&'static str, String); 4] {
         [
             ("records", self.records.to_string()),
             ("seconds", format!("{:.2}", self.seconds)),
@@ -63,7 +63,8 @@ pub(super) struct Measured {
 impl Measured {
     /// Formats the results as text.
     pub(super) fn page(&self) -> Page {
-        let page = Page::new().facts(self.rate.facts().into_iter().chain(self.latency.facts()));
+        let page = Page::new()
+            .properties(self.rate.properties().into_iter().chain(self.latency.properties()));
         match self.verified {
             None => page,
             Some(true) => page.verdict(true, "verified: all records were read back unchanged"),

@@ -36,7 +36,7 @@ pub(super) async fn in_work_dir<T>(
     let done = tokio::select! {
         biased;
         // Returning drops the cluster, which kills the brokers, and removes temporary data.
-        () = interrupt.asked() => return Err(Failure::new("interrupted, nothing was measured")),
+        () = interrupt.requested() => return Err(Failure::new("interrupted, nothing was measured")),
         done = work(work_dir.path()) => done,
     };
     done.map_err(|failure| {
@@ -85,8 +85,8 @@ pub(super) async fn leader(
     let mut found = 0;
     let what = format!("{}/{partition} did not elect a leader", topic.name);
     until(&what, within, async || {
-        let facts = client.admin().describe_topic(&topic.name).await?;
-        let leader = facts.partitions.get(partition as usize).and_then(|p| p.leader.as_ref());
+        let info = client.admin().describe_topic(&topic.name).await?;
+        let leader = info.partitions.get(partition as usize).and_then(|p| p.leader.as_ref());
         found = leader.map_or(0, |leader| leader.broker.0);
         Ok(leader.is_some() && wanted(found))
     })
@@ -150,10 +150,10 @@ pub(super) async fn caught_up(
 /// Looks up the leaders on every call. The client's cached leaders may predate the last election,
 /// and a former leader would still respond.
 async fn leaders(client: &Client, topic: &Topic) -> Result<Vec<Leader>, Failure> {
-    let facts = client.admin().describe_topic(&topic.name).await?;
+    let info = client.admin().describe_topic(&topic.name).await?;
     let mut by_address = BTreeMap::<_, Vec<_>>::new();
-    for (name, facts) in topic.all().into_iter().zip(facts.partitions) {
-        let address = facts.leader.and_then(|leader| leader.address);
+    for (name, info) in topic.all().into_iter().zip(info.partitions) {
+        let address = info.leader.and_then(|leader| leader.address);
         let address = address.ok_or_else(|| Failure::new(format!("{name} has no leader")))?;
         by_address.entry(address).or_default().push(name);
     }
@@ -192,10 +192,10 @@ pub(super) async fn serving(
     let client = connect(globals, cluster).await?;
     let what = format!("the partitions of {} did not all elect a leader", topic.name);
     until(&what, within, async || {
-        let facts = client.admin().describe_topic(&topic.name).await?;
+        let info = client.admin().describe_topic(&topic.name).await?;
         let led = |leader: Option<BrokerId>| leader.is_some_and(|leader| Some(leader.0) != dead);
-        let mut leaders = facts.partitions.iter().map(|p| p.leader.as_ref().map(|l| l.broker));
-        Ok(facts.partitions.len() == topic.partitions as usize && leaders.all(led))
+        let mut leaders = info.partitions.iter().map(|p| p.leader.as_ref().map(|l| l.broker));
+        Ok(info.partitions.len() == topic.partitions as usize && leaders.all(led))
     })
     .await?;
     // A new client fetches all leaders at once. Listing offsets then proves that each leader has

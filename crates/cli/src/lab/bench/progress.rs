@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::terminal::progress::Live;
+use crate::terminal::progress::ThroughputBar;
 
 /// The redraw interval. A rate measured over a shorter interval would flicker.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,7 +39,7 @@ pub(super) async fn with_progress<T>(
     counter: &Counter,
     work: impl Future<Output = T>,
 ) -> T {
-    let Some(mut live) = Live::new(what, total) else { return work.await };
+    let Some(mut live) = ThroughputBar::new(what, total) else { return work.await };
     let redraw = async {
         let mut ticks = interval(REDRAW_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -58,7 +58,7 @@ pub(super) async fn with_topic<T>(
     };
     let done = tokio::select! {
         biased;
-        () = interrupt.asked() => Err(Failure::new("interrupted, nothing was measured")),
+        () = interrupt.requested() => Err(Failure::new("interrupted, nothing was measured")),
         done = whole => done,
     };
     if !created {

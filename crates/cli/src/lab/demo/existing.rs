@@ -15,7 +15,7 @@ use super::verifier::{Verifier, run_verifier};
 use super::{Args, Error, PARTITIONS, audit_failed, failed, kept, print};
 use crate::connection::connect;
 use crate::lab::local::WorkDir;
-use crate::terminal::progress::Teller;
+use crate::terminal::progress::Reporter;
 use crate::terminal::{Failure, Globals, Interrupt, Target};
 
 /// How long to wait for the new topic to elect its leaders.
@@ -31,7 +31,7 @@ pub(super) async fn run(globals: &Globals, args: &Args) -> Result<ExitCode, Fail
     let name = create(&client, args).await?;
     let result = tokio::select! {
         biased;
-        () = interrupt.asked() => None,
+        () = interrupt.requested() => None,
         result = run_scenario(&client, bootstrap, &name, args, work_dir.path()) => Some(result.map_err(failed)),
     };
     if let Some(Ok(report)) = &result {
@@ -95,9 +95,10 @@ async fn run_scenario(
     args: &Args,
     dir: &Path,
 ) -> Result<Report, Error> {
-    let teller = Teller::new();
+    let reporter = Reporter::new();
     let seed = args.seed.unwrap_or_else(rand::random);
-    teller.say(&format!("recording the acks for topic {name} in {} (seed {seed})", dir.display()));
+    reporter
+        .say(&format!("recording the acks for topic {name} in {} (seed {seed})", dir.display()));
     client.admin().wait_for_leaders(name, LEADERS_TIMEOUT).await?;
     let partitions = client.admin().describe_topic(name).await?.partitions;
     let shape = Shape {
@@ -118,7 +119,7 @@ async fn run_scenario(
         seed,
         dir: dir.to_owned(),
     };
-    let step = teller.step("producing", args.records);
+    let step = reporter.step("producing", args.records);
     let mut load = Load::start(load).await?;
     let stats = Arc::clone(load.stats());
     (0..shape.partitions).for_each(|partition| stats.watch(partition));

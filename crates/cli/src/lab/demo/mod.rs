@@ -30,9 +30,8 @@ use tidelog_types::TopicName;
 use crate::lab::local::WorkDir;
 use crate::terminal::{Failure, Globals, Interrupt, Target, runtime};
 
-/// The former name of [`LoadStats`].
-#[deprecated(note = "renamed to `LoadStats`")]
-pub type Tide = LoadStats;
+#[expect(deprecated, reason = "keeps the old name at its old path")]
+pub use crate::deprecated::Tide;
 
 /// The topic of the orders.
 pub const TOPIC: &str = "orders";
@@ -129,7 +128,7 @@ async fn run_local(globals: &Globals, args: &Args) -> Result<ExitCode, Failure> 
     let result = tokio::select! {
         biased;
         // Returning drops the cluster, which kills the brokers, and removes temporary data.
-        () = interrupt.asked() => return Err(Failure::new("interrupted before the audit")),
+        () = interrupt.requested() => return Err(Failure::new("interrupted before the audit")),
         result = scenario::run_scenario(args, work_dir.path()) => result,
     };
     let report = match result {

@@ -14,7 +14,7 @@ use super::syncs::SyncWatch;
 use super::verifier::{Verifier, run_verifier};
 use super::{Args, BROKERS, Error, PARTITIONS, TOPIC};
 use crate::lab::local::{LocalCluster, Setup};
-use crate::terminal::progress::{Step, Teller};
+use crate::terminal::progress::{Reporter, Step};
 use crate::terminal::thousands;
 
 /// The partition whose leader is killed.
@@ -27,9 +27,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs the whole demo below `dir`.
 pub(super) async fn run_scenario(args: &Args, dir: &Path) -> Result<Report, Error> {
-    let teller = Teller::new();
+    let reporter = Reporter::new();
     let seed = args.seed.unwrap_or_else(rand::random);
-    teller.say(&format!("starting {BROKERS} brokers in {} (seed {seed})", dir.display()));
+    reporter.say(&format!("starting {BROKERS} brokers in {} (seed {seed})", dir.display()));
     let setup = Setup::new(dir, BROKERS)?;
     let mut cluster = LocalCluster::create(&setup)?;
     cluster.start_all()?;
@@ -49,7 +49,7 @@ pub(super) async fn run_scenario(args: &Args, dir: &Path) -> Result<Report, Erro
         seed,
         dir: dir.to_owned(),
     };
-    let mut step = teller.step("producing", args.records);
+    let mut step = reporter.step("producing", args.records);
     let mut load = Load::start(load).await?;
     let kill = kill_under_load(&mut cluster, &client, &load, &mut step, args.records).await?;
     let stats = Arc::clone(load.stats());
@@ -58,7 +58,7 @@ pub(super) async fn run_scenario(args: &Args, dir: &Path) -> Result<Report, Erro
     drop(client);
     let brokers = syncs.end().await;
 
-    teller.say(&format!("killing and restarting all {BROKERS} brokers"));
+    reporter.say(&format!("killing and restarting all {BROKERS} brokers"));
     cluster.kill_all()?;
     cluster.start_all()?;
     cluster.ready(READY_TIMEOUT).await?;

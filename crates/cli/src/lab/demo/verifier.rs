@@ -7,7 +7,7 @@ use super::load::connect;
 use super::read_back::{ledger_of, read_all};
 use super::{Args, Error, TOPIC};
 use crate::lab::audit::Verdict;
-use crate::terminal::progress::Teller;
+use crate::terminal::progress::Reporter;
 
 /// The parameters of the verification process, in addition to the demo's arguments.
 pub(super) struct Verifier {
@@ -52,7 +52,7 @@ pub(super) async fn read_back(
     dir: &Path,
 ) -> Result<Verdict, Error> {
     let client = connect(bootstrap, "demo-read-back").await?;
-    let mut step = Teller::new().step("reading", args.records);
+    let mut step = Reporter::new().step("reading", args.records);
     let seen = |count| step.reach(count);
     let (mut ledger, orders) = ledger_of(dir, args.producers)?;
     let topic = args.topic.as_ref().map_or(TOPIC, |topic| topic.as_str());

@@ -29,9 +29,8 @@ pub use parent::parent_watch;
 pub use ports::free_ports;
 pub use work_dir::WorkDir;
 
-/// The former name of [`WorkDir`].
-#[deprecated(note = "renamed to `WorkDir`")]
-pub type Place = WorkDir;
+#[expect(deprecated, reason = "keeps the old name at its old path")]
+pub use crate::deprecated::Place;
 
 /// The configuration of a local cluster.
 #[derive(Clone, Debug)]

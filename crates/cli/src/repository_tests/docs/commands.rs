@@ -3,47 +3,49 @@
 
 use clap::{Arg, Command, CommandFactory};
 
-use super::pages::{Kind, Page, Piece};
+use super::pages::{Kind, Page, Snippet};
 use crate::args::Cli;
 
 /// Wrapper programs that run the command that follows their own flags.
 const RUNNERS: [&str; 6] = ["sudo", "time", "timeout", "nice", "watch", "env"];
 
 /// Returns an error for each command line in `page` that uses an unknown command or flag.
-pub(super) fn wrong(page: &Page) -> Vec<String> {
+pub(super) fn errors(page: &Page) -> Vec<String> {
     let mut root = Cli::command();
     root.build();
-    let mut wrong = Vec::new();
-    for piece in page.pieces() {
-        for words in command_lines(&piece, &root) {
+    let mut errors = Vec::new();
+    for snippet in page.snippets() {
+        for words in command_lines(&snippet, &root) {
             if let Err(problem) = walk(&root, &words) {
-                wrong.push(page.at(piece.line, &format!("{problem}, in: {}", piece.text.trim())));
+                errors.push(
+                    page.at(snippet.line, &format!("{problem}, in: {}", snippet.text.trim())),
+                );
             }
         }
     }
-    wrong
+    errors
 }
 
 /// Counts the `tidelog` command lines in `page`.
 pub(super) fn count(page: &Page) -> usize {
     let root = Cli::command();
-    page.pieces().iter().map(|piece| command_lines(piece, &root).len()).sum()
+    page.snippets().iter().map(|snippet| command_lines(snippet, &root).len()).sum()
 }
 
 /// Returns the arguments of every `tidelog` invocation in `piece`.
-fn command_lines(piece: &Piece, root: &Command) -> Vec<Vec<String>> {
-    let text = piece.text.trim();
-    match piece.kind {
+fn command_lines(snippet: &Snippet, root: &Command) -> Vec<Vec<String>> {
+    let text = snippet.text.trim();
+    match snippet.kind {
         Kind::Shell => {
             let text = text.strip_prefix("$ ").unwrap_or(text);
-            split(text).into_iter().filter_map(of_tidelog).collect()
+            split(text).into_iter().filter_map(tidelog_args).collect()
         }
         Kind::Inline => match text.starts_with("tidelog ") {
-            true => split(text).into_iter().filter_map(of_tidelog).collect(),
+            true => split(text).into_iter().filter_map(tidelog_args).collect(),
             false => Vec::new(),
         },
         Kind::Toml => Vec::new(),
-        Kind::Plain => of_a_file(text, root).into_iter().collect(),
+        Kind::Plain => config_file_args(text, root).into_iter().collect(),
     }
 }
 
@@ -76,7 +78,7 @@ fn split(line: &str) -> Vec<Vec<String>> {
 }
 
 /// Returns the arguments that follow `tidelog`, if `words` runs it.
-fn of_tidelog(words: Vec<String>) -> Option<Vec<String>> {
+fn tidelog_args(words: Vec<String>) -> Option<Vec<String>> {
     let is_assignment = |word: &&String| {
         word.split_once('=').is_some_and(|(name, _)| {
             name.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
@@ -84,19 +86,19 @@ fn of_tidelog(words: Vec<String>) -> Option<Vec<String>> {
     };
     let words = &words[words.iter().take_while(is_assignment).count()..];
     let (first, rest) = words.split_first()?;
-    let behind = |word: &str| Some(&rest[rest.iter().position(|one| one == word)? + 1..]);
+    let after = |word: &str| Some(&rest[rest.iter().position(|one| one == word)? + 1..]);
     match first.as_str() {
-        _ if is_ours(first) => Some(rest.to_vec()),
-        "cargo" => of_cargo(rest, behind("--")?),
-        "kubectl" => of_tidelog(behind("--")?.to_vec()),
-        "docker" | "podman" if behind("exec").is_some() => {
-            let at = rest.iter().rposition(is_ours)?;
+        _ if is_tidelog(first) => Some(rest.to_vec()),
+        "cargo" => cargo_args(rest, after("--")?),
+        "kubectl" => tidelog_args(after("--")?.to_vec()),
+        "docker" | "podman" if after("exec").is_some() => {
+            let at = rest.iter().rposition(is_tidelog)?;
             let before = &rest[at.checked_sub(1)?];
             // The container may also be named `tidelog`.
             let is_container = before == "exec" || before.starts_with('-');
             (!is_container).then(|| rest[at + 1..].to_vec())
         }
-        "docker" | "podman" if behind("run").is_some() => {
+        "docker" | "podman" if after("run").is_some() => {
             let tagged =
                 |word: &str| word.split_once(':').is_some_and(|(_, tag)| !tag.contains('/'));
             let is_image = |word: &String| {
@@ -106,39 +108,39 @@ fn of_tidelog(words: Vec<String>) -> Option<Vec<String>> {
             let at = rest.iter().rposition(is_image)?;
             Some(rest[at + 1..].to_vec())
         }
-        runner if RUNNERS.contains(&runner) => of_runner(rest),
+        runner if RUNNERS.contains(&runner) => wrapped_args(rest),
         _ => None,
     }
 }
 
-fn is_ours(word: &String) -> bool {
+fn is_tidelog(word: &String) -> bool {
     word == "tidelog" || word.ends_with("/tidelog")
 }
 
 /// Handles `cargo run`. Other binaries, such as `tests/sim`, are run that way too, but take only
 /// flags.
-fn of_cargo(cargo: &[String], ours: &[String]) -> Option<Vec<String>> {
+fn cargo_args(cargo: &[String], args: &[String]) -> Option<Vec<String>> {
     let others = ["-p", "--example", "--bin", "--manifest-path"];
     let of_another = cargo.iter().any(|word| others.contains(&word.as_str()));
-    let takes_commands = ours.first().is_some_and(|word| !word.starts_with('-'));
-    (cargo[0] == "run" && !of_another && takes_commands).then(|| ours.to_vec())
+    let takes_commands = args.first().is_some_and(|word| !word.starts_with('-'));
+    (cargo[0] == "run" && !of_another && takes_commands).then(|| args.to_vec())
 }
 
 /// Skips a wrapper's flags, their values and numbers, and parses the wrapped command.
-fn of_runner(words: &[String]) -> Option<Vec<String>> {
+fn wrapped_args(words: &[String]) -> Option<Vec<String>> {
     let mut at = 0;
     while let Some(word) = words.get(at) {
         match word.as_str() {
             "-u" | "-g" | "-n" => at += 2,
             word if word.starts_with(|c: char| c == '-' || c.is_ascii_digit()) => at += 1,
-            _ => return of_tidelog(words[at..].to_vec()),
+            _ => return tidelog_args(words[at..].to_vec()),
         }
     }
     None
 }
 
 /// Parses a command in a systemd or YAML file: `ExecStart=`, `command:`, `args:`.
-fn of_a_file(line: &str, root: &Command) -> Option<Vec<String>> {
+fn config_file_args(line: &str, root: &Command) -> Option<Vec<String>> {
     let line = line.trim_start_matches("- ");
     let (name, value) = line.split_once([':', '='])?;
     let begins = |word: &str| name.trim_matches('"').starts_with(word);
@@ -147,7 +149,7 @@ fn of_a_file(line: &str, root: &Command) -> Option<Vec<String>> {
     }
     let listed = value.replace(['[', ']', ',', '"', '\''], " ");
     let words: Vec<String> = listed.split_whitespace().map(str::to_owned).collect();
-    if let Some(at) = words.iter().position(is_ours) {
+    if let Some(at) = words.iter().position(is_tidelog) {
         return Some(words[at + 1..].to_vec());
     }
     // The program name may be omitted because it is the image's entry point.
@@ -224,7 +226,7 @@ mod tests {
     use super::*;
 
     fn check(file: &str, text: &str, expected: &[&str]) {
-        let found = wrong(&Page::of(file, text));
+        let found = errors(&Page::of(file, text));
         assert_eq!(found.len(), expected.len(), "{text}\n{found:?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.contains(expected), "{found}");
@@ -232,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_typed_passes() {
+    fn valid_command_lines_pass() {
         for line in [
             "tidelog topic create orders -p 3",
             "$ TIDELOG_BOOTSTRAP=a:1 tidelog consume orders --from -5 -n 3 # --no such thing",
@@ -262,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_typed_is_named_with_its_line() {
+    fn invalid_command_lines_are_reported_with_their_line() {
         check("x.md", "a\n`tidelog topic paint`", &["x.md:2: topic has no command paint"]);
         check("x.md", "`tidelog topic list --colour`", &["list has no flag colour"]);
         check("x.md", "```text\n$ tidelog topic list -qz\n```", &["x.md:2: list has no flag q"]);

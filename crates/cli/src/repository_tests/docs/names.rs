@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{Command, CommandFactory};
 
-use super::pages::{Kind, Page, Piece, first_column};
+use super::pages::{Kind, Page, Snippet, first_column};
 use crate::args::Cli;
 
 /// `TIDELOG_*` variables that are neither configuration keys nor arguments, and what uses them.
@@ -42,39 +42,39 @@ impl Known {
         variables.extend(
             keys.iter().map(|key| format!("TIDELOG_{}", key.replace('.', "_").to_uppercase())),
         );
-        of_arguments(&Cli::command(), &mut variables);
+        collect_variables(&Cli::command(), &mut variables);
         Self { keys, variables }
     }
 
     /// Returns an error for each unknown key in one of the broker's configuration sections.
-    pub(super) fn wrong_keys(&self, page: &Page) -> Vec<String> {
-        let pieces = page.pieces();
+    pub(super) fn unknown_keys(&self, page: &Page) -> Vec<String> {
+        let snippets = page.snippets();
         // Check top-level keys only in broker configurations: pages also show other programs'
         // files.
-        let is_a_brokers = pieces.iter().any(|piece| {
-            piece.kind == Kind::Toml && piece.text.trim_start().starts_with("data_dir")
+        let is_broker_config = snippets.iter().any(|snippet| {
+            snippet.kind == Kind::Toml && snippet.text.trim_start().starts_with("data_dir")
         });
         let mut section = (0, String::new());
-        let mut wrong = Vec::new();
-        for piece in &pieces {
-            let key = match piece.kind {
-                Kind::Inline => in_backticks(&piece.text).filter(|key| self.is_of_a_section(key)),
+        let mut errors = Vec::new();
+        for snippet in &snippets {
+            let key = match snippet.kind {
+                Kind::Inline => in_backticks(&snippet.text).filter(|key| self.is_in_section(key)),
                 Kind::Toml | Kind::Plain => {
-                    let key = in_toml(piece, &mut section);
+                    let key = in_toml(snippet, &mut section);
                     key.filter(|key| {
-                        self.is_of_a_section(key) || (is_a_brokers && !key.contains('.'))
+                        self.is_in_section(key) || (is_broker_config && !key.contains('.'))
                     })
                 }
                 Kind::Shell => None,
             };
             if let Some(key) = key.filter(|key| !self.is_key(key)) {
-                wrong.push(page.at(piece.line, &format!("configuration key {key}")));
+                errors.push(page.at(snippet.line, &format!("configuration key {key}")));
             }
         }
-        wrong
+        errors
     }
 
-    fn is_of_a_section(&self, name: &str) -> bool {
+    fn is_in_section(&self, name: &str) -> bool {
         let Some((section, rest)) = name.split_once('.') else { return false };
         let prefix = format!("{section}.");
         let dots = |name: &str| name.matches('.').count();
@@ -94,24 +94,24 @@ impl Known {
     }
 
     /// Returns an error for each unknown `TIDELOG_*` variable.
-    pub(super) fn wrong_variables(&self, page: &Page) -> Vec<String> {
+    pub(super) fn unknown_variables(&self, page: &Page) -> Vec<String> {
         let is_begun = |begin: &str| self.variables.iter().any(|name| name.starts_with(begin));
-        let mut wrong = Vec::new();
+        let mut errors = Vec::new();
         for (line, name) in tokens(&page.text, "TIDELOG_") {
             // `TIDELOG_…` and `TIDELOG_LISTENER_*` are prefixes.
             let known = self.variables.contains(name) || (name.ends_with('_') && is_begun(name));
             if !known {
-                wrong.push(page.at(line, &format!("variable {name}")));
+                errors.push(page.at(line, &format!("variable {name}")));
             }
         }
-        wrong
+        errors
     }
 }
 
-fn of_arguments(command: &Command, into: &mut BTreeSet<String>) {
+fn collect_variables(command: &Command, into: &mut BTreeSet<String>) {
     let names = command.get_arguments().filter_map(|argument| argument.get_env());
     into.extend(names.map(|name| name.to_string_lossy().into_owned()));
-    command.get_subcommands().for_each(|sub| of_arguments(sub, into));
+    command.get_subcommands().for_each(|sub| collect_variables(sub, into));
 }
 
 /// Extracts the key from `raft.heartbeat` or `raft.heartbeat = "200ms"`. Ignores file names and
@@ -124,13 +124,13 @@ fn in_backticks(text: &str) -> Option<String> {
 }
 
 /// Returns the key that a TOML line sets, prefixed with the current section of its code block.
-fn in_toml(piece: &Piece, (last_line, section): &mut (usize, String)) -> Option<String> {
-    if piece.line != *last_line + 1 {
+fn in_toml(snippet: &Snippet, (last_line, section): &mut (usize, String)) -> Option<String> {
+    if snippet.line != *last_line + 1 {
         section.clear();
     }
-    *last_line = piece.line;
+    *last_line = snippet.line;
     // Check commented-out settings too, since users will uncomment them.
-    let text = piece.text.trim().trim_start_matches("# ");
+    let text = snippet.text.trim().trim_start_matches("# ");
     if let Some(name) = text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         *section = format!("{}.", name.0);
         return None;
@@ -153,13 +153,13 @@ fn tokens<'a>(text: &'a str, begin: &str) -> Vec<(usize, &'a str)> {
 }
 
 /// Returns an error for each metric that is not in `metrics`. With `None`, every metric is unknown.
-pub(super) fn wrong_metrics(page: &Page, metrics: Option<&BTreeSet<String>>) -> Vec<String> {
+pub(super) fn unknown_metrics(page: &Page, metrics: Option<&BTreeSet<String>>) -> Vec<String> {
     let known = |name: &str| metrics.is_some_and(|metrics| is_metric(name, metrics));
     let named = tokens(&page.text, "tidelog_").into_iter();
     // Metric names have no digits: `tidelog_broker1_1` is a container name.
     let named = named.filter(|(_, name)| !name.contains(|c: char| c.is_ascii_digit()));
-    let wrong = named.filter(|(_, name)| !is_of_the_code(name) && !known(name));
-    wrong.map(|(line, name)| page.at(line, &format!("metric {name}"))).collect()
+    let errors = named.filter(|(_, name)| !is_crate_name(name) && !known(name));
+    errors.map(|(line, name)| page.at(line, &format!("metric {name}"))).collect()
 }
 
 /// Returns whether `name` is a metric, a histogram series, or a prefix of metric names.
@@ -172,7 +172,7 @@ fn is_metric(name: &str, metrics: &BTreeSet<String>) -> bool {
 }
 
 /// Returns whether `name` is a crate name, as used in log filters, or the fault injection flag.
-fn is_of_the_code(name: &str) -> bool {
+fn is_crate_name(name: &str) -> bool {
     let crates = [
         "broker", "checker", "client", "fuzz", "log", "proto", "raft", "sim", "state", "testing",
         "types", "faults",
@@ -185,40 +185,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_that_are_none_are_named_with_their_line() {
+    fn unknown_keys_are_reported_with_their_line() {
         let known = Known::read();
-        let wrong = |path: &str, text: &str| known.wrong_keys(&Page::of(path, text));
+        let errors = |path: &str, text: &str| known.unknown_keys(&Page::of(path, text));
         let good = "`raft.heartbeat`, `limits.*`, `log.rs`, `log.flush.ms`, `retention.ms`, \
             `listener.client`\n\
                     ```toml\n[raft]\nheartbeat = \"1s\"\n```\n```toml\nname = 1\n```\n";
-        assert_eq!(wrong("x.md", good), [""; 0]);
-        assert_eq!(wrong("x.md", "a\n`raft.tempo`"), ["x.md:2: configuration key raft.tempo"]);
+        assert_eq!(errors("x.md", good), [""; 0]);
+        assert_eq!(errors("x.md", "a\n`raft.tempo`"), ["x.md:2: configuration key raft.tempo"]);
         let text = "```toml\n[listener.client]\nbound = 1\n```\n";
-        assert_eq!(wrong("x.md", text), ["x.md:3: configuration key listener.client.bound"]);
+        assert_eq!(errors("x.md", text), ["x.md:3: configuration key listener.client.bound"]);
         let text = "data_dir = \"d\"\ncolour = 3\n# [storage]\n# free = 1\n";
         let expected =
             ["x.toml:2: configuration key colour", "x.toml:4: configuration key storage.free"];
-        assert_eq!(wrong("x.toml", text), expected);
+        assert_eq!(errors("x.toml", text), expected);
     }
 
     #[test]
-    fn variables_that_nothing_reads_are_named() {
+    fn unknown_variables_are_reported() {
         let known = Known::read();
-        let wrong = |text: &str| known.wrong_variables(&Page::of("x.yaml", text));
+        let errors = |text: &str| known.unknown_variables(&Page::of("x.yaml", text));
         let good = "TIDELOG_BROKER_ID, TIDELOG_RAFT_HEARTBEAT=1s, `TIDELOG_…`, TIDELOG_LISTENER_*";
-        assert_eq!(wrong(good), [""; 0]);
-        assert_eq!(wrong("\nTIDELOG_RAFT_TEMPO: 1"), ["x.yaml:2: variable TIDELOG_RAFT_TEMPO"]);
+        assert_eq!(errors(good), [""; 0]);
+        assert_eq!(errors("\nTIDELOG_RAFT_TEMPO: 1"), ["x.yaml:2: variable TIDELOG_RAFT_TEMPO"]);
     }
 
     #[test]
     fn metrics_are_looked_up_with_their_series() {
         let metrics = BTreeSet::from(["tidelog_sync_seconds".to_owned(), "tidelog_up".to_owned()]);
-        let wrong = |text: &str| wrong_metrics(&Page::of("x.md", text), Some(&metrics));
+        let errors = |text: &str| unknown_metrics(&Page::of("x.md", text), Some(&metrics));
         let good = "tidelog_up{a=\"b\"} tidelog_sync_seconds_bucket tidelog_sync_* \
             tidelog_raft=debug \
                     tidelog_broker1_1";
-        assert_eq!(wrong(good), [""; 0]);
-        assert_eq!(wrong("tidelog_down"), ["x.md:1: metric tidelog_down"]);
-        assert_eq!(wrong_metrics(&Page::of("x.md", "tidelog_up"), None).len(), 1);
+        assert_eq!(errors(good), [""; 0]);
+        assert_eq!(errors("tidelog_down"), ["x.md:1: metric tidelog_down"]);
+        assert_eq!(unknown_metrics(&Page::of("x.md", "tidelog_up"), None).len(), 1);
     }
 }

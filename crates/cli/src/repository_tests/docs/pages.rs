@@ -11,7 +11,7 @@ pub(super) struct Page {
     pub(super) text: String,
 }
 
-/// The kind of code in a [`Piece`].
+/// The kind of code in a [`Snippet`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A line in a shell code block.
@@ -26,7 +26,7 @@ pub(super) enum Kind {
 
 /// A line or inline span of code.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Piece {
+pub(super) struct Snippet {
     /// The line number, starting at 1.
     pub(super) line: usize,
     pub(super) kind: Kind,
@@ -83,7 +83,7 @@ impl Page {
     }
 
     /// Returns the page's code, in order.
-    pub(super) fn pieces(&self) -> Vec<Piece> {
+    pub(super) fn snippets(&self) -> Vec<Snippet> {
         match Path::new(&self.path).extension().and_then(|extension| extension.to_str()) {
             Some("md") => markdown(&self.text),
             Some("toml") => self.lines(Kind::Toml),
@@ -91,14 +91,14 @@ impl Page {
         }
     }
 
-    fn lines(&self, kind: Kind) -> Vec<Piece> {
+    fn lines(&self, kind: Kind) -> Vec<Snippet> {
         let numbered = (1..).zip(self.text.lines());
-        numbered.map(|(line, text)| Piece { line, kind, text: text.to_owned() }).collect()
+        numbered.map(|(line, text)| Snippet { line, kind, text: text.to_owned() }).collect()
     }
 }
 
-fn markdown(text: &str) -> Vec<Piece> {
-    let mut pieces: Vec<Piece> = Vec::new();
+fn markdown(text: &str) -> Vec<Snippet> {
+    let mut snippets: Vec<Snippet> = Vec::new();
     let mut fence: Option<Option<Kind>> = None;
     for (line, text) in (1..).zip(text.lines()) {
         if let Some(language) = text.trim_start().strip_prefix("```") {
@@ -111,21 +111,22 @@ fn markdown(text: &str) -> Vec<Piece> {
         match fence {
             None => {
                 let spans = text.split('`').skip(1).step_by(2);
-                let inline = |text: &str| Piece { line, kind: Kind::Inline, text: text.to_owned() };
-                pieces.extend(spans.map(inline));
+                let inline =
+                    |text: &str| Snippet { line, kind: Kind::Inline, text: text.to_owned() };
+                snippets.extend(spans.map(inline));
             }
             Some(None) => {}
-            Some(Some(kind)) => match pieces.last_mut() {
+            Some(Some(kind)) => match snippets.last_mut() {
                 // Join a continuation line to the previous one.
                 Some(before) if before.kind == kind && before.text.ends_with('\\') => {
                     before.text.pop();
                     before.text.push_str(text);
                 }
-                _ => pieces.push(Piece { line, kind, text: text.to_owned() }),
+                _ => snippets.push(Snippet { line, kind, text: text.to_owned() }),
             },
         }
     }
-    pieces
+    snippets
 }
 
 fn kind_of(language: &str) -> Option<Kind> {
@@ -144,17 +145,17 @@ pub(super) fn first_column(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn code_is_found_where_it_stands() {
+fn code_is_extracted_with_its_line() {
     let text =
         "Say `a b` and `c`.\n```sh\nrun \\\n  this\n```\n```toml\nx = 1\n```\n```rust\nno\n```\n";
-    let piece = |line, kind, text: &str| Piece { line, kind, text: text.to_owned() };
+    let snippet = |line, kind, text: &str| Snippet { line, kind, text: text.to_owned() };
     assert_eq!(
-        Page::of("x.md", text).pieces(),
+        Page::of("x.md", text).snippets(),
         [
-            piece(1, Kind::Inline, "a b"),
-            piece(1, Kind::Inline, "c"),
-            piece(3, Kind::Shell, "run   this"),
-            piece(7, Kind::Toml, "x = 1"),
+            snippet(1, Kind::Inline, "a b"),
+            snippet(1, Kind::Inline, "c"),
+            snippet(3, Kind::Shell, "run   this"),
+            snippet(7, Kind::Toml, "x = 1"),
         ]
     );
     let column = first_column("| name | x |\n|---|---|\n| `a.b` | `c` |\n");

@@ -38,14 +38,14 @@ pub enum Format {
 /// Writes results to stdout in the selected format.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
-    form: Form,
+    layout: Layout,
     colored: bool,
     zone: Zone,
 }
 
 /// The effective format, after checking whether stdout is a terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum Layout {
     Table { wide: bool },
     Plain,
     Json,
@@ -71,15 +71,15 @@ impl Output {
     #[must_use]
     pub fn new(format: Option<Format>, color: Color, zone: Zone) -> Self {
         let terminal = io::stdout().is_terminal();
-        let form = match format {
-            Some(Format::Table) => Form::Table { wide: false },
-            Some(Format::Wide) => Form::Table { wide: true },
-            Some(Format::Json) => Form::Json,
-            Some(Format::Jsonl) => Form::Jsonl,
-            None if terminal => Form::Table { wide: false },
-            None => Form::Plain,
+        let layout = match format {
+            Some(Format::Table) => Layout::Table { wide: false },
+            Some(Format::Wide) => Layout::Table { wide: true },
+            Some(Format::Json) => Layout::Json,
+            Some(Format::Jsonl) => Layout::Jsonl,
+            None if terminal => Layout::Table { wide: false },
+            None => Layout::Plain,
         };
-        Self { form, colored: terminal && color.is_allowed(), zone }
+        Self { layout, colored: terminal && color.is_allowed(), zone }
     }
 
     /// Returns the time zone for printing times.
@@ -91,13 +91,13 @@ impl Output {
     /// Returns whether the format is `json` or `jsonl`.
     #[must_use]
     pub const fn is_json(&self) -> bool {
-        matches!(self.form, Form::Json | Form::Jsonl)
+        matches!(self.layout, Layout::Json | Layout::Jsonl)
     }
 
     /// Returns whether the format is `jsonl`.
     #[must_use]
     pub const fn is_jsonl(&self) -> bool {
-        matches!(self.form, Form::Jsonl)
+        matches!(self.layout, Layout::Jsonl)
     }
 
     /// Prints a list. `page` renders it for the text formats.
@@ -110,9 +110,9 @@ impl Output {
         items: &[T],
         page: impl FnOnce(Zone) -> Page,
     ) -> io::Result<()> {
-        self.print(|form, out| match form {
-            Form::Json => object(out, &Items { kind, version: VERSION, items }),
-            Form::Jsonl => items.iter().try_for_each(|item| line(out, item)),
+        self.print(|layout, out| match layout {
+            Layout::Json => object(out, &Items { kind, version: VERSION, items }),
+            Layout::Jsonl => items.iter().try_for_each(|item| line(out, item)),
             _ => self.draw(out, &page(self.zone)),
         })
     }
@@ -127,16 +127,19 @@ impl Output {
         item: &T,
         page: impl FnOnce(Zone) -> Page,
     ) -> io::Result<()> {
-        self.print(|form, out| match form {
-            Form::Json => object(out, &Item { kind, version: VERSION, item }),
-            Form::Jsonl => line(out, item),
+        self.print(|layout, out| match layout {
+            Layout::Json => object(out, &Item { kind, version: VERSION, item }),
+            Layout::Jsonl => line(out, item),
             _ => self.draw(out, &page(self.zone)),
         })
     }
 
-    fn print(&self, write: impl FnOnce(Form, &mut dyn Write) -> io::Result<()>) -> io::Result<()> {
+    fn print(
+        &self,
+        write: impl FnOnce(Layout, &mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<()> {
         let mut out = io::BufWriter::new(io::stdout().lock());
-        let written = write(self.form, &mut out).and_then(|()| out.flush());
+        let written = write(self.layout, &mut out).and_then(|()| out.flush());
         match written {
             // The reader has exited. Ignore that, so that the exit code still reports the result.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -145,8 +148,8 @@ impl Output {
     }
 
     fn draw(&self, out: &mut dyn Write, page: &Page) -> io::Result<()> {
-        let text = match self.form {
-            Form::Table { wide } => page.to_table(wide, self.colored),
+        let text = match self.layout {
+            Layout::Table { wide } => page.to_table(wide, self.colored),
             _ => page.to_plain(),
         };
         out.write_all(text.as_bytes())

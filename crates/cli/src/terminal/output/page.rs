@@ -54,13 +54,13 @@ pub struct Page {
 #[derive(Clone, Debug)]
 enum Section {
     Heading(String),
-    Sentence { text: String, mood: Mood },
-    Facts(Vec<(&'static str, String)>),
+    Sentence { text: String, tone: Tone },
+    Properties(Vec<(&'static str, String)>),
     Table { columns: &'static [Column], rows: Vec<Vec<String>> },
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Mood {
+enum Tone {
     Good,
     Bad,
     Plain,
@@ -82,20 +82,27 @@ impl Page {
     /// Adds a sentence.
     #[must_use]
     pub fn sentence(self, text: impl Into<String>) -> Self {
-        self.with(Section::Sentence { text: text.into(), mood: Mood::Plain })
+        self.with(Section::Sentence { text: text.into(), tone: Tone::Plain })
     }
 
     /// Adds a sentence that is green if `good`, and red otherwise.
     #[must_use]
     pub fn verdict(self, good: bool, text: impl Into<String>) -> Self {
-        let mood = if good { Mood::Good } else { Mood::Bad };
-        self.with(Section::Sentence { text: text.into(), mood })
+        let tone = if good { Tone::Good } else { Tone::Bad };
+        self.with(Section::Sentence { text: text.into(), tone })
     }
 
     /// Adds name-value pairs.
     #[must_use]
+    pub fn properties(self, properties: impl IntoIterator<Item = (&'static str, String)>) -> Self {
+        self.with(Section::Properties(properties.into_iter().collect()))
+    }
+
+    /// Adds name-value pairs.
+    #[deprecated(note = "renamed to `properties`")]
+    #[must_use]
     pub fn facts(self, facts: impl IntoIterator<Item = (&'static str, String)>) -> Self {
-        self.with(Section::Facts(facts.into_iter().collect()))
+        self.properties(facts)
     }
 
     /// Adds a table. Each row has a cell for every column.
@@ -114,7 +121,9 @@ impl Page {
         let escape = |text: &mut String| *text = escape_controls(text).into_owned();
         match &mut section {
             Section::Heading(text) | Section::Sentence { text, .. } => escape(text),
-            Section::Facts(facts) => facts.iter_mut().for_each(|(_, value)| escape(value)),
+            Section::Properties(properties) => {
+                properties.iter_mut().for_each(|(_, value)| escape(value))
+            }
             Section::Table { rows, .. } => rows.iter_mut().flatten().for_each(escape),
         }
         self.sections.push(section);
@@ -134,10 +143,11 @@ impl Page {
                     let gap = if out.is_empty() { "" } else { "\n" };
                     push(&mut out, &format!("{gap}{}", paint(Style::new().bold(), text)));
                 }
-                Section::Sentence { text, mood } => push(&mut out, &paint(mood.style(), text)),
-                Section::Facts(facts) => {
-                    let width = facts.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + 2;
-                    for (name, value) in facts {
+                Section::Sentence { text, tone } => push(&mut out, &paint(tone.style(), text)),
+                Section::Properties(properties) => {
+                    let width =
+                        properties.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + 2;
+                    for (name, value) in properties {
                         push(&mut out, &format!("{:width$}{value}", format!("{name}:")));
                     }
                 }
@@ -154,8 +164,8 @@ impl Page {
             match section {
                 Section::Heading(_) => {}
                 Section::Sentence { text, .. } => push(&mut out, text),
-                Section::Facts(facts) => {
-                    for (name, value) in facts {
+                Section::Properties(properties) => {
+                    for (name, value) in properties {
                         push(&mut out, &format!("{name}\t{value}"));
                     }
                 }
@@ -172,7 +182,7 @@ impl Page {
     }
 }
 
-impl Mood {
+impl Tone {
     fn style(self) -> Style {
         match self {
             Self::Good => AnsiColor::Green.on_default(),
@@ -217,7 +227,7 @@ mod tests {
         Page::new()
             .sentence("two topics")
             .table(COLUMNS, [row("orders", "5"), row("payments", "1234567890")])
-            .facts([("a", "1".to_owned()), ("long name", "2".to_owned())])
+            .properties([("a", "1".to_owned()), ("long name", "2".to_owned())])
     }
 
     #[test]
@@ -249,7 +259,7 @@ long name: 2
             Page::new()
                 .heading(text)
                 .sentence(text)
-                .facts([("id", text.to_owned())])
+                .properties([("id", text.to_owned())])
                 .table(COLUMNS, [row])
         };
         let (forged, shown) = (page("a\tb\nc\u{1b}[2J"), page(r"a\tb\nc\u{1b}[2J"));

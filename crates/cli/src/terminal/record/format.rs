@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_template_is_refused() {
+    fn invalid_templates_are_rejected() {
         for template in ["%", "%x", "\\", "\\q", "\\x1", "\\xzz", "\\x+1"] {
             assert!(template.parse::<Template>().is_err(), "{template}");
         }

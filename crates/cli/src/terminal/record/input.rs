@@ -5,7 +5,7 @@
 //! {"topic":"t","key":"k","value":"v","headers":[{"key":"a","value":"b"}],"timestamp":1798311220529,…}
 //! {"topic":"t","tstype":"create","ts":1798311220529,"headers":["a","b"],"key":"k","payload":"v",…}
 //! ```
-//! The second line is rpk's format and the third is kcat's. Unknown fields are refused, so a typo
+//! The second line is rpk's format and the third is kcat's. Unknown fields are rejected, so a typo
 //! cannot drop data silently.
 
 use std::fmt;
@@ -66,7 +66,7 @@ struct Fields<'a> {
     _broker: Option<IgnoredAny>,
 }
 
-/// Tells a field that is `null` from one that is missing.
+/// Distinguishes a field that is `null` from one that is missing.
 fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(field).map(Some)
 }
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_record_is_refused_with_the_cause() {
+    fn an_invalid_record_is_rejected_with_the_cause() {
         for (json, cause) in [
             (&b"{}"[..], "missing field `value`"),
             (br#"{"vlaue":"x"}"#, "unknown field `vlaue`"),

@@ -30,7 +30,7 @@ use crate::terminal::Zone;
 /// If writing to `out` fails.
 pub(crate) fn write(out: &mut impl io::Write, record: &Consumed, zone: Zone) -> io::Result<()> {
     let content = &record.content;
-    let line = Written {
+    let line = JsonRecord {
         topic: record.topic.as_str(),
         partition: record.partition.0,
         offset: record.offset.0,
@@ -48,7 +48,7 @@ pub(crate) fn write(out: &mut impl io::Write, record: &Consumed, zone: Zone) -> 
 /// # Errors
 /// If the line is not such a JSON object. The error has the column and the cause.
 pub(crate) fn parse_consumed(line: &[u8]) -> Result<Consumed, InvalidLine> {
-    let line: Whole = serde_json::from_slice(line).map_err(|error| InvalidLine { error })?;
+    let line: ParsedRecord = serde_json::from_slice(line).map_err(|error| InvalidLine { error })?;
     let headers = line.headers.into_iter().map(|header| (header.name, header.value.0));
     Ok(Consumed {
         topic: line.topic.0,
@@ -75,7 +75,7 @@ impl fmt::Display for InvalidLine {
 impl std::error::Error for InvalidLine {}
 
 #[derive(Serialize)]
-struct Written<'a> {
+struct JsonRecord<'a> {
     topic: &'a str,
     partition: u32,
     offset: u64,
@@ -118,7 +118,7 @@ impl Serialize for Time {
 }
 
 #[derive(Serialize)]
-struct WrittenHeader<'a> {
+struct JsonHeader<'a> {
     name: &'a str,
     value: Option<Data<'a>>,
 }
@@ -128,27 +128,25 @@ fn write_headers<S: Serializer>(
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(
-        headers
-            .iter()
-            .map(|(name, value)| WrittenHeader { name, value: value.as_deref().map(Data) }),
+        headers.iter().map(|(name, value)| JsonHeader { name, value: value.as_deref().map(Data) }),
     )
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Whole {
-    topic: GivenTopic,
+struct ParsedRecord {
+    topic: ParsedTopic,
     partition: u32,
     offset: u64,
-    timestamp: GivenTime,
-    key: Given,
-    value: Given,
-    headers: Vec<GivenHeader>,
+    timestamp: ParsedTime,
+    key: ParsedBytes,
+    value: ParsedBytes,
+    headers: Vec<ParsedHeader>,
 }
 
-struct GivenTopic(TopicName);
+struct ParsedTopic(TopicName);
 
-impl<'de> Deserialize<'de> for GivenTopic {
+impl<'de> Deserialize<'de> for ParsedTopic {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let name = String::deserialize(deserializer)?;
         TopicName::new(&name).map(Self).map_err(de::Error::custom)
@@ -157,41 +155,41 @@ impl<'de> Deserialize<'de> for GivenTopic {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct GivenHeader {
+struct ParsedHeader {
     name: String,
-    value: Given,
+    value: ParsedBytes,
 }
 
-struct Given(Option<Bytes>);
+struct ParsedBytes(Option<Bytes>);
 
-impl<'de> Deserialize<'de> for Given {
+impl<'de> Deserialize<'de> for ParsedBytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(GivenVisitor)
+        deserializer.deserialize_any(BytesVisitor)
     }
 }
 
-struct GivenVisitor;
+struct BytesVisitor;
 
-impl<'de> Visitor<'de> for GivenVisitor {
-    type Value = Given;
+impl<'de> Visitor<'de> for BytesVisitor {
+    type Value = ParsedBytes;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a string, {\"base64\": \"…\"} or null")
     }
 
-    fn visit_unit<E: de::Error>(self) -> Result<Given, E> {
-        Ok(Given(None))
+    fn visit_unit<E: de::Error>(self) -> Result<ParsedBytes, E> {
+        Ok(ParsedBytes(None))
     }
 
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Given, E> {
-        Ok(Given(Some(Bytes::copy_from_slice(text.as_bytes()))))
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<ParsedBytes, E> {
+        Ok(ParsedBytes(Some(Bytes::copy_from_slice(text.as_bytes()))))
     }
 
-    fn visit_string<E: de::Error>(self, text: String) -> Result<Given, E> {
-        Ok(Given(Some(text.into())))
+    fn visit_string<E: de::Error>(self, text: String) -> Result<ParsedBytes, E> {
+        Ok(ParsedBytes(Some(text.into())))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Given, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<ParsedBytes, A::Error> {
         let wrong = || de::Error::custom("expected only the field \"base64\" in an object");
         if map.next_key::<String>()?.as_deref() != Some("base64") {
             return Err(wrong());
@@ -201,13 +199,13 @@ impl<'de> Visitor<'de> for GivenVisitor {
             return Err(wrong());
         }
         let bytes = STANDARD.decode(text).map_err(de::Error::custom)?;
-        Ok(Given(Some(bytes.into())))
+        Ok(ParsedBytes(Some(bytes.into())))
     }
 }
 
-struct GivenTime(Timestamp);
+struct ParsedTime(Timestamp);
 
-impl<'de> Deserialize<'de> for GivenTime {
+impl<'de> Deserialize<'de> for ParsedTime {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(TimeVisitor)
     }
@@ -216,24 +214,24 @@ impl<'de> Deserialize<'de> for GivenTime {
 struct TimeVisitor;
 
 impl Visitor<'_> for TimeVisitor {
-    type Value = GivenTime;
+    type Value = ParsedTime;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an RFC 3339 time or milliseconds since 1970")
     }
 
-    fn visit_i64<E: de::Error>(self, ms: i64) -> Result<GivenTime, E> {
-        Ok(GivenTime(Timestamp(ms)))
+    fn visit_i64<E: de::Error>(self, ms: i64) -> Result<ParsedTime, E> {
+        Ok(ParsedTime(Timestamp(ms)))
     }
 
-    fn visit_u64<E: de::Error>(self, ms: u64) -> Result<GivenTime, E> {
-        i64::try_from(ms).map(|ms| GivenTime(Timestamp(ms))).map_err(E::custom)
+    fn visit_u64<E: de::Error>(self, ms: u64) -> Result<ParsedTime, E> {
+        i64::try_from(ms).map(|ms| ParsedTime(Timestamp(ms))).map_err(E::custom)
     }
 
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<GivenTime, E> {
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<ParsedTime, E> {
         match text.parse::<jiff::Timestamp>() {
             // Require a zone, so that the file means the same on every machine.
-            Ok(time) => Ok(GivenTime(Timestamp(time.as_millisecond()))),
+            Ok(time) => Ok(ParsedTime(Timestamp(time.as_millisecond()))),
             _ => Err(E::custom(format!("{text:?} is not an RFC 3339 time with a zone"))),
         }
     }

@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_over_the_bound_is_refused() {
+    fn a_line_over_the_limit_is_rejected() {
         assert_eq!(lines(b"ab\ncd", 2).unwrap().len(), 2);
         let error = lines(b"ab\nabc\n", 2).unwrap_err();
         assert_eq!(error.to_string(), "the line is longer than 2 bytes");

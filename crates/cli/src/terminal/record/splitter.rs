@@ -50,7 +50,7 @@ impl Splitter {
         documents
     }
 
-    /// Returns the unfinished record or array at the end of the input, for the parser to refuse.
+    /// Returns the unfinished record or array at the end of the input, for the parser to reject.
     pub(crate) fn finish(&mut self) -> Option<Document> {
         if self.depth > 0 {
             self.open.json.pop();

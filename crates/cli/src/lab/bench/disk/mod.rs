@@ -19,7 +19,7 @@ use self::writer::Shape;
 pub(super) use self::writer::{WriterArgs, run as run_writer};
 use self::writers::Writers;
 use super::quantity::{self, Unit};
-use crate::terminal::progress::Teller;
+use crate::terminal::progress::Reporter;
 use crate::terminal::{Column, Failure, Globals, Interrupt, Page};
 
 /// The number of concurrent writer processes, one per simulated replica.
@@ -78,7 +78,7 @@ pub(crate) async fn run(globals: &Globals, args: DiskArgs) -> Result<ExitCode, F
     let rows = tokio::select! {
         biased;
         // Dropping the future kills the writers before their directory is removed.
-        () = interrupt.asked() => return Err(Failure::new("interrupted, nothing was measured")),
+        () = interrupt.requested() => return Err(Failure::new("interrupted, nothing was measured")),
         rows = measure(work_dir.path(), args.mib) => rows?,
     };
     work_dir.close().map_err(|err| failed(&err))?;
@@ -104,7 +104,7 @@ fn check_free_space(dir: &Path, mib: u32) -> std::io::Result<Result<(), Failure>
 }
 
 async fn measure(dir: &Path, mib: u32) -> Result<Vec<Row>, Failure> {
-    let mut step = Teller::new().step("measuring", (FILES.len() * WRITE_BYTES.len() * 2) as u64);
+    let mut step = Reporter::new().step("measuring", (FILES.len() * WRITE_BYTES.len() * 2) as u64);
     let mut rows = Vec::new();
     for files in FILES {
         for write_bytes in WRITE_BYTES {

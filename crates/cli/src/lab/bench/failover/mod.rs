@@ -34,7 +34,7 @@ use super::source::Plan;
 use super::topic::{self, Topic};
 use crate::lab::audit::Verdict;
 use crate::lab::local::LocalCluster;
-use crate::terminal::progress::Teller;
+use crate::terminal::progress::Reporter;
 use crate::terminal::{Column, Failure, Globals, Page};
 
 /// The number of producers, each with its own connections.
@@ -124,7 +124,7 @@ pub(crate) async fn run(globals: &Globals, args: FailoverArgs) -> Result<ExitCod
 }
 
 async fn measure(globals: &Globals, args: &FailoverArgs, dir: &Path) -> Result<Report, Failure> {
-    Teller::new().say(&format!("starting {} brokers in {}", args.nodes, dir.display()));
+    Reporter::new().say(&format!("starting {} brokers in {}", args.nodes, dir.display()));
     let mut cluster = nodes::start(dir, args.nodes).await?;
     let client = nodes::connect(globals, &cluster).await?;
     let topic = create(&client, args.partitions).await?;
@@ -180,7 +180,7 @@ async fn lose_leaders(
     let mut rounds = Vec::new();
     for number in 1..=args.rounds {
         let round = lose_leader(cluster, client, topic, ack_times, args.freeze).await?;
-        Teller::new().say(&round.line(number, args));
+        Reporter::new().say(&round.line(number, args));
         rounds.push(round);
     }
     Ok(rounds)
@@ -272,7 +272,7 @@ impl Report {
         });
         let page = Page::new()
             .table(COLUMNS, rows)
-            .facts(self.pauses.facts().into_iter().chain(self.rate.facts()));
+            .properties(self.pauses.properties().into_iter().chain(self.rate.properties()));
         let verdict = if self.holds {
             "every acked record was read back exactly once"
         } else {

@@ -116,7 +116,7 @@ impl Report {
         let rows = self.brokers.iter().map(Idle::cells);
         let ms = |ms: f64| format!("{ms:.0}");
         Page::new()
-            .facts([
+            .properties([
                 ("empty broker ready ms", ms(self.empty_ready_ms)),
                 ("empty broker MiB", format!("{:.1}", self.empty_rss_mib)),
                 ("partitions", self.partitions.to_string()),
@@ -127,12 +127,12 @@ impl Report {
             ])
             .table(COLUMNS, rows)
             .sentence(format!("first writes to {} quiesced partitions", self.first_writes))
-            .facts(self.first_write.facts())
+            .properties(self.first_write.properties())
             .sentence(format!(
                 "killed broker {}, leader of {} partitions",
                 self.killed_broker, self.leaders_lost
             ))
-            .facts([
+            .properties([
                 ("new leaders elected ms", ms(self.leaders_again_ms)),
                 ("in sync again ms", ms(self.in_sync_ms)),
             ])

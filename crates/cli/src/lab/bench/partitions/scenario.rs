@@ -15,7 +15,7 @@ use crate::lab::bench::source::failed;
 use crate::lab::bench::topic::Topic;
 use crate::lab::bench::{nodes, topic};
 use crate::lab::local::{LocalCluster, Setup};
-use crate::terminal::progress::Teller;
+use crate::terminal::progress::Reporter;
 use crate::terminal::{Failure, Globals};
 
 const REPLICAS: u32 = 3;
@@ -30,9 +30,9 @@ pub(super) async fn measure(
     args: &PartitionsArgs,
     dir: &Path,
 ) -> Result<Report, Failure> {
-    let teller = Teller::new();
+    let reporter = Reporter::new();
     let (empty_ready_ms, empty_rss_mib) = empty_broker(&dir.join("empty")).await?;
-    teller.say(&format!("starting {} brokers in {}", args.nodes, dir.display()));
+    reporter.say(&format!("starting {} brokers in {}", args.nodes, dir.display()));
     let mut cluster = nodes::start(&dir.join("cluster"), args.nodes).await?;
     let client = nodes::connect(globals, &cluster).await?;
     let writer = Writer::new(&client, args.nodes).await?;
@@ -44,7 +44,7 @@ pub(super) async fn measure(
     let create_ms = ms(begun);
     nodes::serving(globals, &cluster, &topic, None, TIMEOUT).await?;
     let ready_ms = ms(begun);
-    teller.say(&format!("{} partitions are ready after {ready_ms:.0} ms", args.count));
+    reporter.say(&format!("{} partitions are ready after {ready_ms:.0} ms", args.count));
     sleep(Duration::from_secs(args.settle.into())).await;
     let brokers = idle(&cluster, Duration::from_secs(args.idle.into())).await?;
     let replicas = u64::from(args.count) * u64::from(REPLICAS);
@@ -52,7 +52,7 @@ pub(super) async fn measure(
         Usage::of(&cluster)?.per_replica(&before, replicas);
 
     let first = writer.first_writes(&topic).await?;
-    teller.say(&format!("first writes to {} partitions are done", first.count));
+    reporter.say(&format!("first writes to {} partitions are done", first.count));
     let lost = lose_broker(globals, &mut cluster, &client, &topic).await?;
     Ok(Report {
         nodes: args.nodes,
@@ -163,8 +163,8 @@ async fn lose_broker(
     topic: &Topic,
 ) -> Result<Lost, Failure> {
     let broker = nodes::leader(client, topic, 0, TIMEOUT, |_| true).await?;
-    let facts = client.admin().describe_topic(&topic.name).await?;
-    let leaders = facts.partitions.iter().filter_map(|partition| partition.leader.as_ref());
+    let info = client.admin().describe_topic(&topic.name).await?;
+    let leaders = info.partitions.iter().filter_map(|partition| partition.leader.as_ref());
     let leaders = leaders.filter(|leader| leader.broker.0 == broker).count() as u32;
     let begun = Instant::now();
     cluster.broker_mut(broker).kill().map_err(nodes::local)?;

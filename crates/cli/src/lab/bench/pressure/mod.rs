@@ -26,7 +26,7 @@ use super::quantity::{self, Unit};
 use super::source::Plan;
 use super::topic::{self, Topic};
 use crate::lab::local::LocalCluster;
-use crate::terminal::progress::Teller;
+use crate::terminal::progress::Reporter;
 use crate::terminal::{Column, Failure, Globals, Page};
 
 /// Arguments of `tidelog bench pressure`.
@@ -150,8 +150,8 @@ pub(crate) async fn run(globals: &Globals, args: PressureArgs) -> Result<ExitCod
 }
 
 async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<Report, Failure> {
-    let teller = Teller::new();
-    teller.say(&format!("starting {} brokers in {}", args.nodes, dir.display()));
+    let reporter = Reporter::new();
+    reporter.say(&format!("starting {} brokers in {}", args.nodes, dir.display()));
     let cluster = nodes::start_with(dir, args.nodes, args.settings()).await?;
     let client = nodes::connect(globals, &cluster).await?;
     let quiet = create(&client, "quiet", args.partitions).await?;
@@ -161,7 +161,7 @@ async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<R
 
     let mut all = vec![Rounds::default(); pressures.len() + 1];
     for round in 1..=args.rounds {
-        teller.say(&format!("round {round} of {}", args.rounds));
+        reporter.say(&format!("round {round} of {}", args.rounds));
         all[0].0.push(load.run().await?);
         for (pressure, rounds) in pressures.iter().zip(&mut all[1..]) {
             rounds.0.push(pressure.beside(load.run()).await?);

@@ -17,26 +17,26 @@ use crate::terminal::{Exit, Failure, Interrupt, Output, chain, plural};
 
 /// The maximum number of records in flight. The producer's buffer bounds their bytes, and this
 /// bounds the per-record state kept here.
-const DUE_MAX: usize = 64 * 1024;
+const IN_FLIGHT_MAX: usize = 64 * 1024;
 
 /// Sends records to one topic.
 ///
 /// After the first failure, no further record is sent, but those already in flight are awaited.
 #[derive(Debug)]
-pub(super) struct Sending {
+pub(super) struct RecordSender {
     producer: Producer,
     topic: TopicName,
     partitions: u32,
     output: Output,
     /// The records in flight with their line numbers, in input order.
-    due: VecDeque<(u64, Delivery)>,
+    in_flight: VecDeque<(u64, Delivery)>,
     tally: Tally,
     failed: u64,
     maybe_written: u64,
     failure: Option<Failure>,
 }
 
-impl Sending {
+impl RecordSender {
     pub(super) fn new(
         producer: Producer,
         topic: TopicName,
@@ -48,7 +48,7 @@ impl Sending {
             topic,
             partitions,
             output,
-            due: VecDeque::new(),
+            in_flight: VecDeque::new(),
             tally: Tally::default(),
             failed: 0,
             maybe_written: 0,
@@ -63,7 +63,7 @@ impl Sending {
     }
 
     /// Sends records until the input ends, a record fails, or the user interrupts.
-    pub(super) async fn take_all(
+    pub(super) async fn send_all(
         &mut self,
         mut chunks: Receiver<Chunk>,
         interrupt: &mut Interrupt,
@@ -71,7 +71,7 @@ impl Sending {
         while self.failure.is_none() {
             tokio::select! {
                 biased;
-                () = interrupt.asked() => {
+                () = interrupt.requested() => {
                     // On a terminal, Ctrl-C is a normal way to end the input.
                     if !io::stdin().is_terminal() {
                         let failure = Failure::new("interrupted before the end of the input");
@@ -79,8 +79,8 @@ impl Sending {
                     }
                     break;
                 }
-                (line, outcome) = next(&mut self.due) => self.collect(line, outcome)?,
-                chunk = chunks.recv(), if self.due.len() < DUE_MAX => match chunk {
+                (line, outcome) = next(&mut self.in_flight) => self.collect(line, outcome)?,
+                chunk = chunks.recv(), if self.in_flight.len() < IN_FLIGHT_MAX => match chunk {
                     Some(chunk) => self.take(chunk).await,
                     None => break,
                 },
@@ -96,8 +96,8 @@ impl Sending {
             }
             self.enqueue(record).await;
         }
-        if let Some(broken) = chunk.broken {
-            self.failure.get_or_insert(broken);
+        if let Some(error) = chunk.error {
+            self.failure.get_or_insert(error);
         }
     }
 
@@ -110,7 +110,7 @@ impl Sending {
             return;
         }
         match self.producer.enqueue(to_record(&self.topic, record.input)).await {
-            Ok(delivery) => self.due.push_back((line, delivery)),
+            Ok(delivery) => self.in_flight.push_back((line, delivery)),
             Err(error) => self.fail(line, &error),
         }
     }
@@ -152,7 +152,7 @@ impl Sending {
 
     /// Waits for all records in flight and prints the summary.
     pub(super) async fn finish(mut self) -> Result<ExitCode, Failure> {
-        while let Some((line, delivery)) = self.due.pop_front() {
+        while let Some((line, delivery)) = self.in_flight.pop_front() {
             let outcome = delivery.await;
             self.collect(line, outcome)?;
         }
@@ -177,12 +177,14 @@ impl Sending {
 }
 
 /// Waits for the result of the oldest record in flight, or forever if there is none. Cancel safe.
-async fn next(due: &mut VecDeque<(u64, Delivery)>) -> (u64, Result<RecordMetadata, ProduceError>) {
-    let Some((line, delivery)) = due.front_mut() else {
+async fn next(
+    in_flight: &mut VecDeque<(u64, Delivery)>,
+) -> (u64, Result<RecordMetadata, ProduceError>) {
+    let Some((line, delivery)) = in_flight.front_mut() else {
         return std::future::pending().await;
     };
     let outcome = (*line, delivery.await);
-    due.pop_front();
+    in_flight.pop_front();
     outcome
 }
 

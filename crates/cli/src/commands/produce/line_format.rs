@@ -16,7 +16,7 @@ pub(super) enum Encoding {
 
 /// How a line becomes a record.
 #[derive(Clone, Debug)]
-pub(super) enum Shape {
+pub(super) enum LineFormat {
     /// The line is the value. The other fields come from the template.
     Value(Input),
     /// The line is a key, the separator and a value. The other fields come from the template.
@@ -25,7 +25,7 @@ pub(super) enum Shape {
     Json { partition: Option<PartitionId>, repartition: bool },
 }
 
-impl Shape {
+impl LineFormat {
     /// Whether `line` is a blank line between keyed records. Without a key, it is an empty value.
     pub(super) fn skips(&self, line: &[u8]) -> bool {
         let Self::Keyed(_, separator) = self else { return false };
