@@ -69,7 +69,7 @@ impl Audit {
     }
 
     /// Returns whether every service processed every order exactly once.
-    pub(crate) fn holds(&self) -> bool {
+    pub(crate) fn passed(&self) -> bool {
         let right = |done: &Done| done.missed == 0 && done.wrong == 0 && done.seen == self.orders;
         self.orders > 0
             && self.done.iter().all(right)
@@ -109,7 +109,7 @@ impl fmt::Display for Audit {
             "stock {stock}, expected {stock_expected} = {full} - {}",
             full - stock_expected
         )?;
-        let verdict = if self.holds() { "passed" } else { "FAILED" };
+        let verdict = if self.passed() { "passed" } else { "FAILED" };
         write!(f, "Audit {verdict}: each service must process every order exactly once.")
     }
 }

@@ -15,8 +15,8 @@ mod audit;
 mod event;
 mod journal;
 mod process;
+mod scenario;
 mod services;
-mod story;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -34,7 +34,7 @@ struct Args {
     #[command(subcommand)]
     role: Option<Role>,
     #[command(flatten)]
-    story: StoryArgs,
+    scenario: ScenarioArgs,
 }
 
 /// The subcommands that the scenario starts as child processes.
@@ -53,7 +53,7 @@ enum Role {
 
 /// The arguments of the scenario.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct StoryArgs {
+pub(crate) struct ScenarioArgs {
     /// Number of orders to create
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(12..=100_000))]
     orders: u32,
@@ -74,7 +74,7 @@ pub(crate) struct StoryArgs {
     dir: Option<PathBuf>,
 }
 
-impl StoryArgs {
+impl ScenarioArgs {
     fn languages(&self) -> Languages {
         let or_rust = |other, is_wanted| if is_wanted { other } else { Language::Rust };
         Languages {
@@ -106,9 +106,9 @@ fn main() -> ExitCode {
 #[tokio::main]
 async fn run(args: Args) -> Result<ExitCode, Error> {
     let Some(Role::Service { kind, args }) = args.role else {
-        let audit = story::tell(&args.story).await?;
+        let audit = scenario::run(&args.scenario).await?;
         println!("\n{audit}");
-        return Ok(if audit.holds() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        return Ok(if audit.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     };
     services::run(kind, &args).await?;
     Ok(ExitCode::SUCCESS)

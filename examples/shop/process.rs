@@ -173,7 +173,7 @@ impl Process {
     }
 
     /// Returns an error if the process has exited.
-    pub(crate) fn still_runs(&mut self) -> Result<(), Error> {
+    pub(crate) fn check_running(&mut self) -> Result<(), Error> {
         self.child.try_wait()?.map_or(Ok(()), |status| Err(self.failed(status)))
     }
 

@@ -150,7 +150,7 @@ fn update_inventory(journal: &mut Journal, event: &Event) -> std::io::Result<()>
             let product = &order.product_id;
             println!("Inventory updated for product {product}. New stock: {stock}");
         }
-        None => tell_replay(event),
+        None => print_replay(event),
     }
     Ok(())
 }
@@ -168,13 +168,13 @@ fn notify(journal: &mut Journal, event: &Event) -> std::io::Result<()> {
 fn once(journal: &mut Journal, event: &Event, act: impl FnOnce(&str)) -> std::io::Result<()> {
     let entry = journal.record(&event.event_id, |_| Entry::default())?;
     if entry.replay {
-        tell_replay(event);
+        print_replay(event);
     } else {
         act(&event.data.order_id);
     }
     Ok(())
 }
 
-fn tell_replay(event: &Event) {
+fn print_replay(event: &Event) {
     println!("Replay of event {} left alone", event.event_id);
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, ClusterConfig};
-use crate::settings::{FOR_EVER, millis, refuse};
+use crate::settings::{FOREVER, invalid_setting, millis};
 use crate::{
     Admin, BatchHandler, ConsumerBuilder, Environment, Error, Handler, IntoTopicName,
     ProducerBuilder, ReaderBuilder, RunnerBuilder,
@@ -26,7 +26,7 @@ impl Client {
         ClientBuilder {
             config: ClusterConfig::new(bootstrap),
             environment: Environment::default(),
-            refused: None,
+            setting_error: None,
         }
     }
 
@@ -89,7 +89,7 @@ impl Client {
 pub struct ClientBuilder {
     config: ClusterConfig,
     environment: Environment,
-    refused: Option<Error>,
+    setting_error: Option<Error>,
 }
 
 impl ClientBuilder {
@@ -116,7 +116,7 @@ impl ClientBuilder {
     /// Sets the timeout of admin requests, metadata lookups and offset commits, including retries.
     /// The default is 15 s. Keep it long enough to cover a leader election.
     pub fn request_timeout(mut self, within: Duration) -> Self {
-        self.config.request_timeout = within.min(FOR_EVER);
+        self.config.request_timeout = within.min(FOREVER);
         self
     }
 
@@ -140,7 +140,7 @@ impl ClientBuilder {
     /// or an invalid value.
     pub fn set(mut self, key: &str, value: &str) -> Self {
         if let Err(error) = self.try_set(key, value) {
-            self.refused.get_or_insert(error);
+            self.setting_error.get_or_insert(error);
         }
         self
     }
@@ -155,7 +155,7 @@ impl ClientBuilder {
             "socket.connection.setup.timeout.ms" => {
                 self.config.connect_timeout = millis(key, value)?;
             }
-            _ => return Err(refuse(key, value, "is not a client setting")),
+            _ => return Err(invalid_setting(key, value, "is not a client setting")),
         }
         Ok(())
     }
@@ -170,11 +170,11 @@ impl ClientBuilder {
     /// - [`Error::Refused`] with `BROKER_NOT_AVAILABLE` if the brokers that responded were still
     ///   starting when the connect timeout expired.
     pub async fn connect(self) -> Result<Client, Error> {
-        if let Some(error) = self.refused {
+        if let Some(error) = self.setting_error {
             return Err(error);
         }
         if self.config.bootstrap.is_empty() {
-            return Err(refuse("bootstrap.servers", "", "must list at least one broker"));
+            return Err(invalid_setting("bootstrap.servers", "", "must list at least one broker"));
         }
         let cluster = Arc::new(Cluster::new(self.config, self.environment)?);
         cluster.connect().await?;

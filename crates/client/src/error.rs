@@ -115,7 +115,7 @@ impl Error {
             | Self::Unavailable { .. }
             | Self::TimedOut { .. }
             | Self::NotFormed { .. } => Kind::Retry,
-            Self::Refused(refusal) => refusal.kind(),
+            Self::Refused(rejection) => rejection.kind(),
             Self::UnknownTopic { .. }
             | Self::TopicRecreated { .. }
             | Self::UnknownPartition { .. }
@@ -145,7 +145,7 @@ impl Error {
     pub fn maybe_written(&self) -> bool {
         match self {
             Self::Unreachable { .. } | Self::Unavailable { .. } | Self::TimedOut { .. } => true,
-            Self::Refused(refusal) => refusal.maybe_written,
+            Self::Refused(rejection) => rejection.maybe_written,
             _ => false,
         }
     }
@@ -154,7 +154,7 @@ impl Error {
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
-            Self::Refused(refusal) => refusal.code,
+            Self::Refused(rejection) => rejection.code,
             Self::UnknownTopic { .. }
             | Self::TopicRecreated { .. }
             | Self::UnknownPartition { .. } => Some(ErrorCode::UnknownTopicOrPartition),
@@ -177,8 +177,8 @@ impl Error {
 }
 
 impl From<BrokerError> for Error {
-    fn from(refusal: BrokerError) -> Self {
-        Self::Refused(Box::new(refusal))
+    fn from(rejection: BrokerError) -> Self {
+        Self::Refused(Box::new(rejection))
     }
 }
 

@@ -9,7 +9,7 @@ use tidelog_types::BrokerId;
 use tokio::net::TcpListener;
 
 use crate::running::Running;
-use crate::{Cluster, Error, Seat};
+use crate::{BrokerSlot, Cluster, Error};
 
 /// The number of listeners per broker: client, internal and HTTP.
 const LISTENERS: usize = 3;
@@ -48,15 +48,15 @@ impl Builder {
     /// See [`Error`].
     pub async fn start(self) -> Result<Cluster, Error> {
         let dir = tempfile::tempdir()?;
-        let mut seats = Vec::new();
+        let mut slots = Vec::new();
         for mut config in configs(self.brokers, &dir).await? {
             self.configure.iter().for_each(|change| change(&mut config));
             let running = Some(Running::start(&config).await?);
-            seats.push(Seat { config, running });
+            slots.push(BrokerSlot { config, running });
         }
-        let cluster = Cluster { seats, _dir: dir };
-        for seat in &cluster.seats {
-            seat.ready().await?;
+        let cluster = Cluster { slots, _dir: dir };
+        for slot in &cluster.slots {
+            slot.ready().await?;
         }
         Ok(cluster)
     }

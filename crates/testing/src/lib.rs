@@ -42,7 +42,7 @@ use running::Running;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval between readiness checks.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The timeout of a broker's graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -75,14 +75,14 @@ pub enum Error {
 /// An in-process cluster. Dropping it kills the brokers and deletes their data.
 #[derive(Debug)]
 pub struct Cluster {
-    seats: Vec<Seat>,
+    slots: Vec<BrokerSlot>,
     /// Deleted after the brokers have stopped.
     _dir: TempDir,
 }
 
 /// A broker's configuration, and the broker itself while it is running.
 #[derive(Debug)]
-struct Seat {
+struct BrokerSlot {
     config: Config,
     running: Option<Running>,
 }
@@ -104,14 +104,14 @@ impl Cluster {
     /// Returns the client addresses of all brokers, including stopped ones.
     #[must_use]
     pub fn bootstrap(&self) -> Vec<String> {
-        self.seats.iter().map(|seat| seat.config.listener.client.bind.to_string()).collect()
+        self.slots.iter().map(|slot| slot.config.listener.client.bind.to_string()).collect()
     }
 
     /// Returns the ids of the running brokers.
     #[must_use]
     pub fn running(&self) -> Vec<u32> {
-        let running = self.seats.iter().filter(|seat| seat.running.is_some());
-        running.map(|seat| seat.config.broker().0).collect()
+        let running = self.slots.iter().filter(|slot| slot.running.is_some());
+        running.map(|slot| slot.config.broker().0).collect()
     }
 
     /// Kills broker `id` like a crash, without transferring leadership or notifying its peers. Does
@@ -120,7 +120,7 @@ impl Cluster {
     /// # Panics
     /// If the broker does not exist.
     pub fn kill(&mut self, id: u32) {
-        if let Some(running) = self.seat(id).running.take() {
+        if let Some(running) = self.slot(id).running.take() {
             running.kill();
         }
     }
@@ -130,7 +130,7 @@ impl Cluster {
     /// # Panics
     /// If the broker does not exist.
     pub async fn stop_broker(&mut self, id: u32) {
-        if let Some(running) = self.seat(id).running.take() {
+        if let Some(running) = self.slot(id).running.take() {
             running.stop(STOP_TIMEOUT).await;
         }
     }
@@ -144,11 +144,11 @@ impl Cluster {
     /// # Panics
     /// If the broker does not exist.
     pub async fn restart(&mut self, id: u32) -> Result<(), Error> {
-        let seat = self.seat(id);
-        if seat.running.is_none() {
-            seat.running = Some(Running::start(&seat.config).await?);
+        let slot = self.slot(id);
+        if slot.running.is_none() {
+            slot.running = Some(Running::start(&slot.config).await?);
         }
-        seat.ready().await
+        slot.ready().await
     }
 
     /// Returns the data directory of broker `id`.
@@ -157,43 +157,43 @@ impl Cluster {
     /// If the broker does not exist.
     #[must_use]
     pub fn data_dir(&self, id: u32) -> &Path {
-        &self.seats[index(id, self.seats.len())].config.data_dir
+        &self.slots[index(id, self.slots.len())].config.data_dir
     }
 
     /// Stops all brokers gracefully and deletes their data.
     pub async fn stop(mut self) {
-        for seat in &mut self.seats {
-            if let Some(running) = seat.running.take() {
+        for slot in &mut self.slots {
+            if let Some(running) = slot.running.take() {
                 running.stop(STOP_TIMEOUT).await;
             }
         }
     }
 
-    fn seat(&mut self, id: u32) -> &mut Seat {
-        let index = index(id, self.seats.len());
-        &mut self.seats[index]
+    fn slot(&mut self, id: u32) -> &mut BrokerSlot {
+        let index = index(id, self.slots.len());
+        &mut self.slots[index]
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for seat in &mut self.seats {
-            if let Some(running) = seat.running.take() {
+        for slot in &mut self.slots {
+            if let Some(running) = slot.running.take() {
                 running.kill();
             }
         }
     }
 }
 
-impl Seat {
+impl BrokerSlot {
     async fn ready(&self) -> Result<(), Error> {
         let Some(running) = &self.running else { return Ok(()) };
-        let begun = Instant::now();
+        let start_time = Instant::now();
         while let Some(reason) = running.not_ready() {
-            if begun.elapsed() > READY_TIMEOUT {
+            if start_time.elapsed() > READY_TIMEOUT {
                 return Err(Error::NotReady { broker: self.config.broker().0, reason });
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

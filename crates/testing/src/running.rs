@@ -13,10 +13,10 @@ const WORKER_THREADS: usize = 2;
 
 /// How long to wait for a killed broker to release its directory lock and ports. Its threads first
 /// finish their current work.
-const LET_GO_TIMEOUT: Duration = Duration::from_secs(10);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval between attempts to start a broker.
-const AGAIN_AFTER: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running broker.
 #[derive(Debug)]
@@ -33,16 +33,16 @@ impl Running {
             .thread_name(format!("broker-{}", config.broker()))
             .enable_all()
             .build()?;
-        let begun = Instant::now();
+        let start_time = Instant::now();
         loop {
             let env = Environment::system(config)?;
             let started = runtime.spawn(Broker::start(config.clone(), env)).await;
             match started.map_err(std::io::Error::other)? {
                 Ok(broker) => return Ok(Self { broker, runtime }),
                 Err(StartError::Locked(_) | StartError::Bind { .. })
-                    if begun.elapsed() < LET_GO_TIMEOUT =>
+                    if start_time.elapsed() < RELEASE_TIMEOUT =>
                 {
-                    sleep(AGAIN_AFTER).await;
+                    sleep(RETRY_INTERVAL).await;
                 }
                 Err(source) => {
                     runtime.shutdown_background();

@@ -5,7 +5,7 @@ use tidelog_proto::v1;
 use tidelog_types::{BrokerId, PartitionId, TopicPartition};
 
 use super::Admin;
-use super::facts::topic_name;
+use super::description::topic_name;
 use crate::Error;
 
 /// A plan that rebalances replicas across brokers.
@@ -70,11 +70,11 @@ impl Admin {
     }
 
     async fn drain(&self, broker: BrokerId, cancel: bool) -> Result<u32, Error> {
-        let answer = self.change(|mut client, timeout_ms| {
+        let response = self.change(|mut client, timeout_ms| {
             let request = v1::DrainBrokerRequest { broker_id: broker.0, cancel, timeout_ms };
             async move { client.drain_broker(request).await }.boxed()
         });
-        Ok(answer.await?.replicas)
+        Ok(response.await?.replicas)
     }
 
     /// Permanently removes a drained broker from the cluster. Its process then exits. A broker that
@@ -83,11 +83,11 @@ impl Admin {
     /// # Errors
     /// If the broker does not exist or is not drained, or no broker can serve the request.
     pub async fn remove_broker(&self, broker: BrokerId) -> Result<(), Error> {
-        let answer = self.change(|mut client, timeout_ms| {
+        let response = self.change(|mut client, timeout_ms| {
             let request = v1::RemoveBrokerRequest { broker_id: broker.0, timeout_ms };
             async move { client.remove_broker(request).await }.boxed()
         });
-        answer.await.map(|_| ())
+        response.await.map(|_| ())
     }
 
     /// Rebalances replicas across the live brokers that are not draining, and returns the plan. It
@@ -97,7 +97,7 @@ impl Admin {
     /// # Errors
     /// If no broker can serve the request.
     pub async fn rebalance(&self) -> Result<Rebalance, Error> {
-        self.rebalanced(false).await
+        self.request_rebalance(false).await
     }
 
     /// Returns the plan of [`Admin::rebalance`] without applying it.
@@ -105,17 +105,17 @@ impl Admin {
     /// # Errors
     /// If no broker can serve the request.
     pub async fn plan_rebalance(&self) -> Result<Rebalance, Error> {
-        self.rebalanced(true).await
+        self.request_rebalance(true).await
     }
 
-    async fn rebalanced(&self, validate_only: bool) -> Result<Rebalance, Error> {
-        let answer = self.change(|mut client, timeout_ms| {
+    async fn request_rebalance(&self, validate_only: bool) -> Result<Rebalance, Error> {
+        let response = self.change(|mut client, timeout_ms| {
             let request = v1::RebalancePartitionsRequest { validate_only, timeout_ms };
             async move { client.rebalance_partitions(request).await }.boxed()
         });
-        let answer = answer.await?;
-        let moves = answer.moves.into_iter().map(planned_move);
-        let loads = answer.loads.into_iter().map(|load| PlannedLoad {
+        let response = response.await?;
+        let moves = response.moves.into_iter().map(planned_move);
+        let loads = response.loads.into_iter().map(|load| PlannedLoad {
             broker: BrokerId(load.broker_id),
             replicas: (load.replicas_before, load.replicas),
             log_bytes: (load.log_bytes_before, load.log_bytes),

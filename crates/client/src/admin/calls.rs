@@ -9,10 +9,10 @@ use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tidelog_types::{BrokerId, Timestamp, TopicPartition};
 use tonic::transport::Channel;
 
-use super::facts::offset;
+use super::description::offset;
 use super::{
-    Admin, Answers, ClusterFacts, Health, LeaderFacts, ListedOffset, OffsetAt, PerItem, RaftFacts,
-    ScrubFacts, admin,
+    Admin, ClusterFacts, Health, LeaderFacts, ListedOffset, OffsetAt, PerItem, RaftFacts,
+    ResultsFuture, ScrubFacts, admin,
 };
 use crate::Error;
 use crate::cluster::RESPONSE_BYTES_MAX;
@@ -26,11 +26,11 @@ impl Admin {
         &self,
         items: impl IntoIterator<Item = (TopicPartition, OffsetAt)>,
     ) -> PerItem<TopicPartition, ListedOffset> {
-        self.look_up(items.into_iter().collect(), self.cluster.request_timeout()).await
+        self.list_offsets_within(items.into_iter().collect(), self.cluster.request_timeout()).await
     }
 
     /// Like [`Admin::list_offsets`], with a timeout of roughly `within`.
-    pub(crate) async fn look_up(
+    pub(crate) async fn list_offsets_within(
         &self,
         items: Vec<(TopicPartition, OffsetAt)>,
         within: Duration,
@@ -52,8 +52,8 @@ impl Admin {
             let call = async move {
                 let client = LogServiceClient::new(channel);
                 let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
-                let answer = client.list_offsets(request).await?;
-                Ok(answer.map(|a| a.results.into_iter().map(|result| result.result).collect()))
+                let response = client.list_offsets(request).await?;
+                Ok(response.map(|a| a.results.into_iter().map(|result| result.result).collect()))
             };
             call.boxed()
         };
@@ -65,7 +65,7 @@ impl Admin {
                     timestamp: (found.time_ms >= 0).then_some(Timestamp(found.time_ms)),
                 })
             }
-            Some(Listed::Error(error)) => Err(refused(address, error)),
+            Some(Listed::Error(error)) => Err(rejected(address, error)),
             None => Err(Error::protocol(address, "no result for an item")),
         };
         let results = self.by_leader(&partitions, within, call, read).await;
@@ -90,20 +90,20 @@ impl Admin {
             let timeout_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX).min(60_000);
             let request = v1::TransferLeaderRequest { items: wanted.collect(), timeout_ms };
             let call = async move {
-                let answer = admin(channel).transfer_leader(request).await?;
-                Ok(answer.map(|a| a.results.into_iter().map(|result| result.result).collect()))
+                let response = admin(channel).transfer_leader(request).await?;
+                Ok(response.map(|a| a.results.into_iter().map(|result| result.result).collect()))
             };
             call.boxed()
         };
         let read = |address: &str, result| match result {
             Some(Transferred::Leader(hint)) => Ok(hint),
-            Some(Transferred::Error(error)) => Err(refused(address, error)),
+            Some(Transferred::Error(error)) => Err(rejected(address, error)),
             None => Err(Error::protocol(address, "no result for an item")),
         };
         let results = self.by_leader(&partitions, within, call, read).await;
         let results = partitions.into_iter().zip(results).map(|(partition, leader)| {
             if let Ok(hint) = &leader {
-                self.cluster.metadata().learn_leader(&partition, v1::LeaderHint::clone(hint));
+                self.cluster.metadata().update_leader(&partition, v1::LeaderHint::clone(hint));
             }
             (partition, leader.map(LeaderFacts::from))
         });
@@ -137,10 +137,10 @@ impl Admin {
     ) -> Result<PerItem<TopicPartition, RaftFacts>, Error> {
         let partitions = partitions.into_iter().collect::<Vec<_>>();
         let asked = partitions.iter().map(v1::TopicPartition::from).collect();
-        let ask = |channel| describe_rafts(channel, asked);
-        let answers = self.cluster.ask(address, self.cluster.request_timeout(), ask).await?;
-        let answers = answers.into_iter().map(|answer| read_raft(address, answer));
-        Ok(partitions.into_iter().zip(answers).collect())
+        let send = |channel| describe_rafts(channel, asked);
+        let responses = self.cluster.request(address, self.cluster.request_timeout(), send).await?;
+        let responses = responses.into_iter().map(|response| read_raft(address, response));
+        Ok(partitions.into_iter().zip(responses).collect())
     }
 
     /// Makes the broker at `address` verify its whole replica of `partition` and repair any
@@ -158,8 +158,8 @@ impl Admin {
     ) -> Result<ScrubFacts, Error> {
         let partition = Some(v1::TopicPartition::from(partition));
         let request = v1::ScrubPartitionRequest { partition, bytes_per_second };
-        let ask = |channel| async move { admin(channel).scrub_partition(request).await };
-        self.cluster.ask(address, within, ask).await.map(ScrubFacts::from)
+        let send = |channel| async move { admin(channel).scrub_partition(request).await };
+        self.cluster.request(address, within, send).await.map(ScrubFacts::from)
     }
 
     /// Describes the cluster, as seen by the first broker that responds.
@@ -175,11 +175,11 @@ impl Admin {
     /// # Errors
     /// If no broker responds.
     pub async fn health(&self) -> Result<Health, Error> {
-        let ask = |channel| async move {
+        let send = |channel| async move {
             admin(channel).cluster_health(v1::ClusterHealthRequest {}).await
         };
-        let answer = self.cluster.ask_any(self.cluster.request_timeout(), ask).await?;
-        Health::read("any", answer)
+        let response = self.cluster.request_any(self.cluster.request_timeout(), send).await?;
+        Health::from_proto("any", response)
     }
 
     /// Returns the effective configuration of the broker at `address` as TOML, with secrets
@@ -189,9 +189,9 @@ impl Admin {
     /// If that broker does not respond, or is too old to support the request.
     pub async fn configuration_at(&self, address: &str) -> Result<String, Error> {
         let request = v1::DescribeConfigurationRequest {};
-        let ask = |channel| async move { admin(channel).describe_configuration(request).await };
-        let answer = self.cluster.ask(address, self.cluster.request_timeout(), ask).await?;
-        Ok(answer.toml)
+        let send = |channel| async move { admin(channel).describe_configuration(request).await };
+        let response = self.cluster.request(address, self.cluster.request_timeout(), send).await?;
+        Ok(response.toml)
     }
 
     /// Lists the replicas on the broker at `address` that are out of service because of a disk
@@ -216,8 +216,8 @@ impl Admin {
 
     async fn hosted_replicas(&self, address: &str) -> Result<Vec<v1::HostedReplica>, Error> {
         let request = v1::DescribeReplicasRequest {};
-        let ask = |channel| async move { admin(channel).describe_replicas(request).await };
-        Ok(self.cluster.ask(address, self.cluster.request_timeout(), ask).await?.replicas)
+        let send = |channel| async move { admin(channel).describe_replicas(request).await };
+        Ok(self.cluster.request(address, self.cluster.request_timeout(), send).await?.replicas)
     }
 
     /// Sets the log filter of the broker at `address` until it restarts. Returns the previous
@@ -227,9 +227,9 @@ impl Admin {
     /// If the filter is malformed, or that broker does not respond.
     pub async fn set_log_level(&self, address: &str, filter: &str) -> Result<String, Error> {
         let request = v1::SetLogLevelRequest { filter: filter.to_owned() };
-        let ask = |channel| async move { admin(channel).set_log_level(request).await };
-        let answer = self.cluster.ask(address, self.cluster.request_timeout(), ask).await?;
-        Ok(answer.previous_filter)
+        let send = |channel| async move { admin(channel).set_log_level(request).await };
+        let response = self.cluster.request(address, self.cluster.request_timeout(), send).await?;
+        Ok(response.previous_filter)
     }
 }
 
@@ -238,11 +238,14 @@ fn partition_of(replica: &v1::HostedReplica) -> Result<TopicPartition, Error> {
     Ok(TopicPartition::try_from(&named)?)
 }
 
-fn describe_rafts(channel: Channel, partitions: Vec<v1::TopicPartition>) -> Answers<DescribedRaft> {
+fn describe_rafts(
+    channel: Channel,
+    partitions: Vec<v1::TopicPartition>,
+) -> ResultsFuture<DescribedRaft> {
     let request = v1::DescribePartitionRaftRequest { partitions };
     let call = async move {
-        let answer = admin(channel).describe_partition_raft(request).await?;
-        Ok(answer.map(|a| a.results.into_iter().map(|result| result.result).collect()))
+        let response = admin(channel).describe_partition_raft(request).await?;
+        Ok(response.map(|a| a.results.into_iter().map(|result| result.result).collect()))
     };
     call.boxed()
 }
@@ -250,12 +253,12 @@ fn describe_rafts(channel: Channel, partitions: Vec<v1::TopicPartition>) -> Answ
 fn read_raft(address: &str, result: DescribedRaft) -> Result<RaftFacts, Error> {
     use v1::describe_partition_raft_result::Result as Described;
     match result {
-        Some(Described::Raft(raft)) => RaftFacts::read(address, raft),
-        Some(Described::Error(error)) => Err(refused(address, error)),
+        Some(Described::Raft(raft)) => RaftFacts::from_proto(address, raft),
+        Some(Described::Error(error)) => Err(rejected(address, error)),
         None => Err(Error::protocol(address, "no result for an item")),
     }
 }
 
-fn refused(address: &str, error: v1::Error) -> Error {
+fn rejected(address: &str, error: v1::Error) -> Error {
     BrokerError::new(address, error).into()
 }

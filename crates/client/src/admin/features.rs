@@ -40,7 +40,7 @@ impl Admin {
     /// If a broker does not support the level, the level is below the current one, or no broker can
     /// serve the request.
     pub async fn finalize_upgrade(&self, level: Option<FeatureLevel>) -> Result<Finalized, Error> {
-        self.finalized(level, false).await
+        self.request_finalize(level, false).await
     }
 
     /// Returns what [`Admin::finalize_upgrade`] would change, without changing it.
@@ -48,28 +48,28 @@ impl Admin {
     /// # Errors
     /// The same as [`Admin::finalize_upgrade`].
     pub async fn check_finalize(&self, level: Option<FeatureLevel>) -> Result<Finalized, Error> {
-        self.finalized(level, true).await
+        self.request_finalize(level, true).await
     }
 
-    async fn finalized(
+    async fn request_finalize(
         &self,
         level: Option<FeatureLevel>,
         validate_only: bool,
     ) -> Result<Finalized, Error> {
         let level = level.map_or(0, |level| level.0);
-        let answer = self.change(|mut client, timeout_ms| {
+        let response = self.change(|mut client, timeout_ms| {
             let request = v1::FinalizeUpgradeRequest { level, validate_only, timeout_ms };
             async move { client.finalize_upgrade(request).await }.boxed()
         });
-        let answer = answer.await?;
-        let features = answer.features.into_iter().map(|feature| FeatureFacts {
+        let response = response.await?;
+        let features = response.features.into_iter().map(|feature| FeatureFacts {
             level: FeatureLevel(feature.level),
             name: feature.name,
             allows: feature.allows,
         });
         Ok(Finalized {
-            previous: FeatureLevel(answer.previous_level),
-            level: FeatureLevel(answer.level),
+            previous: FeatureLevel(response.previous_level),
+            level: FeatureLevel(response.level),
             features: features.collect(),
         })
     }

@@ -7,7 +7,7 @@ use tidelog_types::{GroupName, Offset, PartitionId, TopicName, TopicPartition};
 
 use super::LeaderFacts;
 use crate::Error;
-use crate::group::{ANY, CommittedOffset, partition};
+use crate::group::{ANY_BROKER, CommittedOffset, partition};
 
 /// The state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,20 +184,20 @@ impl From<v1::GroupState> for GroupState {
 }
 
 impl GroupSummary {
-    pub(super) fn read(listing: v1::GroupListing) -> Result<Self, Error> {
+    pub(super) fn from_proto(listing: v1::GroupListing) -> Result<Self, Error> {
         let state = listing.state().into();
         Ok(Self { group: name(&listing.group_id)?, state, members: listing.members })
     }
 }
 
 impl GroupFacts {
-    pub(super) fn read(group: v1::DescribeGroupResponse) -> Result<Self, Error> {
+    pub(super) fn from_proto(group: v1::DescribeGroupResponse) -> Result<Self, Error> {
         let state = group.state().into();
-        let members = group.members.into_iter().map(MemberFacts::read);
+        let members = group.members.into_iter().map(MemberFacts::from_proto);
         let members = members.collect::<Result<Vec<_>, _>>()?;
         let mut partitions = Vec::new();
         for offset in group.offsets {
-            let committed = offset.committed.map(CommittedOffset::read).transpose()?;
+            let committed = offset.committed.map(CommittedOffset::from_proto).transpose()?;
             let partition = partition(&offset.topic, offset.partition)?;
             partitions.push(GroupPartition { partition, member: None, committed, lag: None });
         }
@@ -228,7 +228,7 @@ impl GroupFacts {
 }
 
 impl MemberFacts {
-    fn read(member: v1::GroupMember) -> Result<Self, Error> {
+    fn from_proto(member: v1::GroupMember) -> Result<Self, Error> {
         let holdings = member.holdings.into_iter().map(|holding| {
             Ok::<_, Error>(HoldingFacts {
                 partition: partition(&holding.topic, holding.partition)?,
@@ -250,5 +250,5 @@ impl MemberFacts {
 }
 
 fn name(id: &str) -> Result<GroupName, Error> {
-    GroupName::new(id).map_err(|error| Error::protocol(ANY, error.to_string()))
+    GroupName::new(id).map_err(|error| Error::protocol(ANY_BROKER, error.to_string()))
 }

@@ -12,10 +12,11 @@ use super::{
     Admin, GroupFacts, GroupLag, GroupPartition, GroupSummary, OffsetAt, PerItem, SeekTarget,
     Sought,
 };
-use crate::cluster::{Patience, Preferred};
+use crate::cluster::{PreferredBroker, Timeouts};
 use crate::error::BrokerError;
 use crate::group::{
-    ANY, Calls, CommittedOffset, OffsetCommit, check_count, client, group_name, timely,
+    ANY_BROKER, CommittedOffset, GroupClient, OffsetCommit, check_count, client, group_name,
+    with_deadline,
 };
 use crate::{Error, Position};
 
@@ -32,9 +33,10 @@ impl Admin {
     pub async fn list_groups(&self) -> Result<Vec<GroupSummary>, Error> {
         let call =
             |channel| async move { client(channel).list_groups(v1::ListGroupsRequest {}).await };
-        let patience = Patience { each: LIST_TIMEOUT, all: self.cluster.request_timeout() };
-        let answer = self.cluster.ask_in_turn(&Preferred::default(), patience, call).await?;
-        answer.groups.into_iter().map(GroupSummary::read).collect()
+        let timeouts = Timeouts { per_broker: LIST_TIMEOUT, total: self.cluster.request_timeout() };
+        let response =
+            self.cluster.request_in_turn(&PreferredBroker::default(), timeouts, call).await?;
+        response.groups.into_iter().map(GroupSummary::from_proto).collect()
     }
 
     /// Describes a consumer group, including its lag in each partition in records and in time.
@@ -58,14 +60,14 @@ impl Admin {
             let request = v1::DescribeGroupRequest { group_id: group.to_owned() };
             client(channel).describe_group(request).await
         };
-        let answer = calls.ask(self.cluster.request_timeout(), call).await?;
-        let mut facts = GroupFacts::read(answer)?;
-        self.measure(&mut facts.partitions).await;
-        Ok(facts)
+        let response = calls.request(self.cluster.request_timeout(), call).await?;
+        let mut description = GroupFacts::from_proto(response)?;
+        self.fill_lag(&mut description.partitions).await;
+        Ok(description)
     }
 
     /// Fills in the lag of each partition.
-    async fn measure(&self, partitions: &mut [GroupPartition]) {
+    async fn fill_lag(&self, partitions: &mut [GroupPartition]) {
         // A partition with no offset and no owner is new, so the group will read it from the start.
         let is_measured = |it: &&mut GroupPartition| it.committed.is_some() || it.member.is_none();
         let partitions: Vec<_> = partitions.iter_mut().filter(is_measured).collect();
@@ -78,7 +80,7 @@ impl Admin {
             items.extend(asked.map(|at| (partition.partition.clone(), at)));
         }
         let now = self.cluster.environment().clock.now();
-        let listed = self.look_up(items, self.cluster.request_timeout()).await;
+        let listed = self.list_offsets_within(items, self.cluster.request_timeout()).await;
         let mut listed = listed.into_iter().map(|(_, listed)| listed);
         for partition in partitions {
             let (Some(at), Some(start), Some(end)) = (listed.next(), listed.next(), listed.next())
@@ -134,8 +136,8 @@ impl Admin {
         let mut wanted = Vec::new();
         for (target, position) in targets {
             let target = target.into();
-            let facts = self.cluster.topic_now(target.topic()).await?;
-            let partitions = target.partitions(facts.partitions);
+            let description = self.cluster.fresh_topic(target.topic()).await?;
+            let partitions = target.partitions(description.partitions);
             wanted.extend(partitions.into_iter().map(|partition| (partition, position)));
         }
         let (mut results, mut moves) = (Vec::new(), Vec::new());
@@ -147,7 +149,7 @@ impl Admin {
         }
         for moves in moves.chunks(ITEMS_MAX) {
             let before = match dry_run {
-                true => self.read_before(&calls, moves).await?,
+                true => self.fetch_offsets_before(&calls, moves).await?,
                 false => self.seek(&calls, moves).await?,
             };
             for ((at, _, offset), before) in moves.iter().zip(before) {
@@ -171,7 +173,8 @@ impl Admin {
             };
             (partition.clone(), at)
         });
-        let listed = self.look_up(items.collect(), self.cluster.request_timeout()).await;
+        let listed =
+            self.list_offsets_within(items.collect(), self.cluster.request_timeout()).await;
         let resolved =
             listed.into_iter().zip(wanted).map(|((partition, listed), (_, position))| {
                 let offset = listed.and_then(|listed| match position {
@@ -181,7 +184,7 @@ impl Admin {
                             listed.offset
                         );
                         let error = v1::Error::new(ErrorCode::OffsetOutOfRange, message);
-                        Err(BrokerError::new(ANY, error).into())
+                        Err(BrokerError::new(ANY_BROKER, error).into())
                     }
                     Position::Offset(offset) => Ok(offset),
                     _ => Ok(listed.offset),
@@ -191,9 +194,9 @@ impl Admin {
         resolved.collect()
     }
 
-    async fn read_before(
+    async fn fetch_offsets_before(
         &self,
-        calls: &Calls,
+        calls: &GroupClient,
         moves: &[(usize, TopicPartition, Offset)],
     ) -> Result<Vec<Result<Option<Offset>, Error>>, Error> {
         let partitions =
@@ -205,7 +208,7 @@ impl Admin {
 
     async fn seek(
         &self,
-        calls: &Calls,
+        calls: &GroupClient,
         moves: &[(usize, TopicPartition, Offset)],
     ) -> Result<Vec<Result<Option<Offset>, Error>>, Error> {
         use v1::seek_group_result::Result as Outcome;
@@ -221,14 +224,14 @@ impl Admin {
         let request = v1::SeekGroupRequest { group_id, targets: targets.collect(), seek_id };
         let call = |channel| {
             let request = request.clone();
-            async move { client(channel).seek_group(timely(request)).await }
+            async move { client(channel).seek_group(with_deadline(request)).await }
         };
-        let answer = calls.ask(self.cluster.request_timeout(), call).await?;
-        check_count(moves.len(), answer.results.len())?;
-        let results = answer.results.into_iter().map(|result| match result.result {
+        let response = calls.request(self.cluster.request_timeout(), call).await?;
+        check_count(moves.len(), response.results.len())?;
+        let results = response.results.into_iter().map(|result| match result.result {
             Some(Outcome::Before(before)) => Ok(Offset::from_wire(before.offset)),
-            Some(Outcome::Error(error)) => Err(BrokerError::new(ANY, error).into()),
-            None => Err(Error::protocol(ANY, "no result for a partition")),
+            Some(Outcome::Error(error)) => Err(BrokerError::new(ANY_BROKER, error).into()),
+            None => Err(Error::protocol(ANY_BROKER, "no result for a partition")),
         });
         Ok(results.collect())
     }
@@ -244,16 +247,16 @@ impl Admin {
         let call = |channel| {
             tries.fetch_add(1, Ordering::Relaxed);
             let request = v1::DeleteGroupRequest { group_id: group.to_owned() };
-            async move { client(channel).delete_group(timely(request)).await }
+            async move { client(channel).delete_group(with_deadline(request)).await }
         };
-        match calls.ask(self.cluster.request_timeout(), call).await {
+        match calls.request(self.cluster.request_timeout(), call).await {
             Err(error)
                 if error.code() == Some(ErrorCode::GroupIdNotFound)
                     && tries.load(Ordering::Relaxed) > 1 =>
             {
                 Ok(())
             }
-            answer => answer.map(drop),
+            response => response.map(drop),
         }
     }
 
@@ -275,12 +278,12 @@ impl Admin {
                     group_id: group.to_owned(),
                     partitions: partitions.iter().map(v1::TopicPartition::from).collect(),
                 };
-                async move { client(channel).delete_offsets(timely(request)).await }
+                async move { client(channel).delete_offsets(with_deadline(request)).await }
             };
-            let answer = calls.ask(self.cluster.request_timeout(), call).await?;
-            check_count(partitions.len(), answer.results.len())?;
-            results.extend(answer.results.into_iter().map(|result| match result.error {
-                Some(error) => Err(BrokerError::new(ANY, error).into()),
+            let response = calls.request(self.cluster.request_timeout(), call).await?;
+            check_count(partitions.len(), response.results.len())?;
+            results.extend(response.results.into_iter().map(|result| match result.error {
+                Some(error) => Err(BrokerError::new(ANY_BROKER, error).into()),
                 None => Ok(()),
             }));
         }
@@ -302,20 +305,21 @@ impl Admin {
         for partition in &partitions {
             if !ids.contains_key(&partition.topic) {
                 // Ignore lookup errors: the coordinator rejects each unknown topic individually.
-                let id = self.cluster.topic(&partition.topic).await.map(|facts| facts.id);
+                let id =
+                    self.cluster.topic(&partition.topic).await.map(|description| description.id);
                 ids.insert(partition.topic.clone(), id.unwrap_or_default());
             }
         }
         let commits = partitions.iter().zip(offsets).map(|(partition, offset)| {
             let offset: OffsetCommit = offset.into();
-            offset.wire(partition, &ids[&partition.topic])
+            offset.to_proto(partition, &ids[&partition.topic])
         });
         let within = self.cluster.request_timeout();
         let results = calls.commit(None, commits.collect(), within).await?;
         Ok(partitions.into_iter().zip(results).collect())
     }
 
-    fn group_calls(&self, group: &str) -> Result<Calls, Error> {
-        Ok(Calls::new(Arc::clone(&self.cluster), group_name(group)?))
+    fn group_calls(&self, group: &str) -> Result<GroupClient, Error> {
+        Ok(GroupClient::new(Arc::clone(&self.cluster), group_name(group)?))
     }
 }

@@ -9,7 +9,7 @@
 
 mod brokers;
 mod calls;
-mod facts;
+mod description;
 mod features;
 mod group_facts;
 mod groups;
@@ -33,7 +33,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 pub use brokers::{PlannedLoad, PlannedMove, Rebalance};
-pub use facts::{
+pub use description::{
     BrokerFacts, ClusterFacts, ConfigFacts, ConfigSource, CreatedTopic, Health, HealthStatus,
     LeaderFacts, ListedOffset, Listener, NewTopic, OffsetAt, OneWayLink, OutageFacts,
     PartitionFacts, RaftFacts, ReplicaFacts, ScrubFacts, SoftwareFacts, TopicFacts, TopicSummary,
@@ -56,10 +56,10 @@ use crate::cluster::{Backoff, Cluster, RESPONSE_BYTES_MAX};
 pub type PerItem<K, T> = Vec<(K, Result<T, Error>)>;
 
 /// A pending response with one result per item, in request order.
-type Answers<R> = BoxFuture<'static, Result<Response<Vec<R>>, Status>>;
+type ResultsFuture<R> = BoxFuture<'static, Result<Response<Vec<R>>, Status>>;
 
 /// A pending response to a request for a single item.
-type Answer<R> = BoxFuture<'static, Result<Response<R>, Status>>;
+type ResponseFuture<R> = BoxFuture<'static, Result<Response<R>, Status>>;
 
 /// Manages and inspects the cluster. Clones are cheap.
 ///
@@ -89,8 +89,8 @@ impl Admin {
         let deadline = Instant::now() + within;
         let mut backoff = Backoff::short();
         loop {
-            let facts = self.describe_topic(topic).await?;
-            if facts.partitions.iter().all(|partition| partition.leader.is_some()) {
+            let description = self.describe_topic(topic).await?;
+            if description.partitions.iter().all(|partition| partition.leader.is_some()) {
                 return Ok(());
             }
             if Instant::now() >= deadline {
@@ -106,7 +106,7 @@ impl Admin {
         &self,
         partitions: &[TopicPartition],
         within: Duration,
-        call: impl Fn(Channel, &[usize]) -> Answers<R>,
+        call: impl Fn(Channel, &[usize]) -> ResultsFuture<R>,
         read: impl Fn(&str, R) -> Result<T, Error>,
     ) -> Vec<Result<T, Error>> {
         let deadline = Instant::now() + within;
@@ -130,11 +130,11 @@ impl Admin {
                 items.chunks(ITEMS_MAX).map(move |items| (address, items))
             });
             for (address, items) in calls.collect::<Vec<_>>() {
-                let ask = |channel| call(channel, items);
-                match self.cluster.ask(address, within, ask).await {
-                    Ok(answers) => {
-                        for (at, answer) in items.iter().zip(answers) {
-                            results[*at] = Some(read(address, answer));
+                let send = |channel| call(channel, items);
+                match self.cluster.request(address, within, send).await {
+                    Ok(responses) => {
+                        for (at, response) in items.iter().zip(responses) {
+                            results[*at] = Some(read(address, response));
                         }
                     }
                     Err(error) => {
@@ -155,12 +155,12 @@ impl Admin {
                 break;
             }
             for (partition, error) in failed {
-                self.look_for_leader(partition, error).await;
+                self.refresh_leader(partition, error).await;
             }
             sleep(pause).await;
         }
-        let unasked = || Err(Error::protocol("any", "no result for an item"));
-        results.into_iter().map(|result| result.unwrap_or_else(unasked)).collect()
+        let missing = || Err(Error::protocol("any", "no result for an item"));
+        results.into_iter().map(|result| result.unwrap_or_else(missing)).collect()
     }
 
     async fn leader_address(&self, partition: &TopicPartition) -> Result<String, Error> {
@@ -177,13 +177,13 @@ impl Admin {
 
     /// Updates the cached leader from the redirect in `error`, or else refreshes the topic's
     /// metadata.
-    async fn look_for_leader(&self, partition: &TopicPartition, error: &Error) {
+    async fn refresh_leader(&self, partition: &TopicPartition, error: &Error) {
         let metadata = self.cluster.metadata();
         let hint = match error {
-            Error::Refused(refusal) => refusal.leader.clone(),
+            Error::Refused(rejection) => rejection.leader.clone(),
             _ => None,
         };
-        if hint.is_some_and(|hint| metadata.learn_leader(partition, hint)) {
+        if hint.is_some_and(|hint| metadata.update_leader(partition, hint)) {
             return;
         }
         let leader = metadata.leader(&partition.topic, partition.partition);

@@ -55,11 +55,11 @@ impl Admin {
             replicas: one.replicas.iter().map(|broker| broker.0).collect(),
         };
         let items: Vec<_> = moves.into_iter().map(item).collect();
-        let answer = self.change(|mut client, timeout_ms| {
+        let response = self.change(|mut client, timeout_ms| {
             let items = items.clone();
             let request = v1::MovePartitionsRequest { items, validate_only, timeout_ms };
             async move { client.move_partitions(request).await }.boxed()
         });
-        Ok(answer.await?.changed)
+        Ok(response.await?.changed)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_types::{BrokerId, LogIndex, Offset, PartitionId, Timestamp, TopicPartition};
 
-use super::facts::{offset, topic_name};
+use super::description::{offset, topic_name};
 use super::{Admin, admin};
 use crate::Error;
 
@@ -98,13 +98,13 @@ impl Admin {
             validate_only,
             timeout_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX),
         };
-        let ask = |channel| async move { admin(channel).unsafe_recover(request).await };
+        let send = |channel| async move { admin(channel).unsafe_recover(request).await };
         // Let the broker time out first, so that it can report which Raft groups did not finish.
-        let answer = self.cluster.ask(address, within + SLACK, ask).await?;
-        let groups = answer.groups.into_iter().map(|group| read(address, group));
-        let gone = answer.gone.iter().map(TopicPartition::try_from);
+        let response = self.cluster.request(address, within + SLACK, send).await?;
+        let groups = response.groups.into_iter().map(|group| read(address, group));
+        let gone = response.gone.iter().map(TopicPartition::try_from);
         Ok(UnsafeRecovery {
-            lost: answer.lost_broker_ids.into_iter().map(BrokerId).collect(),
+            lost: response.lost_broker_ids.into_iter().map(BrokerId).collect(),
             groups: groups.collect::<Result<_, _>>()?,
             gone: gone.collect::<Result<_, _>>()?,
         })

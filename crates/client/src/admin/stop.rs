@@ -43,18 +43,18 @@ impl Admin {
     /// If the broker does not exist, or no broker responds.
     pub async fn can_stop(&self, broker: BrokerId) -> Result<CanStop, Error> {
         let request = v1::CanStopRequest { broker_id: broker.0 };
-        let ask = |channel| async move { admin(channel).can_stop(request).await };
-        let answer = self.cluster.ask_any(self.cluster.request_timeout(), ask).await?;
+        let send = |channel| async move { admin(channel).can_stop(request).await };
+        let response = self.cluster.request_any(self.cluster.request_timeout(), send).await?;
         let risk = |risk: v1::StopRisk| {
             let named = v1::TopicPartition { topic: risk.topic, partition: risk.partition };
             let partition = (!named.topic.is_empty()).then(|| TopicPartition::try_from(&named));
             Ok(StopRisk { partition: partition.transpose()?, reason: risk.reason })
         };
         Ok(CanStop {
-            can_stop: answer.can_stop,
-            summary: answer.summary,
-            risks: answer.risks.into_iter().map(risk).collect::<Result<_, Error>>()?,
-            risk_count: answer.risk_count,
+            can_stop: response.can_stop,
+            summary: response.summary,
+            risks: response.risks.into_iter().map(risk).collect::<Result<_, Error>>()?,
+            risk_count: response.risk_count,
         })
     }
 }

@@ -55,7 +55,7 @@ impl Admin {
             let call = async move { client(channel).describe_topic_defaults(request).await };
             call.map_err(old_brokers.observer())
         };
-        let response = self.cluster.ask_any(self.cluster.request_timeout(), call).await?;
+        let response = self.cluster.request_any(self.cluster.request_timeout(), call).await?;
         Ok(response.configs.into_iter().map(ConfigFacts::from).collect())
     }
 

@@ -11,19 +11,19 @@ use tidelog_types::{ErrorCode, Kind, TopicName};
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 
-use super::facts::{topic_id, topic_name};
+use super::description::{topic_id, topic_name};
 use super::{
-    Admin, Answer, Answers, CreatedTopic, ITEMS_MAX, NewTopic, PerItem, TopicFacts, TopicSummary,
-    admin,
+    Admin, CreatedTopic, ITEMS_MAX, NewTopic, PerItem, ResponseFuture, ResultsFuture, TopicFacts,
+    TopicSummary, admin,
 };
 use crate::Error;
-use crate::cluster::{Backoff, RESPONSE_BYTES_MAX, one_of};
+use crate::cluster::{Backoff, RESPONSE_BYTES_MAX, best_error};
 use crate::error::BrokerError;
 
 /// The timeout per broker, after which the client tries the next one.
-const TRY_TIMEOUT: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The address shown in errors when any broker may have sent the response.
-const ANY: &str = "any";
+const ANY_BROKER: &str = "any";
 
 impl Admin {
     /// Creates topics. Their leaders are elected shortly after this returns, see
@@ -58,31 +58,33 @@ impl Admin {
         use v1::create_topics_result::Result as Outcome;
         let topics = topics.into_iter().collect::<Vec<_>>();
         let names = topics.iter().map(|topic| topic.name.clone()).collect::<Vec<_>>();
-        let topics = topics.into_iter().map(wire_topic).collect::<Vec<_>>();
+        let topics = topics.into_iter().map(topic_to_proto).collect::<Vec<_>>();
         let call = |channel, items: &[usize], timeout_ms| {
             let topics = items.iter().filter_map(|at| topics.get(*at)).cloned().collect();
             let request = v1::CreateTopicsRequest { topics, validate_only, timeout_ms };
             let call = async move {
-                let answer = admin(channel).create_topics(request).await?;
-                Ok(answer.map(|a| a.results.into_iter().map(|result| result.result).collect()))
+                let response = admin(channel).create_topics(request).await?;
+                Ok(response.map(|a| a.results.into_iter().map(|result| result.result).collect()))
             };
             call.boxed()
         };
-        let read = |outcome, in_doubt: bool| match outcome {
+        let read = |outcome, maybe_applied: bool| match outcome {
             Some(Outcome::Created(created)) => {
                 let created: v1::CreatedTopic = created;
                 let id = Some(created.id).filter(|id| !id.is_empty());
-                let id = id.map(|id| topic_id(ANY, &id)).transpose()?;
+                let id = id.map(|id| topic_id(ANY_BROKER, &id)).transpose()?;
                 let (partitions, replication_factor) =
                     (created.partitions, created.replication_factor);
                 Ok(Some(CreatedTopic { id, partitions, replication_factor }))
             }
             // An earlier attempt, whose response was lost, may have created the topic.
-            Some(Outcome::Error(error)) if in_doubt && !validate_only && is_there(&error) => {
+            Some(Outcome::Error(error))
+                if maybe_applied && !validate_only && already_exists(&error) =>
+            {
                 Ok(None)
             }
-            Some(Outcome::Error(error)) => Err(BrokerError::new(ANY, error).into()),
-            None => Err(Error::protocol(ANY, "no result for a topic")),
+            Some(Outcome::Error(error)) => Err(BrokerError::new(ANY_BROKER, error).into()),
+            None => Err(Error::protocol(ANY_BROKER, "no result for a topic")),
         };
         let results = self.at_controller(names.len(), call, read).await?;
         let mut created = Vec::with_capacity(names.len());
@@ -129,13 +131,13 @@ impl Admin {
             let topics = vec![wanted.clone()];
             let request = v1::CreatePartitionsRequest { topics, validate_only, timeout_ms };
             let call = async move {
-                let answer = admin(channel).create_partitions(request).await?;
-                Ok(answer.map(|a| a.results.into_iter().map(|result| result.error).collect()))
+                let response = admin(channel).create_partitions(request).await?;
+                Ok(response.map(|a| a.results.into_iter().map(|result| result.error).collect()))
             };
             call.boxed()
         };
         let mut results = self.at_controller(1, call, |error, _| done(error)).await?;
-        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY, "no result for the topic")))
+        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "no result for the topic")))
     }
 
     /// Deletes topics and all their records. If a response is lost and the retry finds that a topic
@@ -153,13 +155,13 @@ impl Admin {
             let topics = topics.map(TopicName::to_string).collect();
             let request = v1::DeleteTopicsRequest { topics, timeout_ms };
             let call = async move {
-                let answer = admin(channel).delete_topics(request).await?;
-                Ok(answer.map(|a| a.results.into_iter().map(|result| result.error).collect()))
+                let response = admin(channel).delete_topics(request).await?;
+                Ok(response.map(|a| a.results.into_iter().map(|result| result.error).collect()))
             };
             call.boxed()
         };
-        let read = |error: Option<v1::Error>, in_doubt| {
-            done(error.filter(|error| !(in_doubt && is_gone(error))))
+        let read = |error: Option<v1::Error>, maybe_applied| {
+            done(error.filter(|error| !(maybe_applied && is_unknown_topic(error))))
         };
         let results = self.at_controller(names.len(), call, read).await?;
         for topic in &names {
@@ -205,13 +207,13 @@ impl Admin {
             let topics = vec![change.clone()];
             let request = v1::AlterConfigsRequest { topics, validate_only, timeout_ms };
             let call = async move {
-                let answer = admin(channel).alter_configs(request).await?;
-                Ok(answer.map(|a| a.results.into_iter().map(|result| result.error).collect()))
+                let response = admin(channel).alter_configs(request).await?;
+                Ok(response.map(|a| a.results.into_iter().map(|result| result.error).collect()))
             };
             call.boxed()
         };
         let mut results = self.at_controller(1, call, |error, _| done(error)).await?;
-        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY, "no result for the topic")))
+        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "no result for the topic")))
     }
 
     /// Describes topics with their partitions and configs. Duplicate names are ignored.
@@ -238,8 +240,8 @@ impl Admin {
                 let request = request.clone();
                 async move { metadata(channel).describe_topics(request).await }
             };
-            let answer = self.cluster.ask_any(self.cluster.request_timeout(), call).await?;
-            let mut results = answer.results.into_iter();
+            let response = self.cluster.request_any(self.cluster.request_timeout(), call).await?;
+            let mut results = response.results.into_iter();
             described.extend(names.iter().map(|name| {
                 let result = results.next().and_then(|result| result.result);
                 (name.clone(), read_description(name, result))
@@ -259,11 +261,11 @@ impl Admin {
         let deadline = Instant::now() + Duration::from_secs(1);
         loop {
             let described = self.describe_topics([topic.clone()]).await?;
-            let facts = described.into_iter().next().map(|(_, facts)| facts);
-            match facts {
+            let description = described.into_iter().next().map(|(_, description)| description);
+            match description {
                 Some(Err(Error::UnknownTopic { .. })) if Instant::now() < deadline => {}
-                Some(facts) => return facts,
-                None => return Err(Error::protocol(ANY, "no result for the topic")),
+                Some(description) => return description,
+                None => return Err(Error::protocol(ANY_BROKER, "no result for the topic")),
             }
             sleep(backoff.next()).await;
         }
@@ -282,12 +284,12 @@ impl Admin {
                 let request = request.clone();
                 async move { metadata(channel).list_topics(request).await }
             };
-            let page = self.cluster.ask_any(self.cluster.request_timeout(), call).await?;
+            let page = self.cluster.request_any(self.cluster.request_timeout(), call).await?;
             let more = page.more && !page.topics.is_empty();
             for topic in page.topics {
                 topics.push(TopicSummary {
-                    name: topic_name(ANY, &topic.name)?,
-                    id: topic_id(ANY, &topic.id)?,
+                    name: topic_name(ANY_BROKER, &topic.name)?,
+                    id: topic_id(ANY_BROKER, &topic.id)?,
                     partitions: topic.partitions,
                     replication_factor: topic.replication_factor,
                 });
@@ -301,7 +303,7 @@ impl Admin {
     /// Like [`Admin::at_controller`], for an idempotent request with a single result.
     pub(super) async fn change<R>(
         &self,
-        call: impl Fn(AdminServiceClient<Channel>, u32) -> Answer<R>,
+        call: impl Fn(AdminServiceClient<Channel>, u32) -> ResponseFuture<R>,
     ) -> Result<R, Error>
     where
         R: Send + 'static,
@@ -312,14 +314,14 @@ impl Admin {
     /// Like [`Admin::change`], for a call to any service on the channel.
     pub(super) async fn change_over<R: Send + 'static>(
         &self,
-        call: impl Fn(Channel, u32) -> Answer<R>,
+        call: impl Fn(Channel, u32) -> ResponseFuture<R>,
     ) -> Result<R, Error> {
         let call = |channel, _: &[usize], timeout_ms| {
-            let answer = call(channel, timeout_ms);
-            async move { Ok(answer.await?.map(|answer| vec![answer])) }.boxed()
+            let response = call(channel, timeout_ms);
+            async move { Ok(response.await?.map(|response| vec![response])) }.boxed()
         };
-        let mut results = self.at_controller(1, call, |answer, _| Ok(answer)).await?;
-        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY, "the result is missing")))
+        let mut results = self.at_controller(1, call, |response, _| Ok(response)).await?;
+        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "the result is missing")))
     }
 
     /// Sends a metadata change to the controller, and retries the items that fail with a retriable
@@ -332,14 +334,14 @@ impl Admin {
     pub(super) async fn at_controller<R, T>(
         &self,
         items: usize,
-        call: impl Fn(Channel, &[usize], u32) -> Answers<R>,
+        call: impl Fn(Channel, &[usize], u32) -> ResultsFuture<R>,
         read: impl Fn(R, bool) -> Result<T, Error>,
     ) -> Result<Vec<Result<T, Error>>, Error> {
         let deadline = Instant::now() + self.cluster.request_timeout();
         let mut backoff = Backoff::long();
         let mut results = (0..items).map(|_| None).collect::<Vec<Option<Result<T, Error>>>>();
         let mut addresses = self.cluster.addresses(None).into_iter().cycle();
-        let (mut hint, mut in_doubt, mut failed) = (None, false, Vec::new());
+        let (mut hint, mut maybe_applied, mut failed) = (None, false, Vec::new());
         loop {
             let pending = (0..items).filter(|at| match &results[*at] {
                 None => true,
@@ -347,17 +349,17 @@ impl Admin {
                 Some(Ok(_)) => false,
             });
             let pending = pending.collect::<Vec<_>>();
-            let left = deadline.saturating_duration_since(Instant::now()).min(TRY_TIMEOUT);
+            let left = deadline.saturating_duration_since(Instant::now()).min(ATTEMPT_TIMEOUT);
             let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
-            let ask = |channel| call(channel, &pending, timeout_ms);
+            let send = |channel| call(channel, &pending, timeout_ms);
             let Some(address) = hint.take().or_else(|| addresses.next()) else { break };
             if pending.is_empty() {
                 break;
             }
-            let error = match self.cluster.ask(&address, left, ask).await {
-                Ok(answers) => {
-                    for (at, answer) in pending.iter().zip(answers) {
-                        results[*at] = Some(read(answer, in_doubt));
+            let error = match self.cluster.request(&address, left, send).await {
+                Ok(responses) => {
+                    for (at, response) in pending.iter().zip(responses) {
+                        results[*at] = Some(read(response, maybe_applied));
                     }
                     let failed =
                         results.iter().filter_map(|result| result.as_ref()?.as_ref().err());
@@ -367,7 +369,7 @@ impl Admin {
                     }
                 }
                 Err(error) if error.is_retriable() => {
-                    in_doubt |= !matches!(error, Error::Refused(_));
+                    maybe_applied |= !matches!(error, Error::Refused(_));
                     failed.retain(|(tried, _)| *tried != address);
                     failed.push((address, error.clone()));
                     error
@@ -382,18 +384,18 @@ impl Admin {
             sleep(pause).await;
         }
         if results.iter().all(Option::is_none) && !failed.is_empty() {
-            return Err(one_of(failed));
+            return Err(best_error(failed));
         }
-        let unasked = || Err(Error::protocol(ANY, "no result for an item"));
-        Ok(results.into_iter().map(|result| result.unwrap_or_else(unasked)).collect())
+        let missing = || Err(Error::protocol(ANY_BROKER, "no result for an item"));
+        Ok(results.into_iter().map(|result| result.unwrap_or_else(missing)).collect())
     }
 
     fn controller_hint(&self, error: &Error) -> Option<String> {
-        let Error::Refused(refusal) = error else { return None };
-        if refusal.kind() != Kind::Redirect {
+        let Error::Refused(rejection) = error else { return None };
+        if rejection.kind() != Kind::Redirect {
             return None;
         }
-        let hint = refusal.leader.as_ref()?;
+        let hint = rejection.leader.as_ref()?;
         let known = hint.known_address().map(str::to_owned);
         known.or_else(|| self.cluster.metadata().broker_address(hint.broker()))
     }
@@ -403,19 +405,19 @@ fn metadata(channel: Channel) -> MetadataServiceClient<Channel> {
     MetadataServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
-fn is_there(error: &v1::Error) -> bool {
+fn already_exists(error: &v1::Error) -> bool {
     error.error_code() == Ok(ErrorCode::TopicAlreadyExists)
 }
 
-fn is_gone(error: &v1::Error) -> bool {
+fn is_unknown_topic(error: &v1::Error) -> bool {
     error.error_code() == Ok(ErrorCode::UnknownTopicOrPartition)
 }
 
 fn done(error: Option<v1::Error>) -> Result<(), Error> {
-    error.map_or(Ok(()), |error| Err(BrokerError::new(ANY, error).into()))
+    error.map_or(Ok(()), |error| Err(BrokerError::new(ANY_BROKER, error).into()))
 }
 
-fn wire_topic(topic: NewTopic) -> v1::NewTopic {
+fn topic_to_proto(topic: NewTopic) -> v1::NewTopic {
     let configs = topic.configs.into_iter();
     let configs = configs.map(|(name, value)| v1::ConfigValue { name, value: Some(value) });
     v1::NewTopic {
@@ -432,13 +434,13 @@ fn read_description(
 ) -> Result<TopicFacts, Error> {
     use v1::describe_topics_result::Result as Described;
     match result {
-        Some(Described::Topic(topic)) => TopicFacts::read(ANY, topic),
+        Some(Described::Topic(topic)) => TopicFacts::from_proto(ANY_BROKER, topic),
         Some(Described::Error(error)) => {
-            if is_gone(&error) {
+            if is_unknown_topic(&error) {
                 return Err(Error::UnknownTopic { topic: topic.clone() });
             }
-            Err(BrokerError::new(ANY, error).into())
+            Err(BrokerError::new(ANY_BROKER, error).into())
         }
-        None => Err(Error::protocol(ANY, "no result for a topic")),
+        None => Err(Error::protocol(ANY_BROKER, "no result for a topic")),
     }
 }

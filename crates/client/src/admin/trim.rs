@@ -5,7 +5,7 @@ use tidelog_proto::v1;
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_types::{Offset, TopicPartition};
 
-use super::facts::offset;
+use super::description::offset;
 use super::{Admin, PerItem};
 use crate::Error;
 use crate::cluster::RESPONSE_BYTES_MAX;
@@ -35,8 +35,8 @@ impl Admin {
             let call = async move {
                 let client = AdminServiceClient::new(channel);
                 let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
-                let answer = client.trim_partitions(request).await?;
-                Ok(answer.map(|a| a.results.into_iter().map(|result| result.result).collect()))
+                let response = client.trim_partitions(request).await?;
+                Ok(response.map(|a| a.results.into_iter().map(|result| result.result).collect()))
             };
             call.boxed()
         };

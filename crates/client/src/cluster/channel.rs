@@ -26,7 +26,7 @@ pub(crate) const BATCH_MESSAGE_BYTES_MAX: usize = 25 << 20;
 pub(crate) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 pub(super) fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, Error> {
-    let refused = |reason: String| Error::Setting {
+    let rejected = |reason: String| Error::Setting {
         key: "bootstrap.servers".to_owned(),
         value: address.to_owned(),
         reason,
@@ -35,10 +35,10 @@ pub(super) fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, Error
         .rsplit_once(':')
         .is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err())
     {
-        return Err(refused("must be host:port".to_owned()));
+        return Err(rejected("must be host:port".to_owned()));
     }
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|_| refused("must be host:port".to_owned()))?;
+        .map_err(|_| rejected("must be host:port".to_owned()))?;
     let endpoint = endpoint.user_agent(client_id).map_err(|_| Error::Setting {
         key: "client.id".to_owned(),
         value: client_id.to_owned(),

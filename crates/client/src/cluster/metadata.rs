@@ -18,7 +18,7 @@ pub(crate) struct Leader {
 
 /// The cached metadata of a topic.
 #[derive(Clone, Debug)]
-pub(crate) struct TopicFacts {
+pub(crate) struct TopicMetadata {
     pub(crate) id: String,
     pub(crate) partitions: u32,
     /// `max.message.bytes`.
@@ -26,20 +26,20 @@ pub(crate) struct TopicFacts {
     create_time_ms: i64,
     /// Set when a broker has rejected this topic id. A different topic with the same name then
     /// replaces this entry even if its creation time is older.
-    is_doubtful: bool,
+    is_suspect: bool,
     leaders: Vec<Option<Leader>>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Metadata {
-    known: Mutex<Known>,
+    known: Mutex<Cache>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct Cache {
     cluster_id: String,
     brokers: BTreeMap<u32, String>,
-    topics: HashMap<TopicName, TopicFacts>,
+    topics: HashMap<TopicName, TopicMetadata>,
 }
 
 impl Metadata {
@@ -55,7 +55,7 @@ impl Metadata {
         locked(&self.known).brokers.get(&broker.0).cloned()
     }
 
-    pub(crate) fn topic(&self, topic: &TopicName) -> Option<TopicFacts> {
+    pub(crate) fn topic(&self, topic: &TopicName) -> Option<TopicMetadata> {
         locked(&self.known).topics.get(topic).cloned()
     }
 
@@ -70,15 +70,15 @@ impl Metadata {
 
     /// Records that a broker rejected this topic id. Either that broker is lagging, or the topic
     /// was re-created and clock skew gave the new one an older creation time.
-    pub(crate) fn doubt_topic(&self, topic: &TopicName, id: &str) {
-        if let Some(facts) =
-            locked(&self.known).topics.get_mut(topic).filter(|facts| facts.id == id)
+    pub(crate) fn mark_topic_suspect(&self, topic: &TopicName, id: &str) {
+        if let Some(entry) =
+            locked(&self.known).topics.get_mut(topic).filter(|entry| entry.id == id)
         {
-            facts.is_doubtful = true;
+            entry.is_suspect = true;
         }
     }
 
-    pub(crate) fn learn_brokers(&self, cluster_id: &str, brokers: &[v1::Broker]) {
+    pub(crate) fn update_brokers(&self, cluster_id: &str, brokers: &[v1::Broker]) {
         let mut known = locked(&self.known);
         if !cluster_id.is_empty() {
             known.cluster_id = cluster_id.to_owned();
@@ -92,28 +92,28 @@ impl Metadata {
 
     /// Merges a topic description into the cache. If two topics have the same name, the newer one
     /// wins. If two leaders conflict, the higher epoch wins.
-    pub(crate) fn learn_topic(&self, topic: &TopicName, described: v1::TopicDescription) {
+    pub(crate) fn update_topic(&self, topic: &TopicName, described: v1::TopicDescription) {
         let mut known = locked(&self.known);
-        let Known { brokers, topics, .. } = &mut *known;
+        let Cache { brokers, topics, .. } = &mut *known;
         let batch_bytes_max = described.configs.iter().find(|c| c.name == "max.message.bytes");
         let batch_bytes_max = batch_bytes_max.and_then(|config| config.value.parse().ok());
-        let facts = TopicFacts {
+        let entry = TopicMetadata {
             id: described.id,
             partitions: described.partitions.len() as u32,
             batch_bytes_max,
             create_time_ms: described.create_time_ms,
-            is_doubtful: false,
+            is_suspect: false,
             leaders: Vec::new(),
         };
-        let kept = topics.entry(topic.clone()).or_insert_with(|| facts.clone());
-        if kept.id != facts.id {
-            if facts.create_time_ms < kept.create_time_ms && !kept.is_doubtful {
+        let kept = topics.entry(topic.clone()).or_insert_with(|| entry.clone());
+        if kept.id != entry.id {
+            if entry.create_time_ms < kept.create_time_ms && !kept.is_suspect {
                 return;
             }
-            *kept = facts;
+            *kept = entry;
         } else {
-            kept.partitions = kept.partitions.max(facts.partitions);
-            kept.batch_bytes_max = facts.batch_bytes_max.or(kept.batch_bytes_max);
+            kept.partitions = kept.partitions.max(entry.partitions);
+            kept.batch_bytes_max = entry.batch_bytes_max.or(kept.batch_bytes_max);
         }
         kept.leaders.resize(kept.partitions as usize, None);
         for partition in described.partitions {
@@ -127,9 +127,9 @@ impl Metadata {
     }
 
     /// Merges a leader hint into the cache, and returns whether the cached leader changed.
-    pub(crate) fn learn_leader(&self, partition: &TopicPartition, hint: v1::LeaderHint) -> bool {
+    pub(crate) fn update_leader(&self, partition: &TopicPartition, hint: v1::LeaderHint) -> bool {
         let mut known = locked(&self.known);
-        let Known { brokers, topics, .. } = &mut *known;
+        let Cache { brokers, topics, .. } = &mut *known;
         let slot = topics
             .get_mut(&partition.topic)
             .and_then(|topic| topic.leaders.get_mut(partition.partition.0 as usize));
@@ -187,21 +187,21 @@ mod tests {
         let topic = TopicName::new("t").unwrap();
         let partition = TopicPartition { topic: topic.clone(), partition: PartitionId(0) };
         let epoch = || metadata.leader(&topic, PartitionId(0)).map(|leader| leader.epoch);
-        metadata.learn_topic(&topic, description("a", 1, hint(1, 5)));
-        assert!(!metadata.learn_leader(&partition, hint(2, 5)));
-        assert!(!metadata.learn_leader(&partition, hint(2, 4)));
-        assert!(metadata.learn_leader(&partition, hint(2, 6)));
-        metadata.learn_topic(&topic, description("a", 1, hint(1, 5)));
+        metadata.update_topic(&topic, description("a", 1, hint(1, 5)));
+        assert!(!metadata.update_leader(&partition, hint(2, 5)));
+        assert!(!metadata.update_leader(&partition, hint(2, 4)));
+        assert!(metadata.update_leader(&partition, hint(2, 6)));
+        metadata.update_topic(&topic, description("a", 1, hint(1, 5)));
         assert_eq!(epoch(), Some(6));
     }
 
     #[test]
-    fn a_topic_created_anew_replaces_the_old_one_and_not_the_reverse() {
+    fn a_recreated_topic_replaces_only_an_older_one() {
         let metadata = Metadata::default();
         let topic = TopicName::new("t").unwrap();
-        metadata.learn_topic(&topic, description("a", 1, hint(1, 9)));
-        metadata.learn_topic(&topic, description("b", 2, hint(2, 1)));
-        metadata.learn_topic(&topic, description("a", 1, hint(1, 9)));
+        metadata.update_topic(&topic, description("a", 1, hint(1, 9)));
+        metadata.update_topic(&topic, description("b", 2, hint(2, 1)));
+        metadata.update_topic(&topic, description("a", 1, hint(1, 9)));
         assert_eq!(metadata.topic(&topic).unwrap().id, "b");
         assert_eq!(metadata.leader(&topic, PartitionId(0)).unwrap().epoch, 1);
     }

@@ -1,11 +1,11 @@
 //! The client's connections to brokers, and its cache of cluster metadata.
 //!
-//! There are three ways to send a request. [`Cluster::ask`] calls one broker. [`Cluster::ask_any`]
-//! hedges a read across brokers. [`Cluster::ask_in_turn`] fails over from one broker to the next,
+//! There are three ways to send a request. [`Cluster::request`] calls one broker. [`Cluster::request_any`]
+//! hedges a read across brokers. [`Cluster::request_in_turn`] fails over from one broker to the next,
 //! for requests that must not run concurrently.
 
-mod any;
 mod channel;
+mod failover;
 mod metadata;
 mod refresh;
 
@@ -25,17 +25,17 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-pub(crate) use any::{Patience, Preferred};
 pub(crate) use channel::{BATCH_MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
-pub(crate) use metadata::{Leader, TopicFacts};
+pub(crate) use failover::{PreferredBroker, Timeouts};
+pub(crate) use metadata::{Leader, TopicMetadata};
 
 use crate::error::Attempt;
 use crate::{Environment, Error};
 use metadata::Metadata;
-use refresh::Flights;
+use refresh::Refreshes;
 
 /// How long to wait for a broker before sending the same request to the next one as well.
-const HEDGE: Duration = Duration::from_millis(150);
+const HEDGE_DELAY: Duration = Duration::from_millis(150);
 
 /// How long the client looks for a ready broker once it has the response of one that is not ready.
 const READY_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -73,7 +73,7 @@ pub(crate) struct Cluster {
     environment: Environment,
     control: Mutex<HashMap<String, Channel>>,
     metadata: Metadata,
-    flights: Flights,
+    refreshes: Refreshes,
 }
 
 /// The retry backoff while brokers are starting or the cluster is bootstrapping.
@@ -103,7 +103,7 @@ impl Cluster {
             environment,
             control: Mutex::default(),
             metadata: Metadata::default(),
-            flights: Flights::default(),
+            refreshes: Refreshes::default(),
         })
     }
 
@@ -147,19 +147,19 @@ impl Cluster {
     /// yet.
     async fn describe_formed(&self, within: Duration) -> Result<DescribeClusterResponse, Error> {
         let deadline = Instant::now() + within;
-        let mut told = None;
+        let mut last_rejection = None;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            match (self.describe(left).await, told) {
-                (Err(refusal @ (Error::NotFormed { .. } | Error::Refused(_))), _)
-                    if refusal.is_retriable() && Instant::now() + CONNECT_PAUSE < deadline =>
+            match (self.describe(left).await, last_rejection) {
+                (Err(rejection @ (Error::NotFormed { .. } | Error::Refused(_))), _)
+                    if rejection.is_retriable() && Instant::now() + CONNECT_PAUSE < deadline =>
                 {
-                    told = Some(refusal);
+                    last_rejection = Some(rejection);
                     sleep(CONNECT_PAUSE).await;
                 }
                 // The last attempt may have hit the deadline, so the earlier rejection is more
                 // informative.
-                (Err(Error::Unreachable { .. }), Some(refusal)) => return Err(refusal),
+                (Err(Error::Unreachable { .. }), Some(rejection)) => return Err(rejection),
                 (described, _) => return described,
             }
         }
@@ -170,8 +170,8 @@ impl Cluster {
         &self,
         within: Duration,
     ) -> Result<DescribeClusterResponse, Error> {
-        let described = self.ask_any(within, describe).await.map_err(not_formed)?;
-        self.metadata.learn_brokers(&described.cluster_id, &described.brokers);
+        let described = self.request_any(within, describe).await.map_err(not_formed)?;
+        self.metadata.update_brokers(&described.cluster_id, &described.brokers);
         Ok(described)
     }
 
@@ -200,7 +200,7 @@ impl Cluster {
     }
 
     /// Sends a request to the broker at `address`, with a timeout of `within`.
-    pub(crate) async fn ask<T, F>(
+    pub(crate) async fn request<T, F>(
         &self,
         address: &str,
         within: Duration,
@@ -212,7 +212,7 @@ impl Cluster {
         self.call(address, within, call).await.map(Response::into_inner)
     }
 
-    /// Like [`Cluster::ask`], but keeps the response's headers.
+    /// Like [`Cluster::request`], but keeps the response's headers.
     async fn call<T, F>(
         &self,
         address: &str,
@@ -238,7 +238,7 @@ impl Cluster {
     /// Sends a hedged request: tries another broker whenever an attempt fails or is slow, and
     /// returns the first response or non-retriable error. A response from a broker that is not
     /// ready may be stale, so it is used only if no ready broker responds.
-    pub(crate) async fn ask_any<T, F>(
+    pub(crate) async fn request_any<T, F>(
         &self,
         within: Duration,
         call: impl Fn(Channel) -> F,
@@ -248,35 +248,35 @@ impl Cluster {
     {
         let deadline = Instant::now() + within;
         let mut addresses = self.addresses(None).into_iter();
-        let mut asked = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         let mut failed = Vec::new();
         let (mut fallback, mut fallback_at) = (None, deadline);
         loop {
             if let Some(address) = addresses.next() {
                 let left = deadline.saturating_duration_since(Instant::now());
                 let call = &call;
-                asked.push(async move {
-                    let answer = self.call(&address, left, call).await;
-                    (address, answer)
+                in_flight.push(async move {
+                    let result = self.call(&address, left, call).await;
+                    (address, result)
                 });
-            } else if asked.is_empty() {
-                return fallback.ok_or_else(|| one_of(failed));
+            } else if in_flight.is_empty() {
+                return fallback.ok_or_else(|| best_error(failed));
             }
-            let (address, answer) = tokio::select! {
+            let (address, result) = tokio::select! {
                 biased;
-                Some(answered) = asked.next() => answered,
+                Some(finished) = in_flight.next() => finished,
                 () = sleep_until(fallback_at), if fallback.is_some() => {
-                    return fallback.ok_or_else(|| one_of(failed));
+                    return fallback.ok_or_else(|| best_error(failed));
                 }
-                () = sleep(HEDGE), if addresses.len() > 0 => continue,
+                () = sleep(HEDGE_DELAY), if addresses.len() > 0 => continue,
             };
-            match answer {
+            match result {
                 Err(error) if error.is_retriable() => failed.push((address, error)),
                 Ok(response) if response.metadata().contains_key(NOT_READY_HEADER) => {
                     fallback_at = fallback_at.min(Instant::now() + READY_BROKER_TIMEOUT);
                     fallback.get_or_insert(response.into_inner());
                 }
-                answer => return answer.map(Response::into_inner),
+                result => return result.map(Response::into_inner),
             }
         }
     }
@@ -298,9 +298,9 @@ impl fmt::Debug for Cluster {
 
 /// Picks the error to report after every broker failed. A broker's rejection is more informative
 /// than a connection failure.
-pub(crate) fn one_of(failed: Vec<(String, Error)>) -> Error {
-    let refusal = failed.iter().find(|(_, error)| matches!(error, Error::Refused(_)));
-    match refusal {
+pub(crate) fn best_error(failed: Vec<(String, Error)>) -> Error {
+    let rejection = failed.iter().find(|(_, error)| matches!(error, Error::Refused(_)));
+    match rejection {
         Some((_, error)) => error.clone(),
         None => unreachable(&failed),
     }
@@ -314,8 +314,8 @@ fn unreachable(failed: &[(String, Error)]) -> Error {
 /// Converts a `CLUSTER_NOT_FORMED` rejection to [`Error::NotFormed`].
 fn not_formed(error: Error) -> Error {
     match error {
-        Error::Refused(refusal) if refusal.code == Some(ErrorCode::ClusterNotFormed) => {
-            Error::NotFormed { reason: refusal.message }
+        Error::Refused(rejection) if rejection.code == Some(ErrorCode::ClusterNotFormed) => {
+            Error::NotFormed { reason: rejection.message }
         }
         error => error,
     }

@@ -16,50 +16,50 @@ use tidelog_proto::v1::{DescribeTopicsRequest, DescribeTopicsResponse};
 use tidelog_types::{ErrorCode, TopicName, TopicPartition};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Backoff, Cluster, RESPONSE_BYTES_MAX, TopicFacts, locked, unreachable};
+use super::{Backoff, Cluster, RESPONSE_BYTES_MAX, TopicMetadata, locked, unreachable};
 use crate::Error;
 use crate::error::BrokerError;
 
 /// The number of brokers queried in parallel.
-const ASKED_AT_ONCE: usize = 3;
+const PARALLEL_REQUESTS: usize = 3;
 /// How long to wait for the other brokers after the first response. Their metadata may be newer.
 const GRACE: Duration = Duration::from_millis(20);
 /// The timeout per broker.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The delays before retrying an unknown topic or partition. Lagging brokers may not know a new one
 /// yet.
 const UNKNOWN_RETRIES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(200)];
 
 /// After a refresh, the next one waits for this multiple of its duration. This limits the load when
 /// many clients refresh large topics on a busy cluster.
-const REST: u32 = 4;
-const REST_MAX: Duration = Duration::from_millis(500);
+const COOLDOWN_FACTOR: u32 = 4;
+const COOLDOWN_MAX: Duration = Duration::from_millis(500);
 
 type Refresh = BoxFuture<'static, Result<(), Error>>;
 
 /// The refreshes in progress, by topic. Concurrent callers share one refresh.
 #[derive(Default)]
-pub(super) struct Flights {
-    under_way: Mutex<HashMap<TopicName, WeakShared<Refresh>>>,
+pub(super) struct Refreshes {
+    in_progress: Mutex<HashMap<TopicName, WeakShared<Refresh>>>,
     /// The earliest time at which the next refresh may start.
-    rest: Mutex<Option<Instant>>,
+    not_before: Mutex<Option<Instant>>,
 }
 
-impl fmt::Debug for Flights {
+impl fmt::Debug for Refreshes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Flights").field("under_way", &locked(&self.under_way).len()).finish()
+        f.debug_struct("Flights").field("under_way", &locked(&self.in_progress).len()).finish()
     }
 }
 
 impl Cluster {
     /// Returns a topic's metadata from the cache. On a miss, fetches it within the request timeout.
-    pub(crate) async fn topic(self: &Arc<Self>, topic: &TopicName) -> Result<TopicFacts, Error> {
+    pub(crate) async fn topic(self: &Arc<Self>, topic: &TopicName) -> Result<TopicMetadata, Error> {
         let deadline = Instant::now() + self.request_timeout();
         let mut unknown = UNKNOWN_RETRIES.iter();
         let mut backoff = Backoff::long();
         loop {
-            if let Some(facts) = self.metadata().topic(topic) {
-                return Ok(facts);
+            if let Some(cached) = self.metadata().topic(topic) {
+                return Ok(cached);
             }
             let pause = match self.refresh(topic, None).await {
                 Ok(()) => continue,
@@ -79,10 +79,10 @@ impl Cluster {
 
     /// Refreshes and returns a topic's metadata, since partitions may have been added. Falls back
     /// to the cache if the brokers are unreachable or lagging.
-    pub(crate) async fn topic_now(
+    pub(crate) async fn fresh_topic(
         self: &Arc<Self>,
         topic: &TopicName,
-    ) -> Result<TopicFacts, Error> {
+    ) -> Result<TopicMetadata, Error> {
         if self.metadata().topic(topic).is_some() {
             // A failed refresh is harmless: brokers reject requests that are based on stale
             // metadata.
@@ -96,14 +96,14 @@ impl Cluster {
     pub(crate) async fn topic_of(
         self: &Arc<Self>,
         partition: &TopicPartition,
-    ) -> Result<TopicFacts, Error> {
+    ) -> Result<TopicMetadata, Error> {
         let TopicPartition { topic, partition } = partition;
         let mut pauses = iter::once(&Duration::ZERO).chain(&UNKNOWN_RETRIES);
         loop {
-            let facts = self.topic(topic).await?;
-            let partitions = facts.partitions;
+            let cached = self.topic(topic).await?;
+            let partitions = cached.partitions;
             if partition.0 < partitions {
-                return Ok(facts);
+                return Ok(cached);
             }
             let Some(pause) = pauses.next() else {
                 let (topic, partition) = (topic.clone(), *partition);
@@ -121,56 +121,59 @@ impl Cluster {
         topic: &TopicName,
         avoid: Option<&str>,
     ) -> Result<(), Error> {
-        self.flight(topic, avoid).await
+        self.shared_refresh(topic, avoid).await
     }
 
-    fn flight(self: &Arc<Self>, topic: &TopicName, avoid: Option<&str>) -> Shared<Refresh> {
-        let mut flights = locked(&self.flights.under_way);
-        let under_way = flights.get(topic).and_then(WeakShared::upgrade);
-        if let Some(flight) = under_way.filter(|flight| flight.peek().is_none()) {
-            return flight;
+    fn shared_refresh(self: &Arc<Self>, topic: &TopicName, avoid: Option<&str>) -> Shared<Refresh> {
+        let mut refreshes = locked(&self.refreshes.in_progress);
+        let in_progress = refreshes.get(topic).and_then(WeakShared::upgrade);
+        if let Some(shared_refresh) =
+            in_progress.filter(|shared_refresh| shared_refresh.peek().is_none())
+        {
+            return shared_refresh;
         }
-        flights.retain(|_, flight| flight.upgrade().is_some());
+        refreshes.retain(|_, shared_refresh| shared_refresh.upgrade().is_some());
         let cluster = Arc::clone(self);
         let addresses = self.addresses(avoid);
         let asked = topic.clone();
-        let rest = *locked(&self.flights.rest);
-        let flight = async move {
-            if let Some(rest) = rest {
-                sleep_until(rest).await;
+        let not_before = *locked(&self.refreshes.not_before);
+        let shared_refresh = async move {
+            if let Some(not_before) = not_before {
+                sleep_until(not_before).await;
             }
-            cluster.ask_about(&asked, addresses).await
+            cluster.fetch_topic(&asked, addresses).await
         };
-        let flight = flight.boxed().shared();
-        if let Some(weak) = flight.downgrade() {
-            flights.insert(topic.clone(), weak);
+        let shared_refresh = shared_refresh.boxed().shared();
+        if let Some(weak) = shared_refresh.downgrade() {
+            refreshes.insert(topic.clone(), weak);
         }
-        flight
+        shared_refresh
     }
 
-    async fn ask_about(&self, topic: &TopicName, addresses: Vec<String>) -> Result<(), Error> {
+    async fn fetch_topic(&self, topic: &TopicName, addresses: Vec<String>) -> Result<(), Error> {
         let mut addresses = addresses.into_iter();
         let mut asked = FuturesUnordered::new();
-        asked.extend(addresses.by_ref().take(ASKED_AT_ONCE).map(|a| self.describe_at(topic, a)));
-        let (begun, mut failed) = (Instant::now(), Vec::new());
+        asked
+            .extend(addresses.by_ref().take(PARALLEL_REQUESTS).map(|a| self.describe_at(topic, a)));
+        let (started, mut failed) = (Instant::now(), Vec::new());
         let (mut unknown, mut found_by) = (false, None);
         loop {
             let grace = found_by.unwrap_or_else(Instant::now);
-            let (address, answer) = tokio::select! {
+            let (address, response) = tokio::select! {
                 biased;
-                answered = asked.next() => match answered {
-                    Some(answered) => answered,
+                finished = asked.next() => match finished {
+                    Some(finished) => finished,
                     None => break,
                 },
                 () = sleep_until(grace), if found_by.is_some() => break,
             };
-            match answer {
+            match response {
                 Ok(()) if found_by.is_some() => continue,
                 Ok(()) => {
                     let now = Instant::now();
                     found_by = Some(now + GRACE);
-                    *locked(&self.flights.rest) =
-                        Some(now + (begun.elapsed() * REST).min(REST_MAX));
+                    *locked(&self.refreshes.not_before) =
+                        Some(now + (started.elapsed() * COOLDOWN_FACTOR).min(COOLDOWN_MAX));
                     continue;
                 }
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
@@ -196,8 +199,8 @@ impl Cluster {
                 .describe_topics(request)
                 .await
         };
-        let answer = self.ask(&address, ANSWER_TIMEOUT, call).await;
-        let learned = answer.and_then(|answer| self.learn(topic, &address, answer));
+        let response = self.request(&address, RESPONSE_TIMEOUT, call).await;
+        let learned = response.and_then(|response| self.learn(topic, &address, response));
         (address, learned)
     }
 
@@ -205,12 +208,12 @@ impl Cluster {
         &self,
         topic: &TopicName,
         address: &str,
-        answer: DescribeTopicsResponse,
+        response: DescribeTopicsResponse,
     ) -> Result<(), Error> {
-        self.metadata().learn_brokers("", &answer.brokers);
-        match answer.results.into_iter().next().and_then(|result| result.result) {
+        self.metadata().update_brokers("", &response.brokers);
+        match response.results.into_iter().next().and_then(|result| result.result) {
             Some(Described::Topic(described)) => {
-                self.metadata().learn_topic(topic, described);
+                self.metadata().update_topic(topic, described);
                 Ok(())
             }
             Some(Described::Error(error)) => Err(BrokerError::new(address, error).into()),

@@ -11,8 +11,8 @@ use super::core::Core;
 use super::{Consumer, RebalanceListener, StartPolicy, membership};
 use crate::cluster::Cluster;
 use crate::fetch::FetchConfig;
-use crate::group::{Calls, group_name};
-use crate::settings::{FOR_EVER, millis, number, refuse, size};
+use crate::group::{GroupClient, group_name};
+use crate::settings::{FOREVER, invalid_setting, millis, number, size};
 use crate::{Error, IntoTopicName};
 
 /// The range of session and rebalance timeouts that the coordinator accepts.
@@ -55,14 +55,14 @@ impl Default for Config {
 impl Config {
     /// How often marked records are committed; `None` if auto commit is disabled.
     pub(super) fn auto_commit_every(&self) -> Option<Duration> {
-        self.auto_commit.then_some(self.auto_commit_interval.min(FOR_EVER))
+        self.auto_commit.then_some(self.auto_commit_interval.min(FOREVER))
     }
 }
 
 /// The default rebalance listener, which does nothing.
-struct Deaf;
+struct NoopListener;
 
-impl RebalanceListener for Deaf {}
+impl RebalanceListener for NoopListener {}
 
 /// Configures and starts a [`Consumer`].
 #[must_use]
@@ -72,13 +72,13 @@ pub struct ConsumerBuilder {
     config: Config,
     start: Option<StartPolicy>,
     listener: Arc<dyn RebalanceListener>,
-    refused: Option<Error>,
+    setting_error: Option<Error>,
 }
 
 impl ConsumerBuilder {
     pub(crate) fn new(cluster: Arc<Cluster>, group: String) -> Self {
-        let (config, listener) = (Config::default(), Arc::new(Deaf));
-        Self { cluster, group, config, start: None, listener, refused: None }
+        let (config, listener) = (Config::default(), Arc::new(NoopListener));
+        Self { cluster, group, config, start: None, listener, setting_error: None }
     }
 
     /// Adds topics to the subscription. They need not exist yet.
@@ -86,7 +86,7 @@ impl ConsumerBuilder {
         for topic in topics {
             match topic.into_topic_name() {
                 Ok(topic) => self.config.topics.push(topic),
-                Err(error) => drop(self.refused.get_or_insert(error.into())),
+                Err(error) => drop(self.setting_error.get_or_insert(error.into())),
             }
         }
         self
@@ -117,8 +117,8 @@ impl ConsumerBuilder {
         match InstanceId::new(id) {
             Ok(id) => self.config.instance_id = Some(id),
             Err(error) => {
-                let error = refuse("group.instance.id", id, error.to_string());
-                self.refused.get_or_insert(error);
+                let error = invalid_setting("group.instance.id", id, error.to_string());
+                self.setting_error.get_or_insert(error);
             }
         }
         self
@@ -184,8 +184,8 @@ impl ConsumerBuilder {
     }
 
     /// Sets the largest size that a batch may have after decompression. The default is 64 MiB.
-    pub fn inflate_bytes_max(mut self, bytes: usize) -> Self {
-        self.config.fetch.inflate_bytes_max = bytes;
+    pub fn decompressed_bytes_max(mut self, bytes: usize) -> Self {
+        self.config.fetch.decompressed_bytes_max = bytes;
         self
     }
 
@@ -199,7 +199,7 @@ impl ConsumerBuilder {
             return self.instance_id(value);
         }
         if let Err(error) = self.try_set(key, value) {
-            self.refused.get_or_insert(error);
+            self.setting_error.get_or_insert(error);
         }
         self
     }
@@ -212,20 +212,22 @@ impl ConsumerBuilder {
             ("rebalance.timeout.ms", _) => config.rebalance_timeout = millis(key, value)?,
             ("enable.auto.commit", "true") => config.auto_commit = true,
             ("enable.auto.commit", "false") => config.auto_commit = false,
-            ("enable.auto.commit", _) => return Err(refuse(key, value, "must be true or false")),
+            ("enable.auto.commit", _) => {
+                return Err(invalid_setting(key, value, "must be true or false"));
+            }
             ("auto.commit.interval.ms", _) => config.auto_commit_interval = millis(key, value)?,
             ("auto.offset.reset", "earliest") => self.start = Some(StartPolicy::Earliest),
             ("auto.offset.reset", "latest") => self.start = Some(StartPolicy::Latest),
             ("auto.offset.reset", "none") => self.start = Some(StartPolicy::Error),
             ("auto.offset.reset", _) => {
-                return Err(refuse(key, value, "must be earliest, latest or none"));
+                return Err(invalid_setting(key, value, "must be earliest, latest or none"));
             }
             ("max.poll.interval.ms", _) => config.processing_deadline = Some(millis(key, value)?),
             ("fetch.max.bytes", _) => config.buffer_bytes = size(key, value)?,
             ("fetch.min.bytes", _) => {
                 config.fetch.min_bytes = number(key, value)?.min(1 << 20) as u32;
             }
-            _ => return Err(refuse(key, value, "is not a consumer setting")),
+            _ => return Err(invalid_setting(key, value, "is not a consumer setting")),
         }
         Ok(())
     }
@@ -237,22 +239,30 @@ impl ConsumerBuilder {
 
     /// Validates the settings, and returns the start policy.
     pub(crate) fn check(&self) -> Result<StartPolicy, Error> {
-        if let Some(error) = &self.refused {
+        if let Some(error) = &self.setting_error {
             return Err(error.clone());
         }
         if self.config.topics.is_empty() && self.config.pattern.is_none() {
-            return Err(refuse("topics", "", "subscribe to at least one topic or to a pattern"));
+            return Err(invalid_setting(
+                "topics",
+                "",
+                "subscribe to at least one topic or to a pattern",
+            ));
         }
         let bounded = |key: &str, timeout: Duration| {
             if (TIMEOUT_MIN..=TIMEOUT_MAX).contains(&timeout) {
                 return Ok(());
             }
-            Err(refuse(key, &timeout.as_millis().to_string(), "must be between 1000 and 1800000"))
+            Err(invalid_setting(
+                key,
+                &timeout.as_millis().to_string(),
+                "must be between 1000 and 1800000",
+            ))
         };
         bounded("session.timeout.ms", self.config.session_timeout)?;
         bounded("rebalance.timeout.ms", self.config.rebalance_timeout)?;
         let positive = |key: &str, period: Option<Duration>| match period {
-            Some(Duration::ZERO) => Err(refuse(key, "0", "must be greater than 0")),
+            Some(Duration::ZERO) => Err(invalid_setting(key, "0", "must be greater than 0")),
             _ => Ok(()),
         };
         positive("auto.commit.interval.ms", self.config.auto_commit_every())?;
@@ -260,7 +270,7 @@ impl ConsumerBuilder {
         self.start.ok_or_else(|| {
             let reason =
                 "is required: set a start policy for partitions without a committed offset";
-            refuse("auto.offset.reset", "", reason)
+            invalid_setting("auto.offset.reset", "", reason)
         })
     }
 
@@ -275,7 +285,7 @@ impl ConsumerBuilder {
         let start = self.check()?;
         let Self { cluster, group, config, listener, .. } = self;
         let config = Config { start, ..config };
-        let calls = Calls::new(Arc::clone(&cluster), group_name(&group)?);
+        let calls = GroupClient::new(Arc::clone(&cluster), group_name(&group)?);
         let (events_to, events) = mpsc::unbounded_channel();
         let core = Arc::new(Core::new(cluster, config, calls, listener, events_to));
         let (close, closing) = oneshot::channel();
@@ -331,7 +341,7 @@ mod tests {
             ("fetch.min.bytes", "10"),
         ];
         let (forward, backward) = (configured(settings), configured(settings.into_iter().rev()));
-        assert!(forward.refused.is_none());
+        assert!(forward.setting_error.is_none());
         assert_eq!(format!("{forward:?}"), format!("{backward:?}"));
         assert_eq!(forward.start, backward.start);
     }

@@ -8,35 +8,35 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::CommitError;
 use super::core::{Core, Member};
-use super::reading::Reading;
+use super::cursor::Cursor;
 use crate::cluster::Backoff;
 use crate::{Error, OffsetCommit};
 
 /// An offset to commit, tied to the assignment under which it was read.
 #[derive(Debug)]
 pub(super) struct Commit {
-    reading: Arc<Reading>,
+    cursor: Arc<Cursor>,
     offset: OffsetCommit,
     /// Whether an earlier attempt may have committed the offset although its response was lost.
     maybe_written: bool,
 }
 
 impl Commit {
-    pub(super) fn new(reading: Arc<Reading>, offset: OffsetCommit) -> Self {
-        Self { reading, offset, maybe_written: false }
+    pub(super) fn new(cursor: Arc<Cursor>, offset: OffsetCommit) -> Self {
+        Self { cursor, offset, maybe_written: false }
     }
 
     fn partition(&self) -> TopicPartition {
-        self.reading.partition.clone()
+        self.cursor.partition.clone()
     }
 
-    fn not_held(&self) -> CommitError {
+    fn not_owned(&self) -> CommitError {
         CommitError::NotHeld { partition: self.partition(), maybe_written: self.maybe_written }
     }
 }
 
 /// The commits that must be retried after one attempt.
-struct Left {
+struct Remaining {
     again: Vec<Commit>,
     /// Whether the coordinator rejected the member epoch as stale.
     stale: bool,
@@ -48,14 +48,14 @@ impl Core {
     /// Commits the marked records of the given partitions.
     pub(super) async fn commit_marked(
         &self,
-        readings: &[Arc<Reading>],
+        cursors: &[Arc<Cursor>],
         within: Duration,
     ) -> Result<(), CommitError> {
-        let due = readings.iter().filter_map(|reading| {
-            let due = reading.due()?;
-            Some(Commit::new(Arc::clone(reading), due.into()))
+        let uncommitted = cursors.iter().filter_map(|cursor| {
+            let uncommitted = cursor.uncommitted()?;
+            Some(Commit::new(Arc::clone(cursor), uncommitted.into()))
         });
-        self.commit(due.collect(), within).await
+        self.commit(uncommitted.collect(), within).await
     }
 
     /// Commits offsets of owned partitions, and retries retriable failures for up to `within`.
@@ -65,19 +65,19 @@ impl Core {
         within: Duration,
     ) -> Result<(), CommitError> {
         let deadline = Instant::now() + within;
-        let mut heard = self.heard.subscribe();
+        let mut responses = self.responses.subscribe();
         let mut backoff = Backoff::long();
         let mut outcome = Ok(());
         let mut commits = commits;
         loop {
-            heard.borrow_and_update();
+            responses.borrow_and_update();
             let member = self.member();
             commits.retain(|commit| {
-                let held = member.is_some() && self.holds(commit);
-                if !held {
-                    fail(&mut outcome, commit.not_held());
+                let owned = member.is_some() && self.owns(commit);
+                if !owned {
+                    fail(&mut outcome, commit.not_owned());
                 }
-                held
+                owned
             });
             let Some(member) = member.filter(|_| !commits.is_empty()) else { return outcome };
             let left = deadline.saturating_duration_since(Instant::now());
@@ -88,7 +88,7 @@ impl Core {
             } else if self.member().as_ref() == Some(&member) {
                 // Our member epoch is stale. Wait for the heartbeat response that carries the new
                 // one.
-                timeout_at(deadline, heard.changed()).await.is_ok()
+                timeout_at(deadline, responses.changed()).await.is_ok()
             } else {
                 Instant::now() < deadline
             };
@@ -103,9 +103,9 @@ impl Core {
 
     /// Returns whether the consumer still owns the commit's partition under the same assignment
     /// epoch.
-    fn holds(&self, commit: &Commit) -> bool {
-        let Commit { reading, .. } = commit;
-        self.is_granted(&reading.partition, reading.granted_epoch)
+    fn owns(&self, commit: &Commit) -> bool {
+        let Commit { cursor, .. } = commit;
+        self.is_assigned(&cursor.partition, cursor.granted_epoch)
     }
 
     async fn try_commit(
@@ -114,20 +114,20 @@ impl Core {
         commits: Vec<Commit>,
         within: Duration,
         outcome: &mut Result<(), CommitError>,
-    ) -> Left {
-        let offsets = commits
-            .iter()
-            .map(|commit| commit.offset.wire(&commit.reading.partition, &commit.reading.topic_id));
+    ) -> Remaining {
+        let offsets = commits.iter().map(|commit| {
+            commit.offset.to_proto(&commit.cursor.partition, &commit.cursor.topic_id)
+        });
         let identity = Some((member.id.clone(), member.epoch));
-        let answers = match self.calls.commit(identity, offsets.collect(), within).await {
-            Ok(answers) => answers,
+        let results = match self.calls.commit(identity, offsets.collect(), within).await {
+            Ok(results) => results,
             Err(error) => commits.iter().map(|_| Err(error.clone())).collect(),
         };
-        let mut left = Left { again: Vec::new(), stale: false, last: None };
-        for (mut commit, answer) in commits.into_iter().zip(answers) {
-            let error = match answer {
+        let mut left = Remaining { again: Vec::new(), stale: false, last: None };
+        for (mut commit, result) in commits.into_iter().zip(results) {
+            let error = match result {
                 Ok(committed) => {
-                    commit.reading.set_committed(committed.place());
+                    commit.cursor.set_committed(committed.position());
                     continue;
                 }
                 Err(error) => error,
@@ -135,8 +135,8 @@ impl Core {
             commit.maybe_written |= error.maybe_written();
             match error.code() {
                 Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => {
-                    self.poke.notify_one();
-                    fail(outcome, commit.not_held());
+                    self.heartbeat_now.notify_one();
+                    fail(outcome, commit.not_owned());
                     continue;
                 }
                 Some(ErrorCode::StaleMemberEpoch) => left.stale = true,

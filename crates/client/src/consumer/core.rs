@@ -9,41 +9,41 @@ use tidelog_types::TopicPartition;
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::builder::Config;
-use super::event::{Announce, Event};
-use super::membership::Target;
-use super::reading::Reading;
+use super::cursor::Cursor;
+use super::event::{Event, Notifier};
+use super::membership::TargetAssignment;
 use super::{ConsumeError, RebalanceListener};
 use crate::cluster::{Cluster, locked};
-use crate::fetch::{Credit, Fetcher, Place, Source};
-use crate::group::Calls;
+use crate::fetch::{Credit, FetchPosition, Fetcher, Source};
+use crate::group::GroupClient;
 use crate::{Error, Position};
 
 /// The consumer's shared state. Only the membership task adds and removes owned partitions.
 pub(super) struct Core {
     pub(super) cluster: Arc<Cluster>,
     pub(super) config: Config,
-    pub(super) calls: Calls,
+    pub(super) calls: GroupClient,
     pub(super) listener: Arc<dyn RebalanceListener>,
     source: Arc<Source>,
     credit: Credit,
     state: Mutex<State>,
     /// Counts heartbeat responses, so that a commit can wait for a new member epoch.
-    pub(super) heard: watch::Sender<u64>,
+    pub(super) responses: watch::Sender<u64>,
     /// Notified to request an immediate heartbeat.
-    pub(super) poke: Notify,
+    pub(super) heartbeat_now: Notify,
     /// Notified when the application polls for records.
-    pub(super) wanted: Notify,
+    pub(super) polled: Notify,
 }
 
 struct State {
     member: Option<Member>,
     /// The latest target assignment from the coordinator.
-    target: Option<Arc<Target>>,
-    held: BTreeMap<TopicPartition, Arc<Reading>>,
+    target: Option<Arc<TargetAssignment>>,
+    owned: BTreeMap<TopicPartition, Arc<Cursor>>,
     /// The assignment epoch and the last committed position of each released partition. The
     /// coordinator can return a partition with an older committed offset than the one we just
     /// committed.
-    given_up: BTreeMap<TopicPartition, (u32, Place)>,
+    released: BTreeMap<TopicPartition, (u32, FetchPosition)>,
     events: mpsc::UnboundedSender<Event>,
     /// Whether the application has called `partition_streams`.
     streamed: bool,
@@ -62,10 +62,10 @@ pub(super) struct Changes {
     /// The revision of the target assignment.
     pub(super) revision: u64,
     /// The revoked partitions, which have stopped delivering records.
-    pub(super) gone: Vec<Arc<Reading>>,
+    pub(super) revoked: Vec<Arc<Cursor>>,
     /// The partitions whose assignment epoch changed, for example after an offset reset. They count
     /// as lost.
-    pub(super) moved: Vec<TopicPartition>,
+    pub(super) reassigned: Vec<TopicPartition>,
     /// Whether any of the lost partitions is also missing from the target assignment.
     pub(super) freed: bool,
 }
@@ -74,7 +74,7 @@ impl Core {
     pub(super) fn new(
         cluster: Arc<Cluster>,
         config: Config,
-        calls: Calls,
+        calls: GroupClient,
         listener: Arc<dyn RebalanceListener>,
         events: mpsc::UnboundedSender<Event>,
     ) -> Self {
@@ -83,8 +83,8 @@ impl Core {
         let state = State {
             member: None,
             target: None,
-            held: BTreeMap::new(),
-            given_up: BTreeMap::new(),
+            owned: BTreeMap::new(),
+            released: BTreeMap::new(),
             events,
             streamed: false,
         };
@@ -96,9 +96,9 @@ impl Core {
             source,
             credit,
             state: Mutex::new(state),
-            heard: watch::Sender::new(0),
-            poke: Notify::new(),
-            wanted: Notify::new(),
+            responses: watch::Sender::new(0),
+            heartbeat_now: Notify::new(),
+            polled: Notify::new(),
         }
     }
 
@@ -112,54 +112,54 @@ impl Core {
     /// Otherwise, marks from before an offset reset could be committed under the new member epoch,
     /// and undo the reset. A partition that is being revoked under its known epoch can be committed
     /// until it is released.
-    pub(super) fn adopt(&self, member: Member, target: &Arc<Target>) {
+    pub(super) fn adopt(&self, member: Member, target: &Arc<TargetAssignment>) {
         let mut state = locked(&self.state);
         (state.member, state.target) = (Some(member), Some(Arc::clone(target)));
-        for (partition, reading) in &state.held {
+        for (partition, cursor) in &state.owned {
             let grant = target.partitions.get(partition).map(|grant| grant.epoch);
             let grant = grant.or_else(|| target.revoking.get(partition).copied());
-            if grant.is_some_and(|epoch| epoch != reading.granted_epoch) {
-                reading.end();
+            if grant.is_some_and(|epoch| epoch != cursor.granted_epoch) {
+                cursor.end();
             }
         }
     }
 
-    pub(super) fn held(&self) -> Vec<Arc<Reading>> {
-        locked(&self.state).held.values().cloned().collect()
+    pub(super) fn owned(&self) -> Vec<Arc<Cursor>> {
+        locked(&self.state).owned.values().cloned().collect()
     }
 
-    pub(super) fn reading(&self, partition: &TopicPartition) -> Option<Arc<Reading>> {
-        locked(&self.state).held.get(partition).cloned()
+    pub(super) fn cursor(&self, partition: &TopicPartition) -> Option<Arc<Cursor>> {
+        locked(&self.state).owned.get(partition).cloned()
     }
 
     /// Returns whether `partition` is owned under assignment epoch `epoch`, and can still be
     /// committed.
-    pub(super) fn is_granted(&self, partition: &TopicPartition, epoch: u32) -> bool {
-        let reading = self.reading(partition);
-        reading.is_some_and(|reading| reading.granted_epoch == epoch && reading.is_held())
+    pub(super) fn is_assigned(&self, partition: &TopicPartition, epoch: u32) -> bool {
+        let cursor = self.cursor(partition);
+        cursor.is_some_and(|cursor| cursor.granted_epoch == epoch && cursor.is_owned())
     }
 
     /// Returns a partition that has marked records that are not known to be committed.
-    pub(super) fn first_due(&self) -> Option<TopicPartition> {
-        let held = self.held().into_iter().find(|reading| reading.due().is_some());
-        held.map(|reading| reading.partition.clone())
+    pub(super) fn first_uncommitted(&self) -> Option<TopicPartition> {
+        let owned = self.owned().into_iter().find(|cursor| cursor.uncommitted().is_some());
+        owned.map(|cursor| cursor.partition.clone())
     }
 
     /// Compares the owned partitions with the target assignment. Stops the revoked partitions and
     /// removes the lost ones.
-    pub(super) fn part_with(&self) -> Changes {
+    pub(super) fn diff_assignment(&self) -> Changes {
         let mut state = locked(&self.state);
         let Some(target) = state.target.clone() else { return Changes::default() };
         let mut changes = Changes { revision: target.revision, ..Changes::default() };
-        state.held.retain(|partition, reading| {
-            if !reading.is_held() {
+        state.owned.retain(|partition, cursor| {
+            if !cursor.is_owned() {
                 changes.freed |= !target.partitions.contains_key(partition);
-                changes.moved.push(partition.clone());
+                changes.reassigned.push(partition.clone());
                 return false;
             }
             if !target.partitions.contains_key(partition) {
-                reading.stop();
-                changes.gone.push(Arc::clone(reading));
+                cursor.stop();
+                changes.revoked.push(Arc::clone(cursor));
             }
             true
         });
@@ -167,71 +167,72 @@ impl Core {
     }
 
     /// Releases revoked partitions.
-    pub(super) fn give_up(&self, readings: &[Arc<Reading>]) {
+    pub(super) fn release(&self, cursors: &[Arc<Cursor>]) {
         let mut state = locked(&self.state);
-        for reading in readings {
-            state.held.remove(&reading.partition);
-            if let Some(committed) = reading.committed() {
-                let place = (reading.granted_epoch, committed);
-                state.given_up.insert(reading.partition.clone(), place);
+        for cursor in cursors {
+            state.owned.remove(&cursor.partition);
+            if let Some(committed) = cursor.committed() {
+                let position = (cursor.granted_epoch, committed);
+                state.released.insert(cursor.partition.clone(), position);
             }
-            reading.end();
+            cursor.end();
         }
-        self.credit.divide(self.config.buffer_bytes, state.held.len());
+        self.credit.divide(self.config.buffer_bytes, state.owned.len());
     }
 
     /// Clears the membership and the assignment, and returns the partitions that were lost.
     pub(super) fn lose_all(&self) -> Vec<TopicPartition> {
         let mut state = locked(&self.state);
         (state.member, state.target) = (None, None);
-        state.given_up.clear();
-        let held = std::mem::take(&mut state.held);
-        held.values().for_each(|reading| reading.end());
-        held.into_keys().collect()
+        state.released.clear();
+        let owned = std::mem::take(&mut state.owned);
+        owned.values().for_each(|cursor| cursor.end());
+        owned.into_keys().collect()
     }
 
     /// Takes ownership of newly assigned partitions. This must use the latest target assignment, or
     /// else offsets from an outdated assignment would be committed under the new member epoch.
-    pub(super) fn take(&self) -> Vec<Arc<Reading>> {
+    pub(super) fn take(&self) -> Vec<Arc<Cursor>> {
         let mut state = locked(&self.state);
         let Some(target) = state.target.clone() else { return Vec::new() };
         let mut new = Vec::new();
         for (partition, grant) in &target.partitions {
-            if state.held.contains_key(partition) {
+            if state.owned.contains_key(partition) {
                 continue;
             }
-            let before = state.given_up.remove(partition).filter(|place| place.0 == grant.epoch);
-            let committed = grant.committed.max(before.map(|place| place.1));
-            let announce = state.announce();
+            let before =
+                state.released.remove(partition).filter(|position| position.0 == grant.epoch);
+            let committed = grant.committed.max(before.map(|position| position.1));
+            let notifier = state.notifier();
             let (name, id) = (partition.clone(), grant.topic_id.clone());
-            let reading = Arc::new(Reading::new(name, id, grant.epoch, committed, announce));
-            state.held.insert(partition.clone(), Arc::clone(&reading));
-            new.push(reading);
+            let cursor = Arc::new(Cursor::new(name, id, grant.epoch, committed, notifier));
+            state.owned.insert(partition.clone(), Arc::clone(&cursor));
+            new.push(cursor);
         }
-        self.credit.divide(self.config.buffer_bytes, state.held.len());
+        self.credit.divide(self.config.buffer_bytes, state.owned.len());
         new
     }
 
     /// Emits a stream for each new partition that has none yet, if the application uses partition
     /// streams.
-    pub(super) fn present(&self, readings: &[Arc<Reading>]) {
+    pub(super) fn emit_streams(&self, cursors: &[Arc<Cursor>]) {
         let state = locked(&self.state);
-        let is_new = |reading: &&Arc<Reading>| !reading.has_stream.load(Ordering::Relaxed);
+        let is_new = |cursor: &&Arc<Cursor>| !cursor.has_stream.load(Ordering::Relaxed);
         if state.streamed {
-            readings.iter().filter(is_new).for_each(|reading| state.give_stream(reading));
+            cursors.iter().filter(is_new).for_each(|cursor| state.give_stream(cursor));
         }
     }
 
     /// Replaces a partition's cursor for a seek. Fails if `old` is no longer the active cursor.
-    pub(super) fn restart(&self, old: &Arc<Reading>) -> Result<Arc<Reading>, Error> {
+    pub(super) fn restart(&self, old: &Arc<Cursor>) -> Result<Arc<Cursor>, Error> {
         let mut state = locked(&self.state);
-        let held = state.held.get_mut(&old.partition).filter(|held| Arc::ptr_eq(held, old));
-        let held = held.filter(|held| !held.is_stopped());
-        let Some(held) = held else {
+        let owned = state.owned.get_mut(&old.partition).filter(|owned| Arc::ptr_eq(owned, old));
+        let owned = owned.filter(|owned| !owned.is_stopped());
+        let Some(owned) = owned else {
             return Err(Error::NotAssigned { partition: old.partition.clone() });
         };
-        *held = Arc::new(old.again());
-        let new = Arc::clone(held);
+        *owned = Arc::new(old.again());
+        let new = Arc::clone(owned);
         // The old cursor has ended, so never emit a stream for it.
         old.has_stream.store(true, Ordering::Relaxed);
         if state.streamed {
@@ -241,15 +242,15 @@ impl Core {
     }
 
     /// Starts fetching and delivering a partition at `start`.
-    pub(super) fn begin(&self, reading: &Arc<Reading>, start: Place) {
-        self.begin_from(reading, start, false);
+    pub(super) fn begin(&self, cursor: &Arc<Cursor>, start: FetchPosition) {
+        self.begin_from(cursor, start, false);
     }
 
     /// Like [`Core::begin`]. With `or_later`, skips ahead if retention has just deleted `start`.
-    pub(super) fn begin_from(&self, reading: &Arc<Reading>, start: Place, or_later: bool) {
+    pub(super) fn begin_from(&self, cursor: &Arc<Cursor>, start: FetchPosition, or_later: bool) {
         let (source, credit) = (Arc::clone(&self.source), self.credit.clone());
-        let task = read(source, credit, Arc::clone(reading), start, or_later);
-        reading.begin(start, || tokio::spawn(task).abort_handle());
+        let task = read(source, credit, Arc::clone(cursor), start, or_later);
+        cursor.begin(start, || tokio::spawn(task).abort_handle());
     }
 
     /// Switches to one stream per partition, and returns the channel that emits the streams.
@@ -257,15 +258,15 @@ impl Core {
         let (events, receiver) = mpsc::unbounded_channel();
         let mut state = locked(&self.state);
         (state.events, state.streamed) = (events, true);
-        for reading in state.held.values() {
-            reading.announce_by(Announce::Stream);
-            state.give_stream(reading);
+        for cursor in state.owned.values() {
+            cursor.set_notifier(Notifier::Stream);
+            state.give_stream(cursor);
         }
         receiver
     }
 
     /// Reports an error to the application.
-    pub(super) fn tell(&self, error: ConsumeError) {
+    pub(super) fn report_error(&self, error: ConsumeError) {
         self.send(Event::Failed(error));
     }
 
@@ -280,9 +281,9 @@ impl Core {
 
     /// Records that the application polled, so that a consumer that missed its processing deadline
     /// rejoins.
-    pub(super) fn want(&self) {
+    pub(super) fn record_poll(&self) {
         if self.config.processing_deadline.is_some() {
-            self.wanted.notify_one();
+            self.polled.notify_one();
         }
     }
 
@@ -293,17 +294,17 @@ impl Core {
 }
 
 impl State {
-    fn give_stream(&self, reading: &Arc<Reading>) {
-        reading.has_stream.store(true, Ordering::Relaxed);
+    fn give_stream(&self, cursor: &Arc<Cursor>) {
+        cursor.has_stream.store(true, Ordering::Relaxed);
         // The send fails only if the application dropped its `PartitionStreams`.
-        let _ = self.events.send(Event::Ready(Arc::clone(reading)));
+        let _ = self.events.send(Event::Ready(Arc::clone(cursor)));
     }
 
-    fn announce(&self) -> Announce {
+    fn notifier(&self) -> Notifier {
         if self.streamed {
-            return Announce::Stream;
+            return Notifier::Stream;
         }
-        Announce::Consumer(self.events.clone())
+        Notifier::Consumer(self.events.clone())
     }
 }
 
@@ -317,18 +318,18 @@ impl fmt::Debug for Core {
 async fn read(
     source: Arc<Source>,
     credit: Credit,
-    reading: Arc<Reading>,
-    start: Place,
+    cursor: Arc<Cursor>,
+    start: FetchPosition,
     mut or_later: bool,
 ) {
     let mut next = Some(start);
     while let Some(start) = next {
-        let (name, topic_id) = (reading.partition.clone(), reading.topic_id.clone());
+        let (name, topic_id) = (cursor.partition.clone(), cursor.topic_id.clone());
         let (source, credit) = (Arc::clone(&source), credit.clone());
-        let (from, outlet) = (Position::Offset(start.offset), Arc::clone(&reading));
-        let fetcher = Fetcher::new(source, name, topic_id, from, start.epoch, credit, outlet);
+        let (from, sink) = (Position::Offset(start.offset), Arc::clone(&cursor));
+        let fetcher = Fetcher::new(source, name, topic_id, from, start.epoch, credit, sink);
         let fetcher = if or_later { fetcher.or_later() } else { fetcher };
         or_later &= !fetcher.run().await;
-        next = reading.retry();
+        next = cursor.retry();
     }
 }

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use super::reading::Reading;
+use super::cursor::Cursor;
 use super::{ConsumeError, ConsumerRecord};
 
 /// An event for `Consumer::recv` or `PartitionStreams`.
 #[derive(Debug)]
 pub(super) enum Event {
     /// A partition has records or an error to deliver.
-    Ready(Arc<Reading>),
+    Ready(Arc<Cursor>),
     /// An error that affects the whole consumer.
     Failed(ConsumeError),
     /// The consumer has ended.
@@ -20,7 +20,7 @@ pub(super) enum Event {
 
 /// How a partition signals that it has records.
 #[derive(Clone, Debug)]
-pub(super) enum Announce {
+pub(super) enum Notifier {
     /// It sends an event to the consumer, which merges all partitions.
     Consumer(mpsc::UnboundedSender<Event>),
     /// It wakes its own partition stream.

@@ -13,22 +13,22 @@ use tokio::time::{Instant, sleep};
 use super::builder::Config;
 use super::core::Core;
 use crate::Error;
-use crate::fetch::Place;
-use crate::group::{ANY, CommittedOffset, partition};
+use crate::fetch::FetchPosition;
+use crate::group::{ANY_BROKER, CommittedOffset, partition};
 
 /// The longest time that the coordinator may hold a heartbeat while waiting for a change.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 /// The longest time to wait for a response beyond the heartbeat's `max_wait_ms`.
 const GRACE_MAX: Duration = Duration::from_millis(1_500);
 /// The backoff after a heartbeat that failed, or that returned early without a change.
-const EARLY_PAUSE: Duration = Duration::from_millis(100);
+const HEARTBEAT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The member's target assignment.
 #[derive(Debug)]
-pub(super) struct Target {
+pub(super) struct TargetAssignment {
     pub(super) revision: u64,
     pub(super) member_epoch: u32,
-    pub(super) partitions: BTreeMap<TopicPartition, Grant>,
+    pub(super) partitions: BTreeMap<TopicPartition, AssignedPartition>,
     /// The partitions that the member must release, with their assignment epochs.
     pub(super) revoking: BTreeMap<TopicPartition, u32>,
     session_timeout: Duration,
@@ -36,15 +36,15 @@ pub(super) struct Target {
 
 /// A partition in the target assignment.
 #[derive(Debug)]
-pub(super) struct Grant {
+pub(super) struct AssignedPartition {
     pub(super) topic_id: String,
     pub(super) epoch: u32,
-    pub(super) committed: Option<Place>,
+    pub(super) committed: Option<FetchPosition>,
 }
 
 /// Whether a heartbeat is a long poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Beat {
+pub(super) enum HeartbeatMode {
     /// The coordinator responds immediately.
     Now,
     /// The coordinator responds when the assignment changes or the wait expires.
@@ -53,7 +53,7 @@ pub(super) enum Beat {
 
 /// The state carried from one heartbeat to the next.
 #[derive(Debug)]
-pub(super) struct Heart {
+pub(super) struct Heartbeater {
     member_id: String,
     /// Sent with every heartbeat until the first response arrives.
     subscription: Option<v1::Subscription>,
@@ -71,7 +71,7 @@ pub(super) struct Heart {
     early: bool,
 }
 
-impl Heart {
+impl Heartbeater {
     pub(super) fn new(core: &Core) -> Self {
         let config = &core.config;
         Self {
@@ -106,13 +106,13 @@ impl Heart {
     }
 
     /// Returns a future that sends the next heartbeat.
-    pub(super) fn beat(
+    pub(super) fn next(
         &mut self,
         core: &Arc<Core>,
-        target: Option<&Target>,
-        beat: Beat,
-    ) -> BoxFuture<'static, Result<Target, Error>> {
-        let wait = beat == Beat::Wait && self.has_joined() && self.acknowledge.is_none();
+        target: Option<&TargetAssignment>,
+        mode: HeartbeatMode,
+    ) -> BoxFuture<'static, Result<TargetAssignment, Error>> {
+        let wait = mode == HeartbeatMode::Wait && self.has_joined() && self.acknowledge.is_none();
         let max_wait = if wait { WAIT_MAX.min(self.session_timeout / 3) } else { Duration::ZERO };
         self.acknowledging = self.acknowledge.take();
         let request = v1::HeartbeatRequest {
@@ -122,28 +122,28 @@ impl Heart {
             revision: self.acknowledging.unwrap_or(self.revision),
             // Always list the owned partitions. This repeats any acknowledgement that arrived too
             // late for its revision.
-            holdings: self.has_joined().then(|| holdings(core, target)),
+            holdings: self.has_joined().then(|| owned_partitions(core, target)),
             max_wait_ms: millis(max_wait),
         };
         let grace = GRACE_MAX.min(self.session_timeout / 3);
-        let pause = std::mem::take(&mut self.early).then_some(EARLY_PAUSE);
+        let pause = std::mem::take(&mut self.early).then_some(HEARTBEAT_BACKOFF);
         self.waiting_since = wait.then(Instant::now);
         let core = Arc::clone(core);
         async move {
             if let Some(pause) = pause {
                 sleep(pause).await;
             }
-            let answer = core.calls.heartbeat(request, grace).await?;
-            Target::read(answer)
+            let response = core.calls.heartbeat(request, grace).await?;
+            TargetAssignment::from_proto(response)
         }
         .boxed()
     }
 
     /// Records the response to the in-flight heartbeat.
-    pub(super) fn hear(&mut self, target: &Target) {
+    pub(super) fn on_response(&mut self, target: &TargetAssignment) {
         self.subscription = None;
         self.acknowledging = None;
-        let early = self.waiting_since.is_some_and(|since| since.elapsed() < EARLY_PAUSE);
+        let early = self.waiting_since.is_some_and(|since| since.elapsed() < HEARTBEAT_BACKOFF);
         self.early = early && target.revision == self.revision;
         (self.revision, self.session_timeout) = (target.revision, target.session_timeout);
     }
@@ -156,40 +156,40 @@ impl Heart {
     }
 }
 
-impl Target {
-    fn read(answer: v1::HeartbeatResponse) -> Result<Self, Error> {
+impl TargetAssignment {
+    fn from_proto(response: v1::HeartbeatResponse) -> Result<Self, Error> {
         let mut partitions = BTreeMap::new();
-        for assigned in answer.assignment {
+        for assigned in response.assignment {
             let name = partition(&assigned.topic, assigned.partition)?;
-            let committed = assigned.committed.map(CommittedOffset::read).transpose()?;
-            let grant = Grant {
+            let committed = assigned.committed.map(CommittedOffset::from_proto).transpose()?;
+            let grant = AssignedPartition {
                 topic_id: assigned.topic_id,
                 epoch: assigned.granted_epoch,
-                committed: committed.as_ref().map(CommittedOffset::place),
+                committed: committed.as_ref().map(CommittedOffset::position),
             };
             partitions.insert(name, grant);
         }
         let mut revoking = BTreeMap::new();
-        for held in answer.revoking {
-            revoking.insert(partition(&held.topic, held.partition)?, held.granted_epoch);
+        for owned in response.revoking {
+            revoking.insert(partition(&owned.topic, owned.partition)?, owned.granted_epoch);
         }
-        if answer.session_timeout_ms == 0 {
-            return Err(Error::protocol(ANY, "the session timeout is zero"));
+        if response.session_timeout_ms == 0 {
+            return Err(Error::protocol(ANY_BROKER, "the session timeout is zero"));
         }
         Ok(Self {
-            revision: answer.revision,
-            member_epoch: answer.member_epoch,
+            revision: response.revision,
+            member_epoch: response.member_epoch,
             partitions,
             revoking,
-            session_timeout: Duration::from_millis(answer.session_timeout_ms.into()),
+            session_timeout: Duration::from_millis(response.session_timeout_ms.into()),
         })
     }
 }
 
 /// Lists the owned partitions, plus those about to be taken over. The coordinator would treat an
 /// unlisted partition as released.
-fn holdings(core: &Core, target: Option<&Target>) -> v1::Holdings {
-    let mut names = core.held().iter().map(|r| r.partition.clone()).collect::<BTreeSet<_>>();
+fn owned_partitions(core: &Core, target: Option<&TargetAssignment>) -> v1::Holdings {
+    let mut names = core.owned().iter().map(|r| r.partition.clone()).collect::<BTreeSet<_>>();
     if let Some(target) = target {
         names.extend(target.partitions.keys().cloned());
     }

@@ -45,7 +45,7 @@ impl Marks {
     }
 
     /// Records that `offset` was delivered.
-    pub(super) fn hand_out(&mut self, offset: Offset) {
+    pub(super) fn deliver(&mut self, offset: Offset) {
         let Offset(offset) = offset;
         assert!(offset >= self.next, "delivered offset {offset} is below position {}", self.next);
         let dense = offset == self.next;
@@ -117,7 +117,7 @@ mod tests {
     fn done_stops_at_the_first_record_that_is_not_marked() {
         let mut marks = Marks::new(Offset(5));
         assert_eq!((marks.done(), marks.is_done()), (Offset(5), true));
-        (5..10).for_each(|offset| marks.hand_out(Offset(offset)));
+        (5..10).for_each(|offset| marks.deliver(Offset(offset)));
         for (offset, done) in [(7, 5), (9, 5), (5, 6), (5, 6), (6, 8), (4, 8), (77, 8), (8, 10)] {
             marks.mark(Offset(offset));
             assert_eq!(marks.done(), Offset(done), "after {offset}");
@@ -126,21 +126,21 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_at_the_end_is_done_with_what_is_before_it() {
+    fn trailing_compacted_offsets_complete_with_the_last_record() {
         let mut marks = Marks::new(Offset(0));
-        marks.hand_out(Offset(0));
+        marks.deliver(Offset(0));
         marks.skip(Offset(7));
         assert_eq!((marks.next(), marks.done()), (Offset(7), Offset(0)));
         marks.mark(Offset(0));
         assert_eq!(marks.done(), Offset(7));
-        marks.hand_out(Offset(7));
+        marks.deliver(Offset(7));
         assert_eq!((marks.next(), marks.done()), (Offset(8), Offset(7)));
     }
 
     #[test]
-    fn offsets_that_were_never_handed_out_are_not_waited_for() {
+    fn undelivered_offsets_need_no_mark() {
         let mut marks = Marks::new(Offset(0));
-        [0, 3, 4, 9].iter().for_each(|offset| marks.hand_out(Offset(*offset)));
+        [0, 3, 4, 9].iter().for_each(|offset| marks.deliver(Offset(*offset)));
         marks.mark(Offset(0));
         assert_eq!(marks.done(), Offset(3));
         [9, 3, 4].iter().for_each(|offset| marks.mark(Offset(*offset)));
@@ -149,7 +149,7 @@ mod tests {
 
     /// Compares `Marks` with a simple model: a set of offsets.
     #[test]
-    fn ranges_do_as_a_set_does() {
+    fn ranges_match_a_set_model() {
         let mut seed = 7_u64;
         let mut below = |bound: u64| {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -160,7 +160,7 @@ mod tests {
             for _ in 0..200 {
                 if below(2) == 0 {
                     next += u64::from(below(8) == 0);
-                    marks.hand_out(Offset(next));
+                    marks.deliver(Offset(next));
                     set.insert(next);
                     next += 1;
                 } else {

@@ -16,20 +16,20 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, tim
 use tracing::{debug, info, warn};
 
 use super::core::{Core, Member};
-use super::heartbeat::{Beat, Heart};
-use super::reconcile::{Step, give_up_all, reconcile};
+use super::heartbeat::{HeartbeatMode, Heartbeater};
+use super::reconcile::{Step, reconcile, release_all};
 use super::{CommitError, ConsumeError};
 use crate::Error;
 use crate::cluster::Backoff;
-use crate::group::ANY;
+use crate::group::ANY_BROKER;
 
-pub(super) use super::heartbeat::Target;
+pub(super) use super::heartbeat::TargetAssignment;
 
 /// The timeout for leaving the group, and for the final commit after a missed processing deadline.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The shorter timeout for leaving when the join got no response, so the member may not exist.
-const UNANSWERED_TIMEOUT: Duration = Duration::from_millis(500);
+const UNCONFIRMED_LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the result of closing to the caller of `Consumer::close`.
 pub(super) type Closed = oneshot::Sender<Result<(), CommitError>>;
@@ -49,7 +49,7 @@ enum End {
 /// Runs the membership until the consumer is closed or rejected. Also refreshes the broker list
 /// periodically, because an idle consumer would otherwise never discover new brokers.
 pub(super) async fn run(core: Arc<Core>, closing: oneshot::Receiver<Closed>) {
-    let keep_up = async {
+    let refresh_periodically = async {
         loop {
             sleep(core.cluster.metadata_age()).await;
             if let Err(error) = core.cluster.describe(core.cluster.request_timeout()).await {
@@ -58,48 +58,48 @@ pub(super) async fn run(core: Arc<Core>, closing: oneshot::Receiver<Closed>) {
         }
     };
     tokio::select! {
-        () = belong(Arc::clone(&core), closing) => {}
-        () = keep_up => {}
+        () = join_and_rejoin(Arc::clone(&core), closing) => {}
+        () = refresh_periodically => {}
     }
 }
 
 /// Joins the group, and rejoins whenever the membership ends for a recoverable reason.
-async fn belong(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>) {
+async fn join_and_rejoin(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>) {
     let mut backoff = Backoff::long();
     let (reply, outcome) = loop {
         let mut membership = Membership::new(Arc::clone(&core), &mut closing);
         let end = membership.run().await;
-        let Membership { heart, is_closing, reply, .. } = membership;
+        let Membership { heartbeater, is_closing, reply, .. } = membership;
         let mut last = Ok(());
         if matches!(end, End::Overdue(_)) {
             last = commit_last(&core).await;
         }
-        let (member, due) = (core.member(), core.first_due());
+        let (member, uncommitted) = (core.member(), core.first_uncommitted());
         let lost = core.lose_all();
         if !lost.is_empty() {
             warn!(group = %core.calls.group(), partitions = lost.len(), "partitions lost");
             core.listener.lost(&lost).await;
         }
-        if heart.has_joined() {
+        if heartbeater.has_joined() {
             backoff = Backoff::long();
         }
         match end {
             End::Closed(outcome) => {
                 if member.is_none() {
-                    leave_unanswered(&core, heart.member_id()).await;
+                    leave_unconfirmed(&core, heartbeater.member_id()).await;
                 }
                 break (reply, outcome.and(leave(&core, member).await));
             }
             End::Refused(error) => {
                 let source = Box::new(error.clone());
-                core.tell(core.group_error(error));
-                let refused =
+                core.report_error(core.group_error(error));
+                let rejected =
                     |partition| CommitError::Refused { partition, maybe_written: true, source };
-                break (reply, not_committed(due, refused));
+                break (reply, not_committed(uncommitted, rejected));
             }
             End::Expired if is_closing => {
-                let not_held = |partition| CommitError::NotHeld { partition, maybe_written: true };
-                break (reply, not_committed(due, not_held));
+                let not_owned = |partition| CommitError::NotHeld { partition, maybe_written: true };
+                break (reply, not_committed(uncommitted, not_owned));
             }
             End::Overdue(_) if is_closing => break (reply, last.and(leave(&core, member).await)),
             End::Expired => sleep(backoff.next()).await,
@@ -108,12 +108,12 @@ async fn belong(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>) {
                     debug!(group = %core.calls.group(), err = %error, "cannot leave the group");
                 }
                 // Discard earlier polls. Rejoin only if the application polls again from now on.
-                let _ = core.wanted.notified().now_or_never();
-                core.tell(ConsumeError::ProcessingDeadline { after });
+                let _ = core.polled.notified().now_or_never();
+                core.report_error(ConsumeError::ProcessingDeadline { after });
                 tokio::select! {
                     biased;
                     reply = &mut closing => break (reply.ok(), Ok(())),
-                    () = core.wanted.notified() => {}
+                    () = core.polled.notified() => {}
                 }
             }
         }
@@ -127,9 +127,9 @@ async fn belong(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>) {
 
 /// Stops all partitions and commits their marked records before the consumer leaves the group.
 async fn commit_last(core: &Core) -> Result<(), CommitError> {
-    let held = core.held();
-    held.iter().for_each(|reading| reading.stop());
-    let outcome = core.commit_marked(&held, LEAVE_TIMEOUT).await;
+    let owned = core.owned();
+    owned.iter().for_each(|cursor| cursor.stop());
+    let outcome = core.commit_marked(&owned, LEAVE_TIMEOUT).await;
     if let Err(error) = &outcome {
         warn!(group = %core.calls.group(), err = %error, "final commit failed");
     }
@@ -139,10 +139,10 @@ async fn commit_last(core: &Core) -> Result<(), CommitError> {
 /// Returns the result of closing without a final commit: an error if a partition had uncommitted
 /// marks.
 fn not_committed(
-    due: Option<TopicPartition>,
+    uncommitted: Option<TopicPartition>,
     error: impl FnOnce(TopicPartition) -> CommitError,
 ) -> Result<(), CommitError> {
-    due.map_or(Ok(()), |partition| Err(error(partition)))
+    uncommitted.map_or(Ok(()), |partition| Err(error(partition)))
 }
 
 /// Leaves the group. A static member stays, so that its replacement can take over its partitions.
@@ -154,9 +154,9 @@ async fn leave(core: &Core, member: Option<Member>) -> Result<(), CommitError> {
 
 /// Leaves after a join that got no response, because the coordinator may still have added the
 /// member.
-async fn leave_unanswered(core: &Core, id: &str) {
+async fn leave_unconfirmed(core: &Core, id: &str) {
     let member = Member { id: id.to_owned(), epoch: 0 };
-    let left = timeout(UNANSWERED_TIMEOUT, leave(core, Some(member))).await;
+    let left = timeout(UNCONFIRMED_LEAVE_TIMEOUT, leave(core, Some(member))).await;
     debug!(group = %core.calls.group(), ?left, "consumer closed before the coordinator responded");
 }
 
@@ -164,9 +164,9 @@ async fn leave_unanswered(core: &Core, id: &str) {
 struct Membership<'a> {
     core: Arc<Core>,
     closing: &'a mut oneshot::Receiver<Closed>,
-    heart: Heart,
+    heartbeater: Heartbeater,
     /// The latest target assignment.
-    target: Option<Arc<Target>>,
+    target: Option<Arc<TargetAssignment>>,
     /// The last assignment revision that was fully reconciled.
     settled: u64,
     /// Set while the consumer closes.
@@ -174,20 +174,20 @@ struct Membership<'a> {
     /// The caller that is waiting in `Consumer::close`.
     reply: Option<Closed>,
     /// When the coordinator last responded, or when its unavailability was last reported.
-    heard: Instant,
+    last_response: Instant,
 }
 
 impl<'a> Membership<'a> {
     fn new(core: Arc<Core>, closing: &'a mut oneshot::Receiver<Closed>) -> Self {
-        let heart = Heart::new(&core);
-        let heard = Instant::now();
+        let heartbeater = Heartbeater::new(&core);
+        let last_response = Instant::now();
         let (target, settled, is_closing, reply) = (None, 0, false, None);
-        Self { core, closing, heart, target, settled, is_closing, reply, heard }
+        Self { core, closing, heartbeater, target, settled, is_closing, reply, last_response }
     }
 
     async fn run(&mut self) -> End {
         let core = Arc::clone(&self.core);
-        let mut beat = self.heart.beat(&core, None, Beat::Now);
+        let mut heartbeat = self.heartbeater.next(&core, None, HeartbeatMode::Now);
         let mut work: Option<BoxFuture<'static, Step>> = None;
         let mut commit: Option<BoxFuture<'static, ()>> = None;
         let mut commits = core.config.auto_commit_every().map(every);
@@ -201,28 +201,28 @@ impl<'a> Membership<'a> {
                 reply = &mut *self.closing, if !self.is_closing => {
                     (self.is_closing, self.reply) = (true, reply.ok());
                 }
-                answer = &mut beat => {
-                    if let Some(end) = self.hear(answer) {
+                response = &mut heartbeat => {
+                    if let Some(end) = self.on_response(response) {
                         return end;
                     }
-                    beat = self.heart.beat(&core, self.target.as_deref(), Beat::Wait);
+                    heartbeat = self.heartbeater.next(&core, self.target.as_deref(), HeartbeatMode::Wait);
                 }
                 step = maybe(&mut work) => {
                     work = None;
                     match step {
                         Step::Settled(revision) => self.settled = revision,
-                        Step::GaveUp(revision) => {
-                            self.heart.acknowledge(revision);
-                            if self.heart.may_interrupt() {
-                                beat = self.heart.beat(&core, self.target.as_deref(), Beat::Now);
+                        Step::Released(revision) => {
+                            self.heartbeater.acknowledge(revision);
+                            if self.heartbeater.may_interrupt() {
+                                heartbeat = self.heartbeater.next(&core, self.target.as_deref(), HeartbeatMode::Now);
                             }
                         }
                         Step::Closed(outcome) => return End::Closed(outcome),
                     }
                 }
-                () = core.poke.notified() => {
-                    if self.heart.may_interrupt() {
-                        beat = self.heart.beat(&core, self.target.as_deref(), Beat::Now);
+                () = core.heartbeat_now.notified() => {
+                    if self.heartbeater.may_interrupt() {
+                        heartbeat = self.heartbeater.next(&core, self.target.as_deref(), HeartbeatMode::Now);
                     }
                 }
                 () = tick(&mut commits) => {
@@ -244,35 +244,35 @@ impl<'a> Membership<'a> {
     fn next_work(&self) -> Option<BoxFuture<'static, Step>> {
         let core = Arc::clone(&self.core);
         if self.is_closing {
-            return Some(give_up_all(core).boxed());
+            return Some(release_all(core).boxed());
         }
         let target = self.target.as_ref()?;
         (target.revision != self.settled).then(|| reconcile(core).boxed())
     }
 
     /// Handles a heartbeat's result. Returns `Some` if the membership has ended.
-    fn hear(&mut self, answer: Result<Target, Error>) -> Option<End> {
+    fn on_response(&mut self, response: Result<TargetAssignment, Error>) -> Option<End> {
         let core = &self.core;
-        let answer = match answer {
-            Ok(target) if self.is_of_another_life(&target) => return Some(End::Expired),
-            Ok(target) => self.not_outdated(target),
+        let response = match response {
+            Ok(target) if self.was_recreated(&target) => return Some(End::Expired),
+            Ok(target) => self.reject_stale(target),
             Err(error) => Err(error),
         };
-        let error = match answer {
+        let error = match response {
             Ok(target) => {
-                self.heard = Instant::now();
-                self.heart.hear(&target);
-                let (id, epoch) = (self.heart.member_id().to_owned(), target.member_epoch);
+                self.last_response = Instant::now();
+                self.heartbeater.on_response(&target);
+                let (id, epoch) = (self.heartbeater.member_id().to_owned(), target.member_epoch);
                 let target = Arc::new(target);
                 core.adopt(Member { id, epoch }, &target);
                 self.target = Some(target);
-                core.heard.send_modify(|heard| *heard += 1);
+                core.responses.send_modify(|count| *count += 1);
                 return None;
             }
             Err(error) => error,
         };
-        self.heart.fail();
-        let (group, member) = (core.calls.group(), self.heart.member_id());
+        self.heartbeater.fail();
+        let (group, member) = (core.calls.group(), self.heartbeater.member_id());
         match error.code() {
             Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => {
                 info!(%group, member, err = %error, "member was removed from the group");
@@ -281,9 +281,9 @@ impl<'a> Membership<'a> {
             _ if error.is_retriable() => debug!(%group, member, err = %error, "heartbeat failed"),
             _ => return Some(End::Refused(error)),
         }
-        if self.heard.elapsed() >= core.config.fetch.unavailable_timeout {
-            self.heard = Instant::now();
-            core.tell(core.group_error(error));
+        if self.last_response.elapsed() >= core.config.fetch.unavailable_timeout {
+            self.last_response = Instant::now();
+            core.report_error(core.group_error(error));
         }
         None
     }
@@ -291,21 +291,21 @@ impl<'a> Membership<'a> {
     /// Detects that the member expired, and a delayed copy of its first heartbeat then re-created
     /// it under the same id. Revisions restart for a new member but epochs don't, so the epoch has
     /// grown while the revision has not.
-    fn is_of_another_life(&self, new: &Target) -> bool {
+    fn was_recreated(&self, new: &TargetAssignment) -> bool {
         let old = self.target.as_ref();
         old.is_some_and(|old| new.revision <= old.revision && new.member_epoch > old.member_epoch)
     }
 
     /// Rejects an assignment that is older than the current one. A deposed coordinator can send one
     /// before it learns of its successor.
-    fn not_outdated(&self, new: Target) -> Result<Target, Error> {
+    fn reject_stale(&self, new: TargetAssignment) -> Result<TargetAssignment, Error> {
         match &self.target {
             Some(old) if new.revision < old.revision => {
                 let reason = format!(
                     "stale assignment revision {} (current: {})",
                     new.revision, old.revision
                 );
-                Err(Error::Unavailable { address: ANY.to_owned(), reason })
+                Err(Error::Unavailable { address: ANY_BROKER.to_owned(), reason })
             }
             _ => Ok(new),
         }
@@ -315,7 +315,7 @@ impl<'a> Membership<'a> {
 /// Commits the marked records. Failures are retried at the next interval.
 async fn auto_commit(core: Arc<Core>) {
     let within = core.cluster.request_timeout();
-    if let Err(error) = core.commit_marked(&core.held(), within).await {
+    if let Err(error) = core.commit_marked(&core.owned(), within).await {
         warn!(group = %core.calls.group(), err = %error, "auto commit failed");
     }
 }
@@ -323,9 +323,9 @@ async fn auto_commit(core: Arc<Core>) {
 /// Returns the processing deadline if records are outstanding and none was marked for that long.
 fn overdue(core: &Core) -> Option<Duration> {
     let deadline = core.config.processing_deadline?;
-    let held = core.held();
-    let progress = held.iter().map(|reading| reading.progress()).max()?;
-    let waiting = held.iter().any(|reading| reading.is_waiting());
+    let owned = core.owned();
+    let progress = owned.iter().map(|cursor| cursor.progress()).max()?;
+    let waiting = owned.iter().any(|cursor| cursor.is_waiting());
     (waiting && progress.elapsed() > deadline).then_some(deadline)
 }
 

@@ -14,13 +14,13 @@
 mod builder;
 mod commit;
 mod core;
+mod cursor;
 mod error;
 mod event;
 mod heartbeat;
 mod listener;
 mod marks;
 mod membership;
-mod reading;
 mod reconcile;
 mod record;
 mod start;
@@ -49,9 +49,9 @@ use self::core::Core;
 use crate::admin::OffsetAt;
 use crate::{Admin, CommittedOffset, Error, OffsetCommit, Position, ReadPosition};
 use commit::Commit;
+use cursor::Cursor;
 use event::{Event, Taken};
 use membership::Closed;
-use reading::Reading;
 
 /// A consumer's lag in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,7 +95,7 @@ pub struct Consumer {
     core: Arc<Core>,
     events: mpsc::UnboundedReceiver<Event>,
     /// The partition that is currently being delivered.
-    current: Option<Arc<Reading>>,
+    current: Option<Arc<Cursor>>,
     close: oneshot::Sender<Closed>,
     ended: bool,
 }
@@ -180,7 +180,7 @@ impl Consumer {
     /// Returns the first error, see [`CommitError`].
     pub async fn commit(&self) -> Result<(), CommitError> {
         let within = self.core.cluster.request_timeout();
-        self.core.commit_marked(&self.core.held(), within).await
+        self.core.commit_marked(&self.core.owned(), within).await
     }
 
     /// Commits the given offsets, regardless of which records are marked. An offset below the
@@ -197,12 +197,12 @@ impl Consumer {
     ) -> Result<(), CommitError> {
         let (mut commits, mut missing) = (Vec::new(), None);
         for (partition, offset) in offsets {
-            match self.core.reading(&partition) {
-                Some(reading) => {
+            match self.core.cursor(&partition) {
+                Some(cursor) => {
                     let mut offset = offset.into();
                     offset.leader_epoch =
-                        offset.leader_epoch.or_else(|| reading.epoch_before(offset.offset));
-                    commits.push(Commit::new(reading, offset));
+                        offset.leader_epoch.or_else(|| cursor.epoch_before(offset.offset));
+                    commits.push(Commit::new(cursor, offset));
                 }
                 None => drop(missing.get_or_insert(partition)),
             }
@@ -244,7 +244,7 @@ impl Consumer {
     /// position cannot be looked up. [`Consumer::recv`] reports an offset that is out of range.
     pub async fn seek(&self, partition: &TopicPartition, to: Position) -> Result<(), Error> {
         let not_assigned = || Error::NotAssigned { partition: partition.clone() };
-        let reading = self.core.reading(partition).ok_or_else(not_assigned)?;
+        let cursor = self.core.cursor(partition).ok_or_else(not_assigned)?;
         let at = match to {
             Position::Offset(offset) => OffsetAt::Offset(offset),
             Position::Earliest => OffsetAt::Earliest,
@@ -260,8 +260,8 @@ impl Consumer {
                 listed?.offset
             }
         };
-        let reading = self.core.restart(&reading)?;
-        self.core.start_at(reading, offset);
+        let cursor = self.core.restart(&cursor)?;
+        self.core.start_at(cursor, offset);
         Ok(())
     }
 
@@ -279,8 +279,8 @@ impl Consumer {
 
     fn set_paused(&self, partitions: impl IntoIterator<Item = TopicPartition>, paused: bool) {
         for partition in partitions {
-            if let Some(reading) = self.core.reading(&partition) {
-                reading.pause(paused);
+            if let Some(cursor) = self.core.cursor(&partition) {
+                cursor.pause(paused);
             }
         }
     }
@@ -288,30 +288,30 @@ impl Consumer {
     /// Returns the paused partitions.
     #[must_use]
     pub fn paused(&self) -> Vec<TopicPartition> {
-        let held = self.core.held().into_iter().filter(|reading| reading.is_paused());
-        held.map(|reading| reading.partition.clone()).collect()
+        let owned = self.core.owned().into_iter().filter(|cursor| cursor.is_paused());
+        owned.map(|cursor| cursor.partition.clone()).collect()
     }
 
     /// Returns the partitions that this consumer owns.
     #[must_use]
     pub fn assignment(&self) -> Vec<TopicPartition> {
-        self.core.held().iter().map(|reading| reading.partition.clone()).collect()
+        self.core.owned().iter().map(|cursor| cursor.partition.clone()).collect()
     }
 
     /// Returns the number of undelivered records in each owned partition.
     #[must_use]
     pub fn lag(&self) -> Vec<PartitionLag> {
-        let lag = |reading: &Arc<Reading>| PartitionLag {
-            partition: reading.partition.clone(),
-            records: reading.lag(),
+        let lag = |cursor: &Arc<Cursor>| PartitionLag {
+            partition: cursor.partition.clone(),
+            records: cursor.lag(),
         };
-        self.core.held().iter().map(lag).collect()
+        self.core.owned().iter().map(lag).collect()
     }
 
     /// Returns the position in each owned partition.
     #[must_use]
     pub fn positions(&self) -> Vec<ReadPosition> {
-        self.core.held().iter().map(|reading| reading.position()).collect()
+        self.core.owned().iter().map(|cursor| cursor.position()).collect()
     }
 
     /// Stops delivery, calls the rebalance listener, commits the marked records and leaves the
@@ -335,9 +335,9 @@ impl Consumer {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<ConsumerRecord>, ConsumeError>> {
-        self.core.want();
-        while let Some(reading) = ready!(self.poll_ready(cx))? {
-            let (taken, over) = reading.take();
+        self.core.record_poll();
+        while let Some(cursor) = ready!(self.poll_ready(cx))? {
+            let (taken, over) = cursor.take();
             if over {
                 self.current = None;
             }
@@ -355,10 +355,10 @@ impl Consumer {
         cx: &mut Context<'_>,
         max: usize,
     ) -> Poll<Result<Option<Vec<ConsumerRecord>>, ConsumeError>> {
-        self.core.want();
+        self.core.record_poll();
         let mut records = Vec::new();
-        while let Some(reading) = ready!(self.poll_ready(cx))? {
-            let (failure, over) = reading.take_many(max, &mut records);
+        while let Some(cursor) = ready!(self.poll_ready(cx))? {
+            let (failure, over) = cursor.take_many(max, &mut records);
             if over {
                 self.current = None;
             }
@@ -375,10 +375,10 @@ impl Consumer {
     fn poll_ready(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<Option<Arc<Reading>>, ConsumeError>> {
+    ) -> Poll<Result<Option<Arc<Cursor>>, ConsumeError>> {
         if self.current.is_none() && !self.ended {
             match ready!(self.events.poll_recv(cx)) {
-                Some(Event::Ready(reading)) => self.current = Some(reading),
+                Some(Event::Ready(cursor)) => self.current = Some(cursor),
                 Some(Event::Failed(error)) => return Poll::Ready(Err(error)),
                 Some(Event::Ended) | None => self.ended = true,
             }

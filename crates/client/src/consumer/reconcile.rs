@@ -8,14 +8,14 @@ use tracing::{info, warn};
 
 use super::CommitError;
 use super::core::Core;
-use super::reading::Reading;
+use super::cursor::Cursor;
 
 /// The outcome of a reconciliation step.
 pub(super) enum Step {
     /// The owned partitions match the target assignment of this revision or a later one.
     Settled(u64),
     /// Partitions were released for this revision. The next heartbeat must acknowledge that.
-    GaveUp(u64),
+    Released(u64),
     /// All partitions were released because the consumer is closing.
     Closed(Result<(), CommitError>),
 }
@@ -24,50 +24,50 @@ pub(super) enum Step {
 /// nothing left to release.
 pub(super) async fn reconcile(core: Arc<Core>) -> Step {
     let group = core.calls.group();
-    let changes = core.part_with();
-    lose(&core, &changes.moved).await;
-    if !changes.gone.is_empty() {
-        info!(%group, partitions = changes.gone.len(), "partitions revoked");
-        if let Err(error) = give_up(&core, &changes.gone).await {
+    let changes = core.diff_assignment();
+    lose(&core, &changes.reassigned).await;
+    if !changes.revoked.is_empty() {
+        info!(%group, partitions = changes.revoked.len(), "partitions revoked");
+        if let Err(error) = release(&core, &changes.revoked).await {
             warn!(%group, err = %error, "final commit failed, records will be redelivered");
         }
     }
-    if changes.freed || !changes.gone.is_empty() {
-        return Step::GaveUp(changes.revision);
+    if changes.freed || !changes.revoked.is_empty() {
+        return Step::Released(changes.revision);
     }
     let new = core.take();
     if !new.is_empty() {
         info!(%group, partitions = new.len(), "partitions assigned");
         core.listener.assigned(&names(&new)).await;
-        core.present(&new);
+        core.emit_streams(&new);
         core.start(new);
     }
     Step::Settled(changes.revision)
 }
 
 /// Releases all partitions when the consumer closes.
-pub(super) async fn give_up_all(core: Arc<Core>) -> Step {
-    lose(&core, &core.part_with().moved).await;
-    let held = core.held();
-    held.iter().for_each(|reading| reading.stop());
-    let started = core.commit_first_positions(&held, commit_timeout(&core)).await;
-    let outcome = if held.is_empty() { Ok(()) } else { give_up(&core, &held).await };
+pub(super) async fn release_all(core: Arc<Core>) -> Step {
+    lose(&core, &core.diff_assignment().reassigned).await;
+    let owned = core.owned();
+    owned.iter().for_each(|cursor| cursor.stop());
+    let started = core.commit_initial_positions(&owned, commit_timeout(&core)).await;
+    let outcome = if owned.is_empty() { Ok(()) } else { release(&core, &owned).await };
     Step::Closed(outcome.and(started))
 }
 
 /// Reports the partitions whose assignment epoch changed to the listener as lost.
-async fn lose(core: &Core, moved: &[TopicPartition]) {
-    if !moved.is_empty() {
-        info!(group = %core.calls.group(), partitions = moved.len(), "partitions were reset or reassigned");
-        core.listener.lost(moved).await;
+async fn lose(core: &Core, reassigned: &[TopicPartition]) {
+    if !reassigned.is_empty() {
+        info!(group = %core.calls.group(), partitions = reassigned.len(), "partitions were reset or reassigned");
+        core.listener.lost(reassigned).await;
     }
 }
 
 /// Releases stopped partitions, after calling the listener and committing their marked records.
-async fn give_up(core: &Core, gone: &[Arc<Reading>]) -> Result<(), CommitError> {
-    core.listener.revoked(&names(gone)).await;
-    let outcome = core.commit_marked(gone, commit_timeout(core)).await;
-    core.give_up(gone);
+async fn release(core: &Core, revoked: &[Arc<Cursor>]) -> Result<(), CommitError> {
+    core.listener.revoked(&names(revoked)).await;
+    let outcome = core.commit_marked(revoked, commit_timeout(core)).await;
+    core.release(revoked);
     outcome
 }
 
@@ -76,6 +76,6 @@ fn commit_timeout(core: &Core) -> Duration {
     core.cluster.request_timeout().min(core.config.rebalance_timeout / 2)
 }
 
-fn names(readings: &[Arc<Reading>]) -> Vec<TopicPartition> {
-    readings.iter().map(|reading| reading.partition.clone()).collect()
+fn names(cursors: &[Arc<Cursor>]) -> Vec<TopicPartition> {
+    cursors.iter().map(|cursor| cursor.partition.clone()).collect()
 }

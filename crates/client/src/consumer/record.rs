@@ -4,31 +4,31 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use super::reading::Reading;
+use super::cursor::Cursor;
 use crate::ReadRecord;
 
 /// A [`ReadRecord`] that a consumer delivered, and that can be marked as processed.
 #[derive(Clone)]
 pub struct ConsumerRecord {
     record: ReadRecord,
-    reading: Arc<Reading>,
+    cursor: Arc<Cursor>,
 }
 
 impl ConsumerRecord {
-    pub(super) fn new(record: ReadRecord, reading: Arc<Reading>) -> Self {
-        Self { record, reading }
+    pub(super) fn new(record: ReadRecord, cursor: Arc<Cursor>) -> Self {
+        Self { record, cursor }
     }
 
     /// Marks the record as processed, see [`super::Consumer::mark`].
     pub fn mark(&self) {
-        self.reading.mark(self.record.offset);
+        self.cursor.mark(self.record.offset);
     }
 
     /// Returns whether the consumer still owns the record's partition, with no seek or reassignment
     /// since the delivery. If not, marking the record has no effect.
     #[must_use]
-    pub fn is_held(&self) -> bool {
-        self.reading.is_held()
+    pub fn is_owned(&self) -> bool {
+        self.cursor.is_owned()
     }
 
     /// Returns the underlying record.
@@ -39,7 +39,7 @@ impl ConsumerRecord {
 }
 
 impl Deref for ConsumerRecord {
-    type Target = ReadRecord;
+    type TargetAssignment = ReadRecord;
 
     fn deref(&self) -> &ReadRecord {
         &self.record

@@ -9,7 +9,7 @@ use tracing::warn;
 
 use super::commit::Commit;
 use super::core::Core;
-use super::reading::Reading;
+use super::cursor::Cursor;
 use super::{CommitError, ConsumeError};
 use crate::admin::OffsetAt;
 use crate::cluster::Backoff;
@@ -17,7 +17,7 @@ use crate::{Admin, Error, OffsetCommit};
 
 /// The timeout of one offset lookup. It is short so that a leaderless partition does not delay the
 /// others.
-const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where a group starts in a partition that has no committed offset, like Kafka's
 /// `auto.offset.reset`.
@@ -53,24 +53,23 @@ impl StartPolicy {
 
 /// The initial position in a partition: `group` is the offset to commit, and `begin` the offset to
 /// read from. They differ only after a seek.
-struct First {
-    reading: Arc<Reading>,
+struct InitialPosition {
+    cursor: Arc<Cursor>,
     group: Offset,
     begin: Offset,
 }
 
 impl Core {
     /// Starts each partition at its committed offset, or else according to the start policy.
-    pub(super) fn start(self: &Arc<Self>, readings: Vec<Arc<Reading>>) {
+    pub(super) fn start(self: &Arc<Self>, cursors: Vec<Arc<Cursor>>) {
         let mut without = Vec::new();
-        for reading in readings {
-            match (reading.committed(), self.config.start.offset_at()) {
-                (Some(committed), _) => self.begin(&reading, committed),
-                (None, Some(_)) => without.push((reading, None)),
+        for cursor in cursors {
+            match (cursor.committed(), self.config.start.offset_at()) {
+                (Some(committed), _) => self.begin(&cursor, committed),
+                (None, Some(_)) => without.push((cursor, None)),
                 (None, None) => {
-                    let (group, partition) =
-                        (self.calls.group().clone(), reading.partition.clone());
-                    reading.fail(ConsumeError::NoOffset { group, partition });
+                    let (group, partition) = (self.calls.group().clone(), cursor.partition.clone());
+                    cursor.fail(ConsumeError::NoOffset { group, partition });
                 }
             }
         }
@@ -83,45 +82,46 @@ impl Core {
     /// initial one first, so that the next owner starts at the same place. That is the start
     /// policy's offset if it is lower, because seeking ahead does not process the records in
     /// between.
-    pub(super) fn start_at(self: &Arc<Self>, reading: Arc<Reading>, offset: Offset) {
-        if reading.committed().is_some() {
-            self.begin(&reading, offset.into());
+    pub(super) fn start_at(self: &Arc<Self>, cursor: Arc<Cursor>, offset: Offset) {
+        if cursor.committed().is_some() {
+            self.begin(&cursor, offset.into());
             return;
         }
         match self.config.start.offset_at() {
             Some(at) => {
-                tokio::spawn(Arc::clone(self).find_starts(vec![(reading, Some(offset))], at));
+                tokio::spawn(Arc::clone(self).find_starts(vec![(cursor, Some(offset))], at));
             }
             None => {
-                let first = First { reading, group: offset, begin: offset };
-                tokio::spawn(Arc::clone(self).settle(vec![first]));
+                let first = InitialPosition { cursor, group: offset, begin: offset };
+                tokio::spawn(Arc::clone(self).commit_and_start(vec![first]));
             }
         }
     }
 
     /// Commits the first position of partitions that are closed before they began. Otherwise the next
     /// member would apply the start policy again and skip the records that were written in between.
-    pub(super) async fn commit_first_positions(
+    pub(super) async fn commit_initial_positions(
         &self,
-        readings: &[Arc<Reading>],
+        cursors: &[Arc<Cursor>],
         within: Duration,
     ) -> Result<(), CommitError> {
         let skips_records = |at: &OffsetAt| !matches!(at, OffsetAt::Earliest);
         let Some(at) = self.config.start.offset_at().filter(skips_records) else { return Ok(()) };
         let lacks_start =
-            |reading: &&Arc<Reading>| reading.committed().is_none() && !reading.is_sought();
-        let readings: Vec<_> = readings.iter().filter(lacks_start).collect();
-        if readings.is_empty() {
+            |cursor: &&Arc<Cursor>| cursor.committed().is_none() && !cursor.is_after_seek();
+        let cursors: Vec<_> = cursors.iter().filter(lacks_start).collect();
+        if cursors.is_empty() {
             return Ok(());
         }
-        let items = readings.iter().map(|reading| (reading.partition.clone(), at)).collect();
-        let listed = Admin::new(Arc::clone(&self.cluster)).look_up(items, LOOK_UP_TIMEOUT).await;
+        let items = cursors.iter().map(|cursor| (cursor.partition.clone(), at)).collect();
+        let listed =
+            Admin::new(Arc::clone(&self.cluster)).list_offsets_within(items, LOOKUP_TIMEOUT).await;
         let (group, mut commits) = (self.calls.group(), Vec::new());
-        for (reading, (partition, listed)) in readings.into_iter().zip(listed) {
+        for (cursor, (partition, listed)) in cursors.into_iter().zip(listed) {
             match listed {
                 // The lookup that began when the partition was assigned may have finished first.
-                Ok(_) if reading.committed().is_some() => {}
-                Ok(listed) => commits.push(Commit::new(Arc::clone(reading), listed.offset.into())),
+                Ok(_) if cursor.committed().is_some() => {}
+                Ok(listed) => commits.push(Commit::new(Arc::clone(cursor), listed.offset.into())),
                 Err(err) => warn!(%group, %partition, %err, "first position was not committed"),
             }
         }
@@ -132,54 +132,58 @@ impl Core {
     /// partition is revoked. The optional offset is the target of a seek.
     async fn find_starts(
         self: Arc<Self>,
-        mut readings: Vec<(Arc<Reading>, Option<Offset>)>,
+        mut cursors: Vec<(Arc<Cursor>, Option<Offset>)>,
         at: OffsetAt,
     ) {
         let admin = Admin::new(Arc::clone(&self.cluster));
-        let mut trouble = Trouble::new();
+        let mut retry = StartRetry::new();
         loop {
-            readings.retain(|(reading, _)| reading.is_starting());
-            if readings.is_empty() {
+            cursors.retain(|(cursor, _)| cursor.is_starting());
+            if cursors.is_empty() {
                 return;
             }
-            let items = readings.iter().map(|(reading, _)| (reading.partition.clone(), at));
+            let items = cursors.iter().map(|(cursor, _)| (cursor.partition.clone(), at));
             let items = items.collect();
-            let listed = admin.look_up(items, LOOK_UP_TIMEOUT).await;
+            let listed = admin.list_offsets_within(items, LOOKUP_TIMEOUT).await;
             let (mut found, mut missing, mut problem) = (Vec::new(), Vec::new(), None);
-            for ((reading, sought), (_, listed)) in readings.into_iter().zip(listed) {
+            for ((cursor, after_seek), (_, listed)) in cursors.into_iter().zip(listed) {
                 match listed {
                     Ok(listed) => {
-                        let begin = sought.unwrap_or(listed.offset);
-                        found.push(First { reading, group: listed.offset.min(begin), begin });
+                        let begin = after_seek.unwrap_or(listed.offset);
+                        found.push(InitialPosition {
+                            cursor,
+                            group: listed.offset.min(begin),
+                            begin,
+                        });
                     }
-                    Err(error) if may_pass(&error) => {
+                    Err(error) if should_retry(&error) => {
                         problem = Some(error);
-                        missing.push((reading, sought));
+                        missing.push((cursor, after_seek));
                     }
-                    Err(error) => reading.fail(start_error(&reading, error)),
+                    Err(error) => cursor.fail(start_error(&cursor, error)),
                 }
             }
             if !found.is_empty() {
-                tokio::spawn(Arc::clone(&self).settle(found));
+                tokio::spawn(Arc::clone(&self).commit_and_start(found));
             }
-            readings = missing;
+            cursors = missing;
             if let Some(error) = problem {
-                let readings: Vec<_> =
-                    readings.iter().map(|(reading, _)| Arc::clone(reading)).collect();
-                trouble.pause(&self, &readings, error).await;
+                let cursors: Vec<_> =
+                    cursors.iter().map(|(cursor, _)| Arc::clone(cursor)).collect();
+                retry.pause(&self, &cursors, error).await;
             }
         }
     }
 
     /// Commits the initial positions, and then starts delivery. If another commit got there first,
     /// starts at that offset instead.
-    async fn settle(self: Arc<Self>, mut found: Vec<First>) {
-        let mut trouble = Trouble::new();
+    async fn commit_and_start(self: Arc<Self>, mut found: Vec<InitialPosition>) {
+        let mut retry = StartRetry::new();
         loop {
             // The application may have committed an offset during the lookup.
             self.begin_committed(&mut found);
             let commits = found.iter().map(|first| {
-                Commit::new(Arc::clone(&first.reading), OffsetCommit::new(first.group))
+                Commit::new(Arc::clone(&first.cursor), OffsetCommit::new(first.group))
             });
             let outcome = self.commit(commits.collect(), self.cluster.request_timeout()).await;
             self.begin_committed(&mut found);
@@ -187,32 +191,32 @@ impl Core {
             if found.is_empty() {
                 return;
             }
-            let readings: Vec<_> = found.iter().map(|first| Arc::clone(&first.reading)).collect();
+            let cursors: Vec<_> = found.iter().map(|first| Arc::clone(&first.cursor)).collect();
             let error = Error::Unavailable {
                 address: "any".to_owned(),
                 reason: format!("cannot commit the initial position: {error}"),
             };
-            trouble.pause(&self, &readings, error).await;
+            retry.pause(&self, &cursors, error).await;
         }
     }
 
     /// Starts the partitions that now have a committed offset, and leaves the others in `found`.
-    fn begin_committed(self: &Arc<Self>, found: &mut Vec<First>) {
-        found.retain(|First { reading, begin, .. }| {
-            match reading.committed() {
+    fn begin_committed(self: &Arc<Self>, found: &mut Vec<InitialPosition>) {
+        found.retain(|InitialPosition { cursor, begin, .. }| {
+            match cursor.committed() {
                 // The application's seek takes precedence over the committed offset.
-                Some(_) if reading.is_sought() => self.begin(reading, (*begin).into()),
+                Some(_) if cursor.is_after_seek() => self.begin(cursor, (*begin).into()),
                 // Nothing was delivered yet, so it is safe to skip ahead if the log start has just
                 // moved.
                 Some(committed)
                     if committed.offset == *begin && self.config.start == StartPolicy::Earliest =>
                 {
-                    self.begin_from(reading, committed, true);
+                    self.begin_from(cursor, committed, true);
                 }
-                Some(committed) => self.begin(reading, committed),
+                Some(committed) => self.begin(cursor, committed),
                 None => {}
             }
-            reading.is_starting()
+            cursor.is_starting()
         });
     }
 }
@@ -220,29 +224,29 @@ impl Core {
 /// Returns whether to retry a start offset lookup. An unknown partition is retried because the
 /// coordinator assigned it: either the brokers are lagging, or it is being deleted and will be
 /// revoked.
-fn may_pass(error: &Error) -> bool {
+fn should_retry(error: &Error) -> bool {
     error.is_retriable() || error.code() == Some(ErrorCode::UnknownTopicOrPartition)
 }
 
-fn start_error(reading: &Reading, error: Error) -> ConsumeError {
-    ConsumeError::Start { partition: reading.partition.clone(), source: Box::new(error) }
+fn start_error(cursor: &Cursor, error: Error) -> ConsumeError {
+    ConsumeError::Start { partition: cursor.partition.clone(), source: Box::new(error) }
 }
 
 /// Backs off between retries, and reports an error each time the unavailable timeout expires.
-struct Trouble {
+struct StartRetry {
     since: Instant,
     backoff: Backoff,
 }
 
-impl Trouble {
+impl StartRetry {
     fn new() -> Self {
         Self { since: Instant::now(), backoff: Backoff::long() }
     }
 
-    async fn pause(&mut self, core: &Core, readings: &[Arc<Reading>], error: Error) {
+    async fn pause(&mut self, core: &Core, cursors: &[Arc<Cursor>], error: Error) {
         if self.since.elapsed() >= core.config.fetch.unavailable_timeout {
             self.since = Instant::now();
-            readings.iter().for_each(|reading| reading.fail(start_error(reading, error.clone())));
+            cursors.iter().for_each(|cursor| cursor.fail(start_error(cursor, error.clone())));
         }
         sleep(self.backoff.next()).await;
     }

@@ -10,8 +10,8 @@ use tidelog_types::TopicPartition;
 use tokio::sync::mpsc;
 
 use super::core::Core;
+use super::cursor::Cursor;
 use super::event::{Event, Taken};
-use super::reading::Reading;
 use super::{ConsumeError, ConsumerRecord};
 
 /// Yields a [`PartitionStream`] for each assigned partition, and errors that affect the whole
@@ -34,9 +34,9 @@ impl Stream for PartitionStreams {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        this.core.want();
+        this.core.record_poll();
         Poll::Ready(match ready!(this.events.poll_recv(cx)) {
-            Some(Event::Ready(reading)) => Some(Ok(PartitionStream { reading })),
+            Some(Event::Ready(cursor)) => Some(Ok(PartitionStream { cursor })),
             Some(Event::Failed(error)) => Some(Err(error)),
             Some(Event::Ended) | None => None,
         })
@@ -55,14 +55,14 @@ impl fmt::Debug for PartitionStreams {
 /// Polling is cancel safe: no record is lost.
 #[derive(Debug)]
 pub struct PartitionStream {
-    reading: Arc<Reading>,
+    cursor: Arc<Cursor>,
 }
 
 impl PartitionStream {
     /// Returns the stream's partition.
     #[must_use]
     pub fn partition(&self) -> &TopicPartition {
-        &self.reading.partition
+        &self.cursor.partition
     }
 }
 
@@ -70,7 +70,7 @@ impl Stream for PartitionStream {
     type Item = Result<ConsumerRecord, ConsumeError>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        match self.reading.poll_take(cx) {
+        match self.cursor.poll_take(cx) {
             Taken::Record(record) => Poll::Ready(Some(Ok(record))),
             Taken::Failure(error) => Poll::Ready(Some(Err(error))),
             Taken::Nothing => Poll::Pending,

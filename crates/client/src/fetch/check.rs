@@ -11,7 +11,7 @@ use crate::{ReadError, ReadRecord};
 pub(super) struct Checker<'a> {
     pub(super) partition: &'a TopicPartition,
     pub(super) address: &'a str,
-    pub(super) inflate_bytes_max: usize,
+    pub(super) decompressed_bytes_max: usize,
     /// Records at or after this offset are dropped.
     pub(super) until: Option<Offset>,
 }
@@ -47,7 +47,7 @@ impl Checker<'_> {
         }
         let is_compacted = batch.view().records_held() < info.count;
         let mut expected = info.base_offset;
-        for record in batch.records(self.inflate_bytes_max).map_err(corrupt)? {
+        for record in batch.records(self.decompressed_bytes_max).map_err(corrupt)? {
             let record = record.map_err(corrupt)?;
             if record.offset != expected && !is_compacted {
                 return Err(self.gap(expected, record.offset));
@@ -99,24 +99,24 @@ mod tests {
             TopicPartition { topic: TopicName::new("t").unwrap(), partition: PartitionId(0) };
         let until = until.map(Offset);
         let (partition, address) = (&partition, "b:1");
-        let checker = Checker { partition, address, inflate_bytes_max: 1 << 20, until };
+        let checker = Checker { partition, address, decompressed_bytes_max: 1 << 20, until };
         let mut records = Vec::new();
         let next = checker.take(batch, Offset(next), &mut records)?;
         Ok((next.0, records.iter().map(|record| record.offset.0).collect()))
     }
 
     #[test]
-    fn records_below_the_start_are_passed_over() {
+    fn records_below_the_start_are_skipped() {
         assert_eq!(take(batch(10, 4), 12, None).unwrap(), (14, vec![12, 13]));
     }
 
     #[test]
-    fn records_from_the_stop_on_are_passed_over() {
+    fn records_from_the_stop_offset_are_skipped() {
         assert_eq!(take(batch(10, 4), 10, Some(12)).unwrap(), (14, vec![10, 11]));
     }
 
     #[test]
-    fn what_compaction_took_out_of_a_batch_is_no_gap() {
+    fn compacted_records_are_not_a_gap() {
         let left = |keep: &[u64]| {
             let keeps = |record: batch::Keyed<'_>| keep.contains(&record.offset.0);
             batch::retain(&batch(10, 4), 0, keeps).unwrap().unwrap()
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_comes_again_is_refused() {
+    fn a_duplicate_batch_is_rejected() {
         assert!(matches!(take(batch(10, 4), 14, None), Err(ReadError::Gap { .. })));
     }
 

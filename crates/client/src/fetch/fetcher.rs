@@ -19,16 +19,16 @@ use tracing::debug;
 
 use super::check::Checker;
 use super::window::Window;
-use super::{Chunk, Credit, Outlet, Place, ReadBytes, Source, Tally};
+use super::{Chunk, ConsumedBytes, Credit, FetchPosition, Reservation, Sink, Source};
 use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Backoff, Leader};
 use crate::{Error, Position, ReadError, ReadRecord, Until};
 
 /// The timeout for opening a fetch stream.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long to wait for a response beyond the request's `max_wait_ms`.
-const LATE: Duration = Duration::from_secs(1);
+const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 /// How many times the response timeout can double for a slow leader, which caps it at 48 s.
-const SLOW_MAX: u32 = 5;
+const TIMEOUT_DOUBLINGS_MAX: u32 = 5;
 /// How many consecutive refreshes may report the topic as deleted or re-created before the fetcher
 /// fails. The first reports may come from lagging brokers.
 const UNKNOWN_TOPIC_MAX: u32 = 10;
@@ -50,7 +50,7 @@ impl From<ReadError> for Failure {
     }
 }
 
-/// Fetches one partition and passes its records to `outlet`.
+/// Fetches one partition and passes its records to `sink`.
 pub(crate) struct Fetcher<O> {
     source: Arc<Source>,
     name: TopicPartition,
@@ -63,21 +63,21 @@ pub(crate) struct Fetcher<O> {
     /// The offset to stop at, once it is known.
     until: Option<Offset>,
     window: Window,
-    tally: Arc<Tally>,
-    outlet: O,
+    consumed: Arc<ConsumedBytes>,
+    sink: O,
     /// When the leader last responded, or else when the fetcher started.
-    heard: Instant,
+    last_response: Instant,
     /// How many times the response timeout is currently doubled. Large responses need it on slow
     /// links.
-    slow: u32,
+    timeout_doublings: u32,
     /// Whether the fetcher may skip ahead if the log start moves before the first record arrives.
-    may_move: bool,
+    may_skip_ahead: bool,
     /// Set once the fetcher has received records or reached the high watermark. From then on, it
     /// must not skip any record.
-    has_begun: bool,
+    has_started: bool,
 }
 
-impl<O: Outlet> Fetcher<O> {
+impl<O: Sink> Fetcher<O> {
     /// `epoch` is the leader epoch of the record before `start`, or a later epoch of the same log,
     /// if known.
     pub(crate) fn new(
@@ -87,7 +87,7 @@ impl<O: Outlet> Fetcher<O> {
         start: Position,
         epoch: Option<i32>,
         credit: Credit,
-        outlet: O,
+        sink: O,
     ) -> Self {
         let next = match start {
             Position::Offset(offset) => Some(offset),
@@ -97,7 +97,7 @@ impl<O: Outlet> Fetcher<O> {
             Until::Offset(offset) => Some(offset),
             _ => None,
         };
-        let (tally, heard) = (Arc::default(), Instant::now());
+        let (consumed, last_response) = (Arc::default(), Instant::now());
         Self {
             source,
             name,
@@ -107,18 +107,18 @@ impl<O: Outlet> Fetcher<O> {
             epoch,
             until,
             window: Window::new(credit),
-            tally,
-            outlet,
-            heard,
-            slow: 0,
-            may_move: start == Position::Earliest,
-            has_begun: false,
+            consumed,
+            sink,
+            last_response,
+            timeout_doublings: 0,
+            may_skip_ahead: start == Position::Earliest,
+            has_started: false,
         }
     }
 
     /// Lets the fetcher skip ahead to the log start if retention has just deleted the start offset.
     pub(crate) fn or_later(mut self) -> Self {
-        self.may_move = true;
+        self.may_skip_ahead = true;
         self
     }
 
@@ -126,9 +126,9 @@ impl<O: Outlet> Fetcher<O> {
     /// after which a restarted fetcher must not skip deleted records.
     pub(crate) async fn run(mut self) -> bool {
         if let Err(error) = self.read_all().await {
-            self.hand_out(0, Offset::ZERO, Err(error));
+            self.deliver(0, Offset::ZERO, Err(error));
         }
-        self.has_begun
+        self.has_started
     }
 
     async fn read_all(&mut self) -> Result<(), ReadError> {
@@ -138,18 +138,18 @@ impl<O: Outlet> Fetcher<O> {
             let leader = self.leader();
             let mut problem = None;
             if let Some(leader) = &leader {
-                let heard = self.heard;
+                let last_response = self.last_response;
                 match self.read_from(leader).await {
                     Ok(()) => return Ok(()),
                     Err(Failure::Final(error)) => return Err(error),
                     Err(Failure::Interrupted(error)) => problem = Some(error),
                     Err(Failure::Moved) => {
-                        (self.next, self.heard) = (None, Instant::now());
+                        (self.next, self.last_response) = (None, Instant::now());
                         sleep(backoff.next()).await;
                         continue;
                     }
                 }
-                if self.heard != heard {
+                if self.last_response != last_response {
                     backoff = Backoff::short();
                 }
             }
@@ -181,8 +181,9 @@ impl<O: Outlet> Fetcher<O> {
                 }
                 Err(error) => problem = Some(error),
             }
-            let (after, silent) = (self.source.config.unavailable_timeout, self.heard.elapsed());
-            if silent >= after {
+            let (after, elapsed) =
+                (self.source.config.unavailable_timeout, self.last_response.elapsed());
+            if elapsed >= after {
                 let partition = self.name.clone();
                 let reason = || Error::Unavailable {
                     address: address.unwrap_or_default(),
@@ -203,15 +204,15 @@ impl<O: Outlet> Fetcher<O> {
 
     /// Caches the leader hint in `error`, and returns whether the cached leader changed.
     fn follow_hint(&self, error: &Error) -> bool {
-        let Error::Refused(refusal) = error else { return false };
+        let Error::Refused(rejection) = error else { return false };
         let metadata = self.source.cluster.metadata();
-        refusal.leader.clone().is_some_and(|hint| metadata.learn_leader(&self.name, hint))
+        rejection.leader.clone().is_some_and(|hint| metadata.update_leader(&self.name, hint))
     }
 
     /// Fails if the topic was re-created, because the same offsets now refer to different records.
     fn check_topic(&self) -> Result<(), ReadError> {
-        let facts = self.source.cluster.metadata().topic(&self.name.topic);
-        if facts.is_none_or(|facts| facts.id == self.topic_id) {
+        let metadata = self.source.cluster.metadata().topic(&self.name.topic);
+        if metadata.is_none_or(|metadata| metadata.id == self.topic_id) {
             return Ok(());
         }
         Err(self.client(Error::TopicRecreated { topic: self.name.topic.clone() }))
@@ -224,7 +225,7 @@ impl<O: Outlet> Fetcher<O> {
     /// Fetches from one leader. Returns `Ok` on reaching the stop offset.
     async fn read_from(&mut self, leader: &Leader) -> Result<(), Failure> {
         let address = &*leader.address;
-        let outcome = self.converse(leader).await;
+        let outcome = self.run_stream(leader).await;
         if let Err(Failure::Interrupted(error)) = &outcome
             && !matches!(error, Error::Refused(_))
         {
@@ -233,11 +234,11 @@ impl<O: Outlet> Fetcher<O> {
         outcome
     }
 
-    async fn converse(&mut self, leader: &Leader) -> Result<(), Failure> {
+    async fn run_stream(&mut self, leader: &Leader) -> Result<(), Failure> {
         let address = &*leader.address;
         let channel = self.source.connection(address).map_err(|error| self.client(error))?;
         let (requests, outgoing) = mpsc::unbounded_channel();
-        self.window.read(self.tally.take());
+        self.window.read(self.consumed.take());
         let credit_bytes = self.window.open();
         let open = self.open(leader, credit_bytes);
         // This cannot fail, because `outgoing` is still in scope.
@@ -245,7 +246,7 @@ impl<O: Outlet> Fetcher<O> {
         let mut client =
             LogServiceClient::new(channel).max_decoding_message_size(BATCH_MESSAGE_BYTES_MAX);
         let opened = timeout(OPEN_TIMEOUT, client.fetch(UnboundedReceiverStream::new(outgoing)));
-        let opened = opened.await.map_err(|_| silent(address, OPEN_TIMEOUT))?;
+        let opened = opened.await.map_err(|_| timed_out(address, OPEN_TIMEOUT))?;
         let mut responses = opened.map_err(|status| self.ended(address, &status))?.into_inner();
         let mut opening = true;
         loop {
@@ -253,7 +254,7 @@ impl<O: Outlet> Fetcher<O> {
             // An empty first response only confirms that the stream opened, so it does not count as
             // progress.
             if !std::mem::take(&mut opening) || !response.batches.is_empty() {
-                self.heard = Instant::now();
+                self.last_response = Instant::now();
             }
             if self.take(address, response)? {
                 return Ok(());
@@ -268,10 +269,10 @@ impl<O: Outlet> Fetcher<O> {
         requests: &mpsc::UnboundedSender<FetchRequest>,
         responses: &mut Streaming<FetchResponse>,
     ) -> Result<FetchResponse, Failure> {
-        let (usual, asked) = (self.source.config.max_wait + LATE, Instant::now());
-        let patience = usual * (1 << self.slow);
-        let tally = Arc::clone(&self.tally);
-        let late = sleep(patience);
+        let (usual, started) = (self.source.config.max_wait + RESPONSE_GRACE, Instant::now());
+        let response_timeout = usual * (1 << self.timeout_doublings);
+        let consumed = Arc::clone(&self.consumed);
+        let late = sleep(response_timeout);
         tokio::pin!(late);
         loop {
             tokio::select! {
@@ -279,18 +280,18 @@ impl<O: Outlet> Fetcher<O> {
                 response = responses.message() => {
                     let response = response.map_err(|status| self.ended(address, &status))?;
                     let has_records = response.as_ref().is_some_and(|it| !it.batches.is_empty());
-                    if has_records && asked.elapsed() < usual {
-                        self.slow = self.slow.saturating_sub(1);
+                    if has_records && started.elapsed() < usual {
+                        self.timeout_doublings = self.timeout_doublings.saturating_sub(1);
                     }
                     return response.ok_or_else(|| Failure::Interrupted(Error::Unavailable {
                         address: address.to_owned(),
                         reason: "it closed the fetch stream".to_owned(),
                     }));
                 }
-                () = tally.changed() => self.grant(requests),
+                () = consumed.changed() => self.grant(requests),
                 () = &mut late => {
-                    self.slow = (self.slow + 1).min(SLOW_MAX);
-                    return Err(silent(address, patience));
+                    self.timeout_doublings = (self.timeout_doublings + 1).min(TIMEOUT_DOUBLINGS_MAX);
+                    return Err(timed_out(address, response_timeout));
                 }
             }
         }
@@ -298,7 +299,7 @@ impl<O: Outlet> Fetcher<O> {
 
     /// Grants the broker more credit if the window has enough free space.
     fn grant(&mut self, requests: &mpsc::UnboundedSender<FetchRequest>) {
-        self.window.read(self.tally.take());
+        self.window.read(self.consumed.take());
         let Some(bytes) = self.window.grant() else { return };
         let credit = FetchCredit { bytes };
         // If the send fails, the response stream ends too and reports the error.
@@ -347,13 +348,13 @@ impl<O: Outlet> Fetcher<O> {
                 .ok_or_else(|| Failure::Interrupted(Error::protocol(address, reason)))
         };
         let high_watermark = offset(response.high_watermark, "high watermark")?;
-        let behind = offset(response.next_offset, "next offset")?;
+        let end = offset(response.next_offset, "next offset")?;
         if self.until.is_none() && self.source.config.until == Until::End {
             self.until = Some(high_watermark);
         }
         let mut next = match (self.next, response.batches.first()) {
             (Some(next), _) => next,
-            (None, None) => behind,
+            (None, None) => end,
             // The broker has not reported the start offset, so use the first batch's base offset.
             (None, Some(batch)) => tidelog_types::batch::Info::read(batch)
                 .map(|info| info.base_offset)
@@ -370,7 +371,7 @@ impl<O: Outlet> Fetcher<O> {
         let checker = Checker {
             partition: &self.name,
             address,
-            inflate_bytes_max: self.source.config.inflate_bytes_max,
+            decompressed_bytes_max: self.source.config.decompressed_bytes_max,
             until: self.until,
         };
         let mut records = Vec::new();
@@ -380,63 +381,63 @@ impl<O: Outlet> Fetcher<O> {
             let epoch = BatchView::new(&batch).ok().map(|batch| batch.leader_epoch());
             let epoch = epoch.filter(|epoch| *epoch >= 0);
             match checker.take(batch, next, &mut records) {
-                Ok(behind) => (next, self.epoch) = (behind, epoch),
+                Ok(end) => (next, self.epoch) = (end, epoch),
                 Err(error) => {
                     // Deliver the valid records that came before the bad batch.
                     self.next = Some(next);
-                    self.hand_out(bytes, high_watermark, Ok(records));
+                    self.deliver(bytes, high_watermark, Ok(records));
                     return Err(error.into());
                 }
             }
         }
-        if behind > next {
-            return Err(checker.gap(next, behind).into());
+        if end > next {
+            return Err(checker.gap(next, end).into());
         }
         self.next = Some(next);
-        self.has_begun |= bytes > 0 || next >= high_watermark;
+        self.has_started |= bytes > 0 || next >= high_watermark;
         if bytes > 0 {
-            self.hand_out(bytes, high_watermark, Ok(records));
+            self.deliver(bytes, high_watermark, Ok(records));
         } else {
             // Tie the position to this leader's epoch, so that a later leader can detect
             // truncation.
             self.epoch = self.epoch.or(Some(response.leader_epoch).filter(|epoch| *epoch >= 0));
-            self.outlet.heard(high_watermark, Place { offset: next, epoch: self.epoch });
+            self.sink.advance(high_watermark, FetchPosition { offset: next, epoch: self.epoch });
         }
         Ok(response.end_of_range || self.until.is_some_and(|until| next >= until))
     }
 
-    fn hand_out(
+    fn deliver(
         &mut self,
         bytes: u64,
         high_watermark: Offset,
         records: Result<Vec<ReadRecord>, ReadError>,
     ) {
         self.window.received(bytes);
-        let (partition, tally) = (self.name.clone(), Arc::clone(&self.tally));
-        let read = ReadBytes { bytes, partition, tally };
-        let next = Place { offset: self.next.unwrap_or_default(), epoch: self.epoch };
-        self.outlet.put(Chunk { high_watermark, next, records, read });
+        let (partition, consumed) = (self.name.clone(), Arc::clone(&self.consumed));
+        let read = Reservation { bytes, partition, consumed };
+        let next = FetchPosition { offset: self.next.unwrap_or_default(), epoch: self.epoch };
+        self.sink.put(Chunk { high_watermark, next, records, read });
     }
 
     /// Classifies the status that ended a fetch stream.
     fn ended(&self, address: &str, status: &tonic::Status) -> Failure {
         let error = Error::from_status(address, status);
         match (&error, error.code()) {
-            (_, Some(ErrorCode::OffsetOutOfRange)) if self.may_move && !self.has_begun => {
+            (_, Some(ErrorCode::OffsetOutOfRange)) if self.may_skip_ahead && !self.has_started => {
                 Failure::Moved
             }
-            (Error::Refused(refusal), Some(ErrorCode::OffsetOutOfRange)) => {
+            (Error::Refused(rejection), Some(ErrorCode::OffsetOutOfRange)) => {
                 Failure::Final(ReadError::OffsetOutOfRange {
                     partition: self.name.clone(),
                     offset: self.next,
-                    message: refusal.message.clone(),
+                    message: rejection.message.clone(),
                 })
             }
             // The leader's copy is corrupt. Retry while it is repaired from another replica.
             (_, Some(ErrorCode::CorruptMessage)) => Failure::Interrupted(error),
             // This broker may be lagging. The next refresh shows whether the topic was deleted.
             (_, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)) => {
-                self.source.cluster.metadata().doubt_topic(&self.name.topic, &self.topic_id);
+                self.source.cluster.metadata().mark_topic_suspect(&self.name.topic, &self.topic_id);
                 Failure::Interrupted(error)
             }
             _ if matches!(error.kind(), Kind::Retry | Kind::Redirect) => {
@@ -447,6 +448,6 @@ impl<O: Outlet> Fetcher<O> {
     }
 }
 
-fn silent(address: &str, after: Duration) -> Failure {
+fn timed_out(address: &str, after: Duration) -> Failure {
     Failure::Interrupted(Error::TimedOut { address: address.to_owned(), after })
 }

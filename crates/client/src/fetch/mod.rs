@@ -35,12 +35,12 @@ const CREDIT_BYTES_MAX: usize = 8 << 20;
 /// An offset with the leader epoch of the preceding record, if known. The leader uses the epoch to
 /// detect that the log was truncated since the client read it (KIP-320).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct FetchPosition {
     pub(crate) offset: Offset,
     pub(crate) epoch: Option<i32>,
 }
 
-impl From<Offset> for Place {
+impl From<Offset> for FetchPosition {
     fn from(offset: Offset) -> Self {
         Self { offset, epoch: None }
     }
@@ -54,7 +54,7 @@ pub(crate) struct FetchConfig {
     pub(crate) min_bytes: u32,
     pub(crate) max_bytes: u32,
     pub(crate) unavailable_timeout: Duration,
-    pub(crate) inflate_bytes_max: usize,
+    pub(crate) decompressed_bytes_max: usize,
 }
 
 impl Default for FetchConfig {
@@ -65,7 +65,7 @@ impl Default for FetchConfig {
             min_bytes: 1,
             max_bytes: 1 << 20,
             unavailable_timeout: Duration::from_secs(60),
-            inflate_bytes_max: 64 << 20,
+            decompressed_bytes_max: 64 << 20,
         }
     }
 }
@@ -99,12 +99,12 @@ impl Source {
 }
 
 /// Receives the output of a fetcher.
-pub(crate) trait Outlet: Send {
+pub(crate) trait Sink: Send {
     /// Receives records, or the error that stopped the fetcher.
     fn put(&self, chunk: Chunk);
 
     /// Receives the high watermark and the fetch position from a response without records.
-    fn heard(&self, _high_watermark: Offset, _next: Place) {}
+    fn advance(&self, _high_watermark: Offset, _next: FetchPosition) {}
 }
 
 /// The records of one fetch response, or the error that stopped the fetcher.
@@ -112,25 +112,25 @@ pub(crate) trait Outlet: Send {
 pub(crate) struct Chunk {
     pub(crate) high_watermark: Offset,
     /// The position after these records, and after any compacted offsets that follow them.
-    pub(crate) next: Place,
+    pub(crate) next: FetchPosition,
     pub(crate) records: Result<Vec<ReadRecord>, ReadError>,
-    pub(crate) read: ReadBytes,
+    pub(crate) read: Reservation,
 }
 
 /// A chunk's share of the fetch buffer. Dropping it lets the fetcher grant those bytes as credit
 /// again.
 #[derive(Debug)]
-pub(crate) struct ReadBytes {
+pub(crate) struct Reservation {
     bytes: u64,
     partition: TopicPartition,
-    tally: Arc<Tally>,
+    consumed: Arc<ConsumedBytes>,
 }
 
-impl ReadBytes {
+impl Reservation {
     /// Returns an empty reservation.
     #[cfg(test)]
     pub(crate) fn none(partition: TopicPartition) -> Self {
-        Self { bytes: 0, partition, tally: Arc::default() }
+        Self { bytes: 0, partition, consumed: Arc::default() }
     }
 
     pub(crate) fn partition(&self) -> &TopicPartition {
@@ -138,21 +138,21 @@ impl ReadBytes {
     }
 }
 
-impl Drop for ReadBytes {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        self.tally.bytes.fetch_add(self.bytes, Ordering::Relaxed);
-        self.tally.changed.notify_one();
+        self.consumed.bytes.fetch_add(self.bytes, Ordering::Relaxed);
+        self.consumed.changed.notify_one();
     }
 }
 
 /// Counts the bytes that the application has consumed since the fetcher last checked.
 #[derive(Debug, Default)]
-struct Tally {
+struct ConsumedBytes {
     bytes: AtomicU64,
     changed: Notify,
 }
 
-impl Tally {
+impl ConsumedBytes {
     async fn changed(&self) {
         self.changed.notified().await;
     }

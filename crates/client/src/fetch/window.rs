@@ -44,7 +44,7 @@ impl Window {
     /// is full.
     pub(super) fn open(&mut self) -> u64 {
         self.granted = 0;
-        let bytes = self.room();
+        let bytes = self.free_bytes();
         self.granted = bytes as i64;
         bytes
     }
@@ -52,7 +52,7 @@ impl Window {
     /// Returns the credit to grant now. It waits until a quarter of the window is free, so that
     /// grants don't outnumber responses.
     pub(super) fn grant(&mut self) -> Option<u64> {
-        let bytes = Some(self.room()).filter(|room| *room >= self.bytes() / 4)?;
+        let bytes = Some(self.free_bytes()).filter(|free_bytes| *free_bytes >= self.bytes() / 4)?;
         self.granted += bytes as i64;
         Some(bytes)
     }
@@ -62,7 +62,7 @@ impl Window {
     }
 
     /// Returns the free space in the window, in bytes.
-    fn room(&self) -> u64 {
+    fn free_bytes(&self) -> u64 {
         let taken = self.granted.saturating_add_unsigned(self.unread);
         u64::try_from((self.bytes() as i64).saturating_sub(taken)).unwrap_or_default()
     }
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn it_doubles_up_to_the_credit_for_a_reader_that_waits() {
+    fn the_window_doubles_for_a_fast_reader() {
         let mut window = window();
         let mut grants = vec![window.open()];
         for _ in 0..7 {
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn it_stays_small_for_a_reader_that_has_something_left() {
+    fn the_window_stays_small_for_a_slow_reader() {
         let mut window = window();
         let mut granted = window.open() as i64;
         for _ in 0..100 {
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn it_follows_a_credit_that_shrinks() {
+    fn the_window_shrinks_with_the_credit_limit() {
         let mut window = window();
         window.received(4 * MIB);
         window.read(4 * MIB);

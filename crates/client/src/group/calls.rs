@@ -12,29 +12,29 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::{ANY, CommittedOffset, partition};
+use super::{ANY_BROKER, CommittedOffset, partition};
 use crate::Error;
-use crate::cluster::{Cluster, Patience, Preferred, RESPONSE_BYTES_MAX};
+use crate::cluster::{Cluster, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts};
 use crate::error::BrokerError;
 
 /// The timeout per broker. It is long enough for the broker to wait out a coordinator election.
-const TRY_TIMEOUT: Duration = Duration::from_secs(3);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Added to the deadline sent to the broker, so that the client times out first.
-const LATE: Duration = Duration::from_millis(200);
+const RESPONSE_GRACE: Duration = Duration::from_millis(200);
 /// The most partitions in one request.
 const ITEMS_MAX: usize = 10_000;
 
 /// Sends requests to the coordinator of one group.
 #[derive(Debug)]
-pub(crate) struct Calls {
+pub(crate) struct GroupClient {
     cluster: Arc<Cluster>,
-    preferred: Preferred,
+    preferred: PreferredBroker,
     group: GroupName,
 }
 
-impl Calls {
+impl GroupClient {
     pub(crate) fn new(cluster: Arc<Cluster>, group: GroupName) -> Self {
-        Self { cluster, preferred: Preferred::default(), group }
+        Self { cluster, preferred: PreferredBroker::default(), group }
     }
 
     pub(crate) fn group(&self) -> &GroupName {
@@ -47,13 +47,13 @@ impl Calls {
         request: v1::HeartbeatRequest,
         grace: Duration,
     ) -> Result<v1::HeartbeatResponse, Error> {
-        let each = Duration::from_millis(request.max_wait_ms.into()) + grace;
-        let patience = Patience { each, all: each * 2 };
+        let per_broker = Duration::from_millis(request.max_wait_ms.into()) + grace;
+        let timeouts = Timeouts { per_broker, total: per_broker * 2 };
         let call = |channel| {
             let request = request.clone();
             async move { client(channel).heartbeat(request).await }
         };
-        self.cluster.ask_in_turn(&self.preferred, patience, call).await
+        self.cluster.request_in_turn(&self.preferred, timeouts, call).await
     }
 
     pub(crate) async fn leave(&self, member_id: String, within: Duration) -> Result<(), Error> {
@@ -62,7 +62,7 @@ impl Calls {
             let request = request.clone();
             async move { client(channel).leave_group(request).await }
         };
-        self.ask(within, call).await.map(drop)
+        self.request(within, call).await.map(drop)
     }
 
     /// Commits offsets, and returns one result per offset.
@@ -87,19 +87,19 @@ impl Calls {
             let call = |channel| {
                 tries.fetch_add(1, Ordering::Relaxed);
                 let request = request.clone();
-                async move { client(channel).commit_offsets(timely(request)).await }
+                async move { client(channel).commit_offsets(with_deadline(request)).await }
             };
-            let answer = self.ask(until(deadline), call).await?;
-            check_count(offsets.len(), answer.results.len())?;
+            let response = self.request(until(deadline), call).await?;
+            check_count(offsets.len(), response.results.len())?;
             // An earlier attempt may have committed the offsets even though its response was lost.
-            let doubtful = tries.into_inner() > 1;
-            results.extend(answer.results.into_iter().map(|result| match result.result {
-                Some(Outcome::Committed(committed)) => CommittedOffset::read(committed),
+            let retried = tries.into_inner() > 1;
+            results.extend(response.results.into_iter().map(|result| match result.result {
+                Some(Outcome::Committed(committed)) => CommittedOffset::from_proto(committed),
                 Some(Outcome::Error(mut error)) => {
-                    error.maybe_written |= doubtful;
-                    Err(BrokerError::new(ANY, error).into())
+                    error.maybe_written |= retried;
+                    Err(BrokerError::new(ANY_BROKER, error).into())
                 }
-                None => Err(Error::protocol(ANY, "no result for an offset")),
+                None => Err(Error::protocol(ANY_BROKER, "no result for an offset")),
             }));
         }
         Ok(results)
@@ -117,22 +117,22 @@ impl Calls {
         // The loop runs at least once, because an empty list requests all offsets.
         let mut rest = partitions;
         loop {
-            let (asked, behind) = rest.split_at(rest.len().min(ITEMS_MAX));
-            rest = behind;
+            let (requested, remaining) = rest.split_at(rest.len().min(ITEMS_MAX));
+            rest = remaining;
             let request = v1::FetchOffsetsRequest {
                 group_id: self.group.to_string(),
-                partitions: asked.iter().map(v1::TopicPartition::from).collect(),
+                partitions: requested.iter().map(v1::TopicPartition::from).collect(),
             };
             let call = |channel| {
                 let request = request.clone();
                 async move { client(channel).fetch_offsets(request).await }
             };
-            let answer = self.ask(until(deadline), call).await?;
-            if !asked.is_empty() {
-                check_count(asked.len(), answer.offsets.len())?;
+            let response = self.request(until(deadline), call).await?;
+            if !requested.is_empty() {
+                check_count(requested.len(), response.offsets.len())?;
             }
-            for offset in answer.offsets {
-                let committed = offset.committed.map(CommittedOffset::read).transpose()?;
+            for offset in response.offsets {
+                let committed = offset.committed.map(CommittedOffset::from_proto).transpose()?;
                 offsets.push((partition(&offset.topic, offset.partition)?, committed));
             }
             if rest.is_empty() {
@@ -142,7 +142,7 @@ impl Calls {
     }
 
     /// Sends a request with failover between brokers. It may be executed more than once.
-    pub(crate) async fn ask<T, F>(
+    pub(crate) async fn request<T, F>(
         &self,
         within: Duration,
         call: impl Fn(Channel) -> F,
@@ -150,8 +150,8 @@ impl Calls {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let patience = Patience { each: TRY_TIMEOUT, all: within };
-        self.cluster.ask_in_turn(&self.preferred, patience, call).await
+        let timeouts = Timeouts { per_broker: ATTEMPT_TIMEOUT, total: within };
+        self.cluster.request_in_turn(&self.preferred, timeouts, call).await
     }
 }
 
@@ -161,9 +161,9 @@ fn until(deadline: Instant) -> Duration {
 
 /// Attaches a gRPC deadline, so that the broker does not apply the request long after the client
 /// has given up.
-pub(crate) fn timely<T>(request: T) -> Request<T> {
+pub(crate) fn with_deadline<T>(request: T) -> Request<T> {
     let mut request = Request::new(request);
-    request.set_timeout(TRY_TIMEOUT + LATE);
+    request.set_timeout(ATTEMPT_TIMEOUT + RESPONSE_GRACE);
     request
 }
 
@@ -171,9 +171,9 @@ pub(crate) fn client(channel: Channel) -> GroupServiceClient<Channel> {
     GroupServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
-pub(crate) fn check_count(asked: usize, answered: usize) -> Result<(), Error> {
-    if asked == answered {
+pub(crate) fn check_count(requested: usize, received: usize) -> Result<(), Error> {
+    if requested == received {
         return Ok(());
     }
-    Err(Error::protocol(ANY, format!("expected {asked} results, got {answered}")))
+    Err(Error::protocol(ANY_BROKER, format!("expected {requested} results, got {received}")))
 }

@@ -3,27 +3,27 @@
 mod calls;
 mod offset;
 
-pub(crate) use calls::{Calls, check_count, client, timely};
+pub(crate) use calls::{GroupClient, check_count, client, with_deadline};
 pub use offset::{CommittedOffset, OffsetCommit};
 
 use tidelog_proto::v1;
 use tidelog_types::{GroupName, TopicPartition};
 
-use crate::settings::refuse;
+use crate::settings::invalid_setting;
 use crate::{Entropy, Environment, Error};
 
 /// The address shown in errors when any broker may have sent the response.
-pub(crate) const ANY: &str = "any";
+pub(crate) const ANY_BROKER: &str = "any";
 
 /// Validates a group id.
 pub(crate) fn group_name(group: &str) -> Result<GroupName, Error> {
-    GroupName::new(group).map_err(|error| refuse("group.id", group, error.to_string()))
+    GroupName::new(group).map_err(|error| invalid_setting("group.id", group, error.to_string()))
 }
 
 /// Validates a topic and partition from a response.
 pub(crate) fn partition(topic: &str, partition: u32) -> Result<TopicPartition, Error> {
     let wire = v1::TopicPartition { topic: topic.to_owned(), partition };
-    TopicPartition::try_from(&wire).map_err(|error| Error::protocol(ANY, error.to_string()))
+    TopicPartition::try_from(&wire).map_err(|error| Error::protocol(ANY_BROKER, error.to_string()))
 }
 
 /// Generates a version 4 UUID from the environment's entropy, so that simulations are reproducible.

@@ -3,9 +3,9 @@
 use tidelog_proto::v1;
 use tidelog_types::{Offset, Timestamp, TopicPartition};
 
-use super::ANY;
+use super::ANY_BROKER;
 use crate::Error;
-use crate::fetch::Place;
+use crate::fetch::FetchPosition;
 
 /// An offset to commit, like Kafka's `OffsetAndMetadata`.
 ///
@@ -48,7 +48,7 @@ impl OffsetCommit {
         self
     }
 
-    pub(crate) fn wire(&self, partition: &TopicPartition, topic_id: &str) -> v1::OffsetCommit {
+    pub(crate) fn to_proto(&self, partition: &TopicPartition, topic_id: &str) -> v1::OffsetCommit {
         v1::OffsetCommit {
             topic: partition.topic.to_string(),
             partition: partition.partition.0,
@@ -60,8 +60,8 @@ impl OffsetCommit {
     }
 }
 
-impl From<Place> for OffsetCommit {
-    fn from(Place { offset, epoch }: Place) -> Self {
+impl From<FetchPosition> for OffsetCommit {
+    fn from(FetchPosition { offset, epoch }: FetchPosition) -> Self {
         Self { leader_epoch: epoch, ..Self::new(offset) }
     }
 }
@@ -87,13 +87,13 @@ pub struct CommittedOffset {
 }
 
 impl CommittedOffset {
-    pub(crate) fn place(&self) -> Place {
-        Place { offset: self.offset, epoch: self.leader_epoch }
+    pub(crate) fn position(&self) -> FetchPosition {
+        FetchPosition { offset: self.offset, epoch: self.leader_epoch }
     }
 
-    pub(crate) fn read(committed: v1::CommittedOffset) -> Result<Self, Error> {
+    pub(crate) fn from_proto(committed: v1::CommittedOffset) -> Result<Self, Error> {
         let v1::CommittedOffset { offset, leader_epoch, metadata, commit_time_ms } = committed;
-        let reason = || Error::protocol(ANY, format!("invalid committed offset {offset}"));
+        let reason = || Error::protocol(ANY_BROKER, format!("invalid committed offset {offset}"));
         Ok(Self {
             offset: Offset::from_wire(offset).ok_or_else(reason)?,
             leader_epoch: (leader_epoch >= 0).then_some(leader_epoch),

@@ -13,7 +13,7 @@ use super::completion::{Completion, Delivery, Written};
 use super::{ProduceError, ProduceFailure, Record};
 
 /// A batch that is not encoded yet. If it is dropped, its deliveries fail with `Closed`.
-pub(super) struct Collected {
+pub(super) struct PendingBatch {
     pub(super) builder: batch::Builder,
     pub(super) opened: Instant,
     pub(super) promise: Promise,
@@ -24,26 +24,26 @@ pub(super) struct Promise {
     completion: Arc<Completion>,
     /// The index of this batch's first record in the original batch. It is 0 unless that was split.
     first: u32,
-    is_kept: bool,
+    is_completed: bool,
     /// Whether the batch may be in the log. This is reported if the promise is dropped.
     pub(super) maybe_written: bool,
     permit: OwnedSemaphorePermit,
 }
 
 impl Promise {
-    pub(super) fn keep(mut self, outcome: Result<Written, ProduceError>) {
-        self.is_kept = true;
+    pub(super) fn complete(mut self, outcome: Result<Written, ProduceError>) {
+        self.is_completed = true;
         self.completion.complete(self.first, outcome);
     }
 
     /// Splits off a promise for the records from index `at` onwards.
-    pub(super) fn cut(&mut self, at: u32) -> Self {
-        self.completion.cut();
+    pub(super) fn split(&mut self, at: u32) -> Self {
+        self.completion.split();
         let half = self.permit.num_permits() / 2;
         Self {
             completion: Arc::clone(&self.completion),
             first: self.first + at,
-            is_kept: false,
+            is_completed: false,
             maybe_written: self.maybe_written,
             permit: self.permit.split(half).expect("half of the permits are available"),
         }
@@ -52,7 +52,7 @@ impl Promise {
 
 impl Drop for Promise {
     fn drop(&mut self) {
-        if !self.is_kept {
+        if !self.is_completed {
             let error = ProduceError::new(ProduceFailure::Closed, self.maybe_written);
             self.completion.complete(self.first, Err(error));
         }
@@ -82,9 +82,9 @@ pub(super) struct Accumulator {
     batch_bytes_max: usize,
     /// The initial capacity of the next batch. It is the previous batch's size, so that quiet
     /// partitions use little memory.
-    room: usize,
-    open: Option<Collected>,
-    closed: VecDeque<Collected>,
+    capacity: usize,
+    open: Option<PendingBatch>,
+    closed: VecDeque<PendingBatch>,
     pending: VecDeque<Arc<Completion>>,
     /// Set once the accumulator rejects new records.
     ended: Option<ProduceError>,
@@ -96,7 +96,7 @@ impl Accumulator {
             topic,
             partition,
             batch_bytes_max,
-            room: 1024,
+            capacity: 1024,
             open: None,
             closed: VecDeque::new(),
             pending: VecDeque::new(),
@@ -128,7 +128,7 @@ impl Accumulator {
             headers: &headers,
             timestamp: record.timestamp.unwrap_or_else(now),
         };
-        let full = |open: &Collected| {
+        let full = |open: &PendingBatch| {
             open.builder.bytes_with(&record) > self.batch_bytes_max
                 || !open.builder.may_hold(&record)
         };
@@ -144,17 +144,17 @@ impl Accumulator {
             open.promise.permit.merge(permit);
             return Ok((Delivery::new(Arc::clone(&open.promise.completion), index), change));
         }
-        let mut builder = batch::Builder::with_capacity(self.room);
+        let mut builder = batch::Builder::with_capacity(self.capacity);
         builder.push(&record).map_err(encode)?;
         let completion = Completion::new(self.topic.clone(), self.partition);
         let promise = Promise {
             completion: Arc::clone(&completion),
             first: 0,
-            is_kept: false,
+            is_completed: false,
             maybe_written: false,
             permit,
         };
-        self.open = Some(Collected { builder, opened: Instant::now(), promise });
+        self.open = Some(PendingBatch { builder, opened: Instant::now(), promise });
         while self.pending.front().is_some_and(|completion| completion.is_done()) {
             self.pending.pop_front();
         }
@@ -166,14 +166,14 @@ impl Accumulator {
     /// Closes the open batch, if there is one.
     pub(super) fn close(&mut self) {
         if let Some(open) = self.open.take() {
-            self.room = open.builder.bytes().min(self.batch_bytes_max);
+            self.capacity = open.builder.bytes().min(self.batch_bytes_max);
             self.closed.push_back(open);
         }
     }
 
     /// Removes the next batch to send: a closed one, or the open one if its linger time has
     /// expired.
-    pub(super) fn take(&mut self, linger: Duration, now: Instant) -> Option<Collected> {
+    pub(super) fn take(&mut self, linger: Duration, now: Instant) -> Option<PendingBatch> {
         if self.closed.is_empty()
             && self.open.as_ref().is_some_and(|open| open.opened + linger <= now)
         {
@@ -196,7 +196,7 @@ impl Accumulator {
     }
 
     /// Removes the batches that were opened at or before `limit`.
-    pub(super) fn take_older(&mut self, limit: Instant) -> Vec<Collected> {
+    pub(super) fn take_older(&mut self, limit: Instant) -> Vec<PendingBatch> {
         if self.open.as_ref().is_some_and(|open| open.opened <= limit) {
             self.close();
         }
@@ -205,7 +205,7 @@ impl Accumulator {
     }
 
     /// Rejects further records with `error`, and returns all unsent batches.
-    pub(super) fn end(&mut self, error: ProduceError) -> Vec<Collected> {
+    pub(super) fn end(&mut self, error: ProduceError) -> Vec<PendingBatch> {
         self.ended.get_or_insert(error);
         self.close();
         self.closed.drain(..).collect()

@@ -53,7 +53,7 @@ impl Completion {
     }
 
     /// Records that the batch was split, so that it waits for one more outcome.
-    pub(super) fn cut(&self) {
+    pub(super) fn split(&self) {
         locked(&self.unfinished).left += 1;
     }
 

@@ -8,7 +8,7 @@ use tidelog_types::batch::Codec;
 use super::{Core, Murmur2, Partitioner, Producer};
 use crate::Error;
 use crate::cluster::Cluster;
-use crate::settings::{FOR_EVER, millis, refuse, size};
+use crate::settings::{FOREVER, invalid_setting, millis, size};
 
 /// The most batches in flight per partition. Brokers remember this many per producer for
 /// deduplication.
@@ -77,7 +77,7 @@ impl Config {
 
     fn check(&self) -> Result<(), Error> {
         let out_of = |key: &str, value: usize, bounds: String| {
-            Err(refuse(key, &value.to_string(), format!("must be between {bounds}")))
+            Err(invalid_setting(key, &value.to_string(), format!("must be between {bounds}")))
         };
         if !(1..=BATCH_BYTES_MAX).contains(&self.batch_bytes) {
             return out_of("batch.size", self.batch_bytes, format!("1 and {BATCH_BYTES_MAX}"));
@@ -92,7 +92,11 @@ impl Config {
         }
         if self.delivery_timeout <= self.linger {
             let value = self.delivery_timeout.as_millis().to_string();
-            return Err(refuse("delivery.timeout.ms", &value, "must be greater than linger.ms"));
+            return Err(invalid_setting(
+                "delivery.timeout.ms",
+                &value,
+                "must be greater than linger.ms",
+            ));
         }
         let compiled = match self.compression {
             Compression::None => true,
@@ -103,7 +107,11 @@ impl Config {
         };
         if !compiled {
             let value = format!("{:?}", self.compression).to_lowercase();
-            return Err(refuse("compression.type", &value, "needs the Cargo feature of that name"));
+            return Err(invalid_setting(
+                "compression.type",
+                &value,
+                "needs the Cargo feature of that name",
+            ));
         }
         Ok(())
     }
@@ -115,18 +123,18 @@ impl Config {
 pub struct ProducerBuilder {
     cluster: Arc<Cluster>,
     config: Config,
-    refused: Option<Error>,
+    setting_error: Option<Error>,
 }
 
 impl ProducerBuilder {
     pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster, config: Config::default(), refused: None }
+        Self { cluster, config: Config::default(), setting_error: None }
     }
 
     /// Sets how long a batch waits for more records before it is sent. The default is 5 ms. A
     /// longer time trades latency for larger batches and higher throughput.
     pub fn linger(mut self, linger: Duration) -> Self {
-        self.config.linger = linger.min(FOR_EVER);
+        self.config.linger = linger.min(FOREVER);
         self
     }
 
@@ -155,7 +163,7 @@ impl ProducerBuilder {
 
     /// Sets how long [`Producer::enqueue`] waits for free space in the buffer. The default is 60 s.
     pub fn buffer_timeout(mut self, within: Duration) -> Self {
-        self.config.buffer_timeout = within.min(FOR_EVER);
+        self.config.buffer_timeout = within.min(FOREVER);
         self
     }
 
@@ -165,14 +173,14 @@ impl ProducerBuilder {
     /// The first batch to a partition fails after 9 min if its outcome is unknown, because the
     /// partition may then have forgotten the producer and could not detect a duplicate.
     pub fn delivery_timeout(mut self, within: Duration) -> Self {
-        self.config.delivery_timeout = within.min(FOR_EVER);
+        self.config.delivery_timeout = within.min(FOREVER);
         self
     }
 
     /// Sets how long a broker tries to replicate a batch before it reports a timeout. The default
     /// is 30 s.
     pub fn request_timeout(mut self, within: Duration) -> Self {
-        self.config.request_timeout = within.min(FOR_EVER);
+        self.config.request_timeout = within.min(FOREVER);
         self
     }
 
@@ -202,7 +210,7 @@ impl ProducerBuilder {
     /// reports an unknown key or an invalid value.
     pub fn set(mut self, key: &str, value: &str) -> Self {
         if let Err(error) = self.try_set(key, value) {
-            self.refused.get_or_insert(error);
+            self.setting_error.get_or_insert(error);
         }
         self
     }
@@ -226,14 +234,18 @@ impl ProducerBuilder {
             ("compression.type", "gzip") => config.compression = Compression::Gzip,
             ("compression.type", "snappy") => config.compression = Compression::Snappy,
             ("compression.type", _) => {
-                return Err(refuse(key, value, "must be none, gzip, snappy, lz4 or zstd"));
+                return Err(invalid_setting(key, value, "must be none, gzip, snappy, lz4 or zstd"));
             }
             ("acks", "all" | "-1") | ("enable.idempotence", "true") => {}
             ("acks", _) => {
-                return Err(refuse(key, value, "must be all: writes always wait for a quorum"));
+                return Err(invalid_setting(
+                    key,
+                    value,
+                    "must be all: writes always wait for a quorum",
+                ));
             }
-            ("enable.idempotence", _) => return Err(refuse(key, value, "must be true")),
-            _ => return Err(refuse(key, value, "is not a producer setting")),
+            ("enable.idempotence", _) => return Err(invalid_setting(key, value, "must be true")),
+            _ => return Err(invalid_setting(key, value, "is not a producer setting")),
         }
         Ok(())
     }
@@ -246,7 +258,7 @@ impl ProducerBuilder {
     /// If a setting is invalid, or no broker returns a producer id within the client's request
     /// timeout.
     pub async fn build(self) -> Result<Producer, Error> {
-        if let Some(error) = self.refused {
+        if let Some(error) = self.setting_error {
             return Err(error);
         }
         self.config.check()?;

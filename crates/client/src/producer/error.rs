@@ -15,11 +15,11 @@ use crate::Error;
 /// share one error.
 #[derive(Clone, Debug)]
 pub struct ProduceError {
-    facts: Arc<Facts>,
+    inner: Arc<Inner>,
 }
 
 #[derive(Debug)]
-struct Facts {
+struct Inner {
     reason: ProduceFailure,
     maybe_written: bool,
 }
@@ -33,7 +33,7 @@ pub enum ProduceFailure {
     #[error(transparent)]
     Client(#[from] Error),
     /// The delivery timeout expired.
-    #[error("not acknowledged within {} ms{}", .after.as_millis(), lately(.last))]
+    #[error("not acknowledged within {} ms{}", .after.as_millis(), last_error_suffix(.last))]
     TimedOut {
         /// The delivery timeout.
         after: Duration,
@@ -71,13 +71,13 @@ pub enum ProduceFailure {
 
 impl ProduceError {
     pub(super) fn new(reason: impl Into<ProduceFailure>, maybe_written: bool) -> Self {
-        Self { facts: Arc::new(Facts { reason: reason.into(), maybe_written }) }
+        Self { inner: Arc::new(Inner { reason: reason.into(), maybe_written }) }
     }
 
     /// Returns the cause.
     #[must_use]
     pub fn failure(&self) -> &ProduceFailure {
-        &self.facts.reason
+        &self.inner.reason
     }
 
     /// Returns whether sending the record again may succeed. The producer has already retried
@@ -85,7 +85,7 @@ impl ProduceError {
     /// duplicate.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
-        match &self.facts.reason {
+        match &self.inner.reason {
             ProduceFailure::Client(error) => error.is_retriable(),
             ProduceFailure::TimedOut { .. }
             | ProduceFailure::BufferFull { .. }
@@ -100,7 +100,7 @@ impl ProduceError {
     /// Returns whether the producer is now unusable.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
-        match &self.facts.reason {
+        match &self.inner.reason {
             ProduceFailure::Client(error) => error.is_fatal(),
             ProduceFailure::Closed => true,
             _ => false,
@@ -110,13 +110,13 @@ impl ProduceError {
     /// Returns whether the record may have been written despite the error, or may still be written.
     #[must_use]
     pub fn maybe_written(&self) -> bool {
-        self.facts.maybe_written
+        self.inner.maybe_written
     }
 
     /// Returns the error code, if one applies.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
-        match &self.facts.reason {
+        match &self.inner.reason {
             ProduceFailure::Client(error) | ProduceFailure::SequenceLost(error) => error.code(),
             ProduceFailure::Encode(error) => Some(error.error_code()),
             ProduceFailure::TooLarge { .. } => Some(ErrorCode::MessageTooLarge),
@@ -137,14 +137,14 @@ impl ProduceError {
 
 impl fmt::Display for ProduceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.facts.reason.fmt(f)?;
-        if self.facts.maybe_written { f.write_str(" (maybe written)") } else { Ok(()) }
+        self.inner.reason.fmt(f)?;
+        if self.inner.maybe_written { f.write_str(" (maybe written)") } else { Ok(()) }
     }
 }
 
 impl std::error::Error for ProduceError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        std::error::Error::source(&self.facts.reason)
+        std::error::Error::source(&self.inner.reason)
     }
 }
 
@@ -164,6 +164,6 @@ pub enum TryEnqueueError {
     Refused(#[from] ProduceError),
 }
 
-fn lately(last: &Option<Box<Error>>) -> String {
+fn last_error_suffix(last: &Option<Box<Error>>) -> String {
     last.as_ref().map_or_else(String::new, |error| format!(", last error: {error}"))
 }

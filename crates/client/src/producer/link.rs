@@ -23,7 +23,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A produce response, with the correlation id of its request.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct BatchResponse {
     pub(super) request: u64,
     pub(super) outcome: Result<Written, v1::Error>,
 }
@@ -49,7 +49,7 @@ pub(super) struct Link {
 struct Shared {
     state: watch::Sender<State>,
     /// The channel for each pending response, by correlation id.
-    waiting: Mutex<HashMap<u64, mpsc::UnboundedSender<Answer>>>,
+    waiting: Mutex<HashMap<u64, mpsc::UnboundedSender<BatchResponse>>>,
 }
 
 impl Link {
@@ -92,9 +92,13 @@ impl Link {
         matches!(*self.shared.state.borrow(), State::Failed(_))
     }
 
-    /// Sends a request. Its response goes to `answers`, unless the link fails first.
-    pub(super) fn send(&self, request: ProduceRequest, answers: &mpsc::UnboundedSender<Answer>) {
-        locked(&self.shared.waiting).insert(request.correlation_id, answers.clone());
+    /// Sends a request. Its response goes to `responses`, unless the link fails first.
+    pub(super) fn send(
+        &self,
+        request: ProduceRequest,
+        responses: &mpsc::UnboundedSender<BatchResponse>,
+    ) {
+        locked(&self.shared.waiting).insert(request.correlation_id, responses.clone());
         // If the send fails, the link has failed and `failed` reports the error.
         let _ = self.requests.send(request);
     }
@@ -124,7 +128,7 @@ impl Shared {
         locked(&self.waiting).clear();
     }
 
-    fn answer(&self, address: &str, response: ProduceResponse) -> Result<(), Error> {
+    fn on_response(&self, address: &str, response: ProduceResponse) -> Result<(), Error> {
         let request = response.correlation_id;
         let waiting = locked(&self.waiting).remove(&request);
         let waiting = waiting
@@ -143,7 +147,7 @@ impl Shared {
             None => return Err(Error::protocol(address, "the produce result is missing")),
         };
         // The partition's task may have ended.
-        let _ = waiting.send(Answer { request, outcome });
+        let _ = waiting.send(BatchResponse { request, outcome });
         Ok(())
     }
 }
@@ -154,7 +158,7 @@ async fn run(
     channel: Channel,
     outgoing: mpsc::UnboundedReceiver<ProduceRequest>,
 ) {
-    let error = match converse(&shared, &address, channel, outgoing).await {
+    let error = match run_stream(&shared, &address, channel, outgoing).await {
         Ok(()) => Error::Unavailable { address, reason: "it closed the produce stream".to_owned() },
         Err(error) => error,
     };
@@ -162,7 +166,7 @@ async fn run(
 }
 
 /// Sends requests and dispatches responses until the stream ends.
-async fn converse(
+async fn run_stream(
     shared: &Shared,
     address: &str,
     channel: Channel,
@@ -171,15 +175,15 @@ async fn converse(
     let requests = UnboundedReceiverStream::new(outgoing);
     let opened = timeout(OPEN_TIMEOUT, PRODUCE.call(channel, requests, BATCH_MESSAGE_BYTES_MAX));
     let ended = |status| Error::from_status(address, &status);
-    let mut answers = match opened.await {
+    let mut responses = match opened.await {
         Ok(opened) => opened.map_err(ended)?,
         Err(_) => {
             return Err(Error::TimedOut { address: address.to_owned(), after: OPEN_TIMEOUT });
         }
     };
     shared.state.send_replace(State::Open);
-    while let Some(response) = answers.message().await.map_err(ended)? {
-        shared.answer(address, response)?;
+    while let Some(response) = responses.message().await.map_err(ended)? {
+        shared.on_response(address, response)?;
     }
     Ok(())
 }

@@ -14,13 +14,13 @@
 mod accumulator;
 mod completion;
 mod config;
-mod cut;
 mod error;
 mod link;
 mod partition;
 mod partitioner;
 mod prepare;
 mod record;
+mod split;
 mod topic;
 mod window;
 
@@ -42,12 +42,12 @@ pub use error::{ProduceError, ProduceFailure, TryEnqueueError};
 pub use partitioner::{Murmur2, Partitioner, murmur2};
 pub use record::{IntoTopicName, Record, RecordMetadata};
 
-use crate::cluster::{Cluster, TopicFacts, locked};
+use crate::cluster::{Cluster, TopicMetadata, locked};
 use crate::{Error, trace};
 use completion::Completion;
 use config::Config;
 use link::Links;
-use topic::{Misfit, Topic};
+use topic::{AppendError, Topic};
 use window::Identity;
 
 /// Writes records to topics. Clones are cheap, and share one buffer and one producer id.
@@ -95,26 +95,26 @@ impl Producer {
         let mut permit = None;
         let mut renewed = false;
         loop {
-            let room = match permit.take() {
-                Some(room) => room,
-                None => self.core().wait_for_room(&record).await?,
+            let reservation = match permit.take() {
+                Some(reservation) => reservation,
+                None => self.core().reserve(&record).await?,
             };
-            match self.core().append(record, room) {
+            match self.core().append(record, reservation) {
                 Ok(delivery) => return Ok(delivery),
-                Err(Misfit::Refused(error)) => return Err(error),
-                Err(Misfit::UnknownTopic(name, back, room)) => {
-                    self.core().learn(&name).await?;
-                    (record, permit) = (*back, Some(room));
+                Err(AppendError::Rejected(error)) => return Err(error),
+                Err(AppendError::UnknownTopic(name, back, reservation)) => {
+                    self.core().load_topic(&name).await?;
+                    (record, permit) = (*back, Some(reservation));
                 }
-                Err(Misfit::UnknownPartition(error, ..)) if renewed => {
+                Err(AppendError::UnknownPartition(error, ..)) if renewed => {
                     return Err(ProduceError::new(error, false));
                 }
-                Err(Misfit::UnknownPartition(error, back, room)) => {
+                Err(AppendError::UnknownPartition(error, back, reservation)) => {
                     if let Error::UnknownPartition { topic, partition, .. } = error {
-                        self.core().look_for(&TopicPartition { topic, partition }).await;
+                        self.core().discover_partition(&TopicPartition { topic, partition }).await;
                     }
                     renewed = true;
-                    (record, permit) = (*back, Some(room));
+                    (record, permit) = (*back, Some(reservation));
                 }
             }
         }
@@ -128,13 +128,13 @@ impl Producer {
     pub fn try_enqueue(&self, record: Record) -> Result<Delivery, TryEnqueueError> {
         let record = record.traced();
         let bytes = self.core().check(&record)?;
-        let Some(room) = self.core().try_room(bytes) else {
+        let Some(reservation) = self.core().try_reserve(bytes) else {
             return Err(TryEnqueueError::Full(Box::new(record)));
         };
-        self.core().append(record, room).map_err(|misfit| match misfit {
-            Misfit::Refused(error) => error.into(),
-            Misfit::UnknownTopic(_, record, _) => TryEnqueueError::NotReady(record),
-            Misfit::UnknownPartition(error, ..) => ProduceError::new(error, false).into(),
+        self.core().append(record, reservation).map_err(|error| match error {
+            AppendError::Rejected(error) => error.into(),
+            AppendError::UnknownTopic(_, record, _) => TryEnqueueError::NotReady(record),
+            AppendError::UnknownPartition(error, ..) => ProduceError::new(error, false).into(),
         })
     }
 
@@ -166,7 +166,7 @@ impl Producer {
     /// # Errors
     /// If the topic does not exist, or no broker responds.
     pub async fn warm_up(&self, topic: &TopicName) -> Result<(), ProduceError> {
-        self.core().learn(topic).await
+        self.core().load_topic(topic).await
     }
 
     /// Sends all enqueued records without lingering, and waits for their outcomes.
@@ -260,16 +260,16 @@ impl Core {
             cluster,
             config,
         });
-        locked(&core.tasks).spawn(Self::keep_up(Arc::clone(&core)));
+        locked(&core.tasks).spawn(Self::refresh_periodically(Arc::clone(&core)));
         Ok(core)
     }
 
     /// Periodically refreshes the metadata of all topics, to discover new partitions.
-    async fn keep_up(self: Arc<Self>) {
+    async fn refresh_periodically(self: Arc<Self>) {
         loop {
             sleep(self.cluster.metadata_age()).await;
             for name in &self.topic_names() {
-                self.renew(name).await;
+                self.refresh_topic(name).await;
             }
         }
     }
@@ -278,8 +278,8 @@ impl Core {
         self.topics.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
     }
 
-    /// Refreshes a topic's metadata and applies it with [`Core::grow`].
-    async fn renew(self: &Arc<Self>, name: &TopicName) {
+    /// Refreshes a topic's metadata and applies it with [`Core::apply_metadata`].
+    async fn refresh_topic(self: &Arc<Self>, name: &TopicName) {
         if let Err(error) = self.cluster.refresh(name, None).await {
             // Keep using the cached metadata.
             debug!(topic = %name, err = %error, "cannot refresh the topic's metadata");
@@ -287,39 +287,39 @@ impl Core {
                 self.forget_idle(name, error);
             }
         }
-        self.grow(name);
+        self.apply_metadata(name);
     }
 
-    /// Like [`Core::renew`], but retries until it finds a partition that may have just been added.
-    async fn look_for(self: &Arc<Self>, partition: &TopicPartition) {
+    /// Like [`Core::refresh_topic`], but retries until it finds a partition that may have just been added.
+    async fn discover_partition(self: &Arc<Self>, partition: &TopicPartition) {
         if let Err(error) = self.cluster.topic_of(partition).await {
             // The caller's next append reports the error.
             debug!(%partition, err = %error, "partition was not found");
         }
-        self.grow(&partition.topic);
+        self.apply_metadata(&partition.topic);
     }
 
     /// Applies a topic's cached metadata: updates its batch size limit and starts any new
     /// partitions.
-    fn grow(self: &Arc<Self>, name: &TopicName) {
-        let Some(facts) = self.cluster.metadata().topic(name) else { return };
+    fn apply_metadata(self: &Arc<Self>, name: &TopicName) {
+        let Some(metadata) = self.cluster.metadata().topic(name) else { return };
         let mut topics = self.topics.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(topic) = topics.get_mut(name)
-            && topic.id() == facts.id
+            && topic.id() == metadata.id
             && !self.closed.load(Ordering::Acquire)
         {
-            topic.limit(self.batch_bytes(&facts));
-            if topic.partitions() < facts.partitions {
-                debug!(topic = %name, partitions = facts.partitions, "discovered new partitions");
-                *topic = Arc::new(topic.grown(self, &facts));
+            topic.limit(self.batch_bytes(&metadata));
+            if topic.partitions() < metadata.partitions {
+                debug!(topic = %name, partitions = metadata.partitions, "discovered new partitions");
+                *topic = Arc::new(topic.with_new_partitions(self, &metadata));
             }
         }
     }
 
     /// Returns the batch size limit for a topic.
-    fn batch_bytes(&self, facts: &TopicFacts) -> usize {
+    fn batch_bytes(&self, metadata: &TopicMetadata) -> usize {
         let configured = self.config.batch_bytes;
-        facts.batch_bytes_max.map_or(configured, |max| configured.min(max))
+        metadata.batch_bytes_max.map_or(configured, |max| configured.min(max))
     }
 
     /// Returns a correlation id that is unique across all links, so that a late response on an
@@ -340,19 +340,19 @@ impl Core {
         Ok(bytes)
     }
 
-    fn try_room(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    fn try_reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         // The cast is safe: a record is no larger than the buffer, which is at most 1 GiB.
         Arc::clone(&self.buffer).try_acquire_many_owned(bytes as u32).ok()
     }
 
-    async fn wait_for_room(&self, record: &Record) -> Result<OwnedSemaphorePermit, ProduceError> {
+    async fn reserve(&self, record: &Record) -> Result<OwnedSemaphorePermit, ProduceError> {
         let bytes = self.check(record)?;
-        if let Some(room) = self.try_room(bytes) {
-            return Ok(room);
+        if let Some(reservation) = self.try_reserve(bytes) {
+            return Ok(reservation);
         }
-        let room = Arc::clone(&self.buffer).acquire_many_owned(bytes as u32);
-        match timeout(self.config.buffer_timeout, room).await {
-            Ok(Ok(room)) => Ok(room),
+        let reservation = Arc::clone(&self.buffer).acquire_many_owned(bytes as u32);
+        match timeout(self.config.buffer_timeout, reservation).await {
+            Ok(Ok(reservation)) => Ok(reservation),
             Ok(Err(_)) => Err(ProduceError::new(ProduceFailure::Closed, false)),
             Err(_) => {
                 let after = self.config.buffer_timeout;
@@ -361,22 +361,26 @@ impl Core {
         }
     }
 
-    fn append(&self, record: Record, room: OwnedSemaphorePermit) -> Result<Delivery, Misfit> {
+    fn append(
+        &self,
+        record: Record,
+        reservation: OwnedSemaphorePermit,
+    ) -> Result<Delivery, AppendError> {
         let name = match &record.topic {
             Ok(name) => name,
-            Err(error) => return Err(Misfit::refused(Error::from(error.clone()))),
+            Err(error) => return Err(AppendError::rejected(Error::from(error.clone()))),
         };
         let topic = self.topics.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
         match topic {
-            Some(topic) => topic.append(self, &record, room),
-            None => Err(Misfit::UnknownTopic(name.clone(), Box::new(record), room)),
+            Some(topic) => topic.append(self, &record, reservation),
+            None => Err(AppendError::UnknownTopic(name.clone(), Box::new(record), reservation)),
         }
     }
 
     /// Loads a topic's metadata and starts a sender task for each partition.
-    async fn learn(self: &Arc<Self>, name: &TopicName) -> Result<(), ProduceError> {
-        let facts = self.cluster.topic(name).await;
-        let facts = facts.map_err(|error| ProduceError::new(error, false))?;
+    async fn load_topic(self: &Arc<Self>, name: &TopicName) -> Result<(), ProduceError> {
+        let metadata = self.cluster.topic(name).await;
+        let metadata = metadata.map_err(|error| ProduceError::new(error, false))?;
         let identity = if locked(&self.known).contains(name) {
             // New sender tasks start at sequence 0, so they need a new producer id. With the old
             // id, the broker would discard their batches as duplicates.
@@ -397,7 +401,7 @@ impl Core {
                 // caller retries.
                 return Ok(());
             }
-            let topic = Topic::start(self, name, &facts, identity);
+            let topic = Topic::start(self, name, &metadata, identity);
             topics.insert(name.clone(), Arc::new(topic));
         }
         Ok(())
@@ -417,7 +421,7 @@ impl Core {
             gone.push(topic);
         }
         let metadata = self.cluster.metadata();
-        if metadata.topic(name).is_some_and(|facts| facts.id == id) {
+        if metadata.topic(name).is_some_and(|topic| topic.id == id) {
             metadata.forget_topic(name);
         }
     }
@@ -462,8 +466,8 @@ impl Core {
 /// Obtains a new producer id within the request timeout.
 async fn new_identity(cluster: &Cluster) -> Result<Identity, Error> {
     let last = Mutex::new(None);
-    let tell = |error| *locked(&last) = Some(error);
-    let identity = prepare::init_producer(cluster, None, &tell);
+    let on_error = |error| *locked(&last) = Some(error);
+    let identity = prepare::init_producer(cluster, None, &on_error);
     let after = cluster.request_timeout();
     match timeout(after, identity).await {
         Ok(identity) => identity,

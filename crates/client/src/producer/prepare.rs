@@ -16,7 +16,7 @@ use crate::Error;
 use crate::cluster::{Backoff, Cluster, Leader, RESPONSE_BYTES_MAX};
 
 /// How long to wait for a stream to open before checking whether the leader has changed.
-const LOOK_AROUND: Duration = Duration::from_millis(100);
+const OPEN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How many consecutive refreshes may report an unknown topic before it counts as deleted.
 const UNKNOWN_TOPIC_MAX: u32 = 10;
@@ -29,7 +29,7 @@ pub(super) struct Session {
 }
 
 /// The input of [`prepare`].
-pub(super) struct Need {
+pub(super) struct Needs {
     /// The backoff before starting.
     pub(super) pause: Duration,
     /// The leader that just failed. It is not tried again until the metadata is refreshed.
@@ -37,7 +37,7 @@ pub(super) struct Need {
     /// The current session, if it is still usable.
     pub(super) session: Option<Session>,
     /// The producer id and epoch to replace, if any.
-    pub(super) spent: Option<Identity>,
+    pub(super) to_replace: Option<Identity>,
 }
 
 /// The result of [`prepare`].
@@ -47,22 +47,22 @@ pub(super) struct Ready {
 }
 
 /// Obtains a session, and a new producer epoch if needed. Retries indefinitely and passes each
-/// retriable error to `tell`. Fails only on a permanent error.
+/// retriable error to `on_error`. Fails only on a permanent error.
 pub(super) async fn prepare(
     core: Arc<Core>,
     partition: TopicPartition,
     topic_id: String,
-    need: Need,
-    tell: impl Fn(Error),
+    need: Needs,
+    on_error: impl Fn(Error),
 ) -> Result<Ready, Error> {
     sleep(need.pause).await;
-    let identity = match need.spent {
-        Some(spent) => Some(init_producer(&core.cluster, Some(spent), &tell).await?),
+    let identity = match need.to_replace {
+        Some(to_replace) => Some(init_producer(&core.cluster, Some(to_replace), &on_error).await?),
         None => None,
     };
     let session = match need.session {
         Some(session) => session,
-        None => find_leader(&core, &partition, &topic_id, need.stale, &tell).await?,
+        None => find_leader(&core, &partition, &topic_id, need.stale, &on_error).await?,
     };
     Ok(Ready { session, identity })
 }
@@ -71,9 +71,9 @@ pub(super) async fn prepare(
 pub(super) async fn init_producer(
     cluster: &Cluster,
     held: Option<Identity>,
-    tell: &impl Fn(Error),
+    on_error: &impl Fn(Error),
 ) -> Result<Identity, Error> {
-    let spent = held;
+    let to_replace = held;
     let held = held.map(|held| ProducerIdentity::from((held.id, held.epoch)));
     let mut backoff = Backoff::long();
     loop {
@@ -83,17 +83,17 @@ pub(super) async fn init_producer(
                 .init_producer(InitProducerRequest { held })
                 .await
         };
-        match cluster.ask_any(cluster.request_timeout(), call).await {
+        match cluster.request_any(cluster.request_timeout(), call).await {
             Ok(response) => {
                 let identity = response.identity.and_then(|identity| identity.parts());
                 let identity = identity.map(|(id, epoch)| Identity { id, epoch });
                 // If we reused the old id and epoch, the broker would discard new batches as
                 // duplicates.
                 return identity
-                    .filter(|identity| Some(*identity) != spent)
+                    .filter(|identity| Some(*identity) != to_replace)
                     .ok_or_else(|| Error::protocol("any", "no new producer id or epoch"));
             }
-            Err(error) if error.is_retriable() => tell(error),
+            Err(error) if error.is_retriable() => on_error(error),
             Err(error) => return Err(error),
         }
         sleep(backoff.next()).await;
@@ -106,7 +106,7 @@ async fn find_leader(
     partition: &TopicPartition,
     topic_id: &str,
     mut stale: Option<Leader>,
-    tell: &impl Fn(Error),
+    on_error: &impl Fn(Error),
 ) -> Result<Session, Error> {
     let cluster = &core.cluster;
     let metadata = cluster.metadata();
@@ -117,9 +117,9 @@ async fn find_leader(
         let leader = known();
         if let Some(leader) = leader.as_ref().filter(|leader| Some(*leader) != stale.as_ref()) {
             let link = core.links.to(cluster, &leader.address)?;
-            match timeout(LOOK_AROUND, link.opened()).await {
+            match timeout(OPEN_POLL_INTERVAL, link.opened()).await {
                 Ok(Ok(())) => return Ok(Session { link, leader: leader.clone() }),
-                Ok(Err(error)) => tell(error),
+                Ok(Err(error)) => on_error(error),
                 // The link keeps connecting in the background, and the next iteration checks it
                 // again.
                 Err(_) => {}
@@ -139,11 +139,11 @@ async fn find_leader(
                 if unknown_for > UNKNOWN_TOPIC_MAX {
                     return Err(error);
                 }
-                tell(error);
+                on_error(error);
                 sleep(backoff.next()).await;
                 continue;
             }
-            Err(error) => tell(error),
+            Err(error) => on_error(error),
         }
         if known() == leader {
             sleep(backoff.next()).await;

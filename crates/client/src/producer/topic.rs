@@ -8,25 +8,25 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::accumulator::{Accumulator, Change};
 use super::completion::{Completion, Delivery};
-use super::partition::{Partition, Task};
+use super::partition::{Partition, Sender};
 use super::window::Identity;
 use super::{Core, ProduceError, ProduceFailure, Record};
 use crate::Error;
-use crate::cluster::{TopicFacts, locked};
+use crate::cluster::{TopicMetadata, locked};
 
 /// Why a record was not appended.
-pub(super) enum Misfit {
+pub(super) enum AppendError {
     /// The record was rejected permanently.
-    Refused(ProduceError),
+    Rejected(ProduceError),
     /// The topic's metadata must be loaded first.
     UnknownTopic(TopicName, Box<Record>, OwnedSemaphorePermit),
     /// The partition is unknown, but may have been added since the last refresh.
     UnknownPartition(Error, Box<Record>, OwnedSemaphorePermit),
 }
 
-impl Misfit {
-    pub(super) fn refused(reason: impl Into<ProduceFailure>) -> Self {
-        Self::Refused(ProduceError::new(reason, false))
+impl AppendError {
+    pub(super) fn rejected(reason: impl Into<ProduceFailure>) -> Self {
+        Self::Rejected(ProduceError::new(reason, false))
     }
 }
 
@@ -45,35 +45,35 @@ impl Topic {
     pub(super) fn start(
         core: &Arc<Core>,
         name: &TopicName,
-        facts: &TopicFacts,
+        metadata: &TopicMetadata,
         identity: Identity,
     ) -> Self {
         let topic = Self {
-            id: facts.id.clone(),
+            id: metadata.id.clone(),
             name: name.clone(),
             identity,
             partitions: Vec::new(),
             sticky: AtomicU32::new(0),
         };
-        topic.grown(core, facts)
+        topic.with_new_partitions(core, metadata)
     }
 
     /// Returns a copy that includes the newly added partitions, and starts their sender tasks.
-    pub(super) fn grown(&self, core: &Arc<Core>, facts: &TopicFacts) -> Self {
+    pub(super) fn with_new_partitions(&self, core: &Arc<Core>, metadata: &TopicMetadata) -> Self {
         let (name, identity) = (&self.name, self.identity);
-        let batch_bytes = core.batch_bytes(facts);
+        let batch_bytes = core.batch_bytes(metadata);
         let mut tasks = locked(&core.tasks);
         // Reap the finished tasks of deleted topics.
         while tasks.try_join_next().is_some() {}
         let present = self.partitions.len() as u32;
-        let new = (present..facts.partitions).map(|partition| {
+        let new = (present..metadata.partitions).map(|partition| {
             let id = PartitionId(partition);
             let accumulator = Accumulator::new(name.clone(), id, batch_bytes);
             let (accumulator, changed) = (Mutex::new(accumulator), Notify::new());
             let partition = Arc::new(Partition { accumulator, changed });
             let name = TopicPartition { topic: name.clone(), partition: id };
             let (core, shared) = (Arc::clone(core), Arc::clone(&partition));
-            tasks.spawn(Task::new(core, name, facts.id.clone(), shared, identity).run());
+            tasks.spawn(Sender::new(core, name, metadata.id.clone(), shared, identity).run());
             partition
         });
         let partitions = self.partitions.iter().cloned().chain(new).collect();
@@ -84,7 +84,7 @@ impl Topic {
             partitions,
             sticky: AtomicU32::new(0),
         };
-        topic.move_on(core);
+        topic.switch_sticky(core);
         topic
     }
 
@@ -105,48 +105,52 @@ impl Topic {
         &self,
         core: &Core,
         record: &Record,
-        room: OwnedSemaphorePermit,
-    ) -> Result<Delivery, Misfit> {
+        reservation: OwnedSemaphorePermit,
+    ) -> Result<Delivery, AppendError> {
         let partitions = self.partitions.len() as u32;
         let sticky = record.partition.is_none() && record.key.is_none();
         let chosen = match (record.partition, &record.key) {
             (Some(partition), _) => partition.0,
             (None, Some(_)) if partitions == 0 => 0,
             (None, Some(key)) => core.config.partitioner.partition(key, partitions),
-            (None, None) => self.stick(core),
+            (None, None) => self.sticky_partition(core),
         };
         let Some(partition) = self.partitions.get(chosen as usize) else {
             let topic = self.name.clone();
             let partition = PartitionId(chosen);
             let error = Error::UnknownPartition { topic, partition, partitions };
-            return Err(Misfit::UnknownPartition(error, Box::new(record.clone()), room));
+            return Err(AppendError::UnknownPartition(
+                error,
+                Box::new(record.clone()),
+                reservation,
+            ));
         };
         let clock = &core.cluster.environment().clock;
-        let appended = locked(&partition.accumulator).append(record, || clock.now(), room);
-        let (delivery, change) = appended.map_err(Misfit::Refused)?;
+        let appended = locked(&partition.accumulator).append(record, || clock.now(), reservation);
+        let (delivery, change) = appended.map_err(AppendError::Rejected)?;
         if change != Change::None {
             partition.changed.notify_one();
         }
         if sticky && change == Change::Closed {
-            self.move_on(core);
+            self.switch_sticky(core);
         }
         Ok(delivery)
     }
 
     /// Returns the partition for a record without a key. It stays the same while its batch is open
     /// (KIP-480).
-    fn stick(&self, core: &Core) -> u32 {
+    fn sticky_partition(&self, core: &Core) -> u32 {
         let sticky = self.sticky.load(Ordering::Relaxed);
         let open = |partition: &Arc<Partition>| locked(&partition.accumulator).is_open();
         if self.partitions.get(sticky as usize).is_some_and(open) {
             return sticky;
         }
-        self.move_on(core)
+        self.switch_sticky(core)
     }
 
     /// Chooses a new sticky partition. It picks the smaller backlog of two random partitions, so
     /// that records don't pile up on a partition without a leader.
-    fn move_on(&self, core: &Core) -> u32 {
+    fn switch_sticky(&self, core: &Core) -> u32 {
         let partitions = self.partitions.len() as u64;
         if partitions == 0 {
             return 0;
@@ -178,7 +182,7 @@ impl Topic {
     pub(super) fn end(&self, why: &ProduceError) {
         for partition in &self.partitions {
             for batch in locked(&partition.accumulator).end(why.clone()) {
-                batch.promise.keep(Err(why.clone()));
+                batch.promise.complete(Err(why.clone()));
             }
             partition.changed.notify_one();
         }

@@ -19,11 +19,11 @@ use tokio::time::Instant;
 
 use super::accumulator::Promise;
 use super::completion::Written;
-use super::cut::cut;
+use super::split::split;
 
 /// How long a partition is guaranteed to remember a producer: 10 min, minus a margin for the
 /// request. Retrying later could duplicate the first batch of an epoch.
-const REMEMBERED_MS: i64 = 9 * 60 * 1_000;
+const DEDUPLICATION_MS: i64 = 9 * 60 * 1_000;
 
 /// The producer id and epoch in a partition's batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,36 +33,36 @@ pub(super) struct Identity {
 }
 
 /// An encoded batch.
-pub(super) struct Sealed {
+pub(super) struct EncodedBatch {
     pub(super) bytes: Bytes,
     pub(super) records: u32,
     pub(super) opened: Instant,
     pub(super) promise: Promise,
     /// The correlation id of the request in flight, if any.
-    awaited: Option<u64>,
+    in_flight: Option<u64>,
     /// Whether an earlier request may have written the batch.
-    in_doubt: bool,
+    outcome_unknown: bool,
     /// The wall-clock time of the first request that may have written the batch.
     first_sent: Timestamp,
 }
 
-impl Sealed {
+impl EncodedBatch {
     pub(super) fn new(bytes: Bytes, records: u32, opened: Instant, promise: Promise) -> Self {
-        let (awaited, in_doubt, first_sent) = (None, false, Timestamp(0));
-        Self { bytes, records, opened, promise, awaited, in_doubt, first_sent }
+        let (in_flight, outcome_unknown, first_sent) = (None, false, Timestamp(0));
+        Self { bytes, records, opened, promise, in_flight, outcome_unknown, first_sent }
     }
 
     pub(super) fn maybe_written(&self) -> bool {
-        self.in_doubt || self.awaited.is_some()
+        self.outcome_unknown || self.in_flight.is_some()
     }
 }
 
 /// The effect of a response on the window.
-pub(super) enum Answered {
+pub(super) enum ResponseEffect {
     /// The response is for an abandoned request.
     Stale,
     /// The oldest batch was acknowledged.
-    Written(Sealed, Written),
+    Written(EncodedBatch, Written),
     /// A batch has failed, and other requests are still in flight.
     Draining,
     /// A batch has failed, and no request is in flight any more. Contains the first error.
@@ -76,7 +76,7 @@ pub(super) enum Answered {
 /// - Exactly the first `sent` batches were sent in the current session, in order.
 /// - Nothing is sent while `failure` is set.
 pub(super) struct Window {
-    batches: VecDeque<Sealed>,
+    batches: VecDeque<EncodedBatch>,
     sent: usize,
     failure: Option<v1::Error>,
     identity: Identity,
@@ -100,8 +100,8 @@ impl Window {
         self.failure.is_some()
     }
 
-    pub(super) fn awaits_answer(&self) -> bool {
-        self.batches.iter().any(|batch| batch.awaited.is_some())
+    pub(super) fn has_in_flight(&self) -> bool {
+        self.batches.iter().any(|batch| batch.in_flight.is_some())
     }
 
     pub(super) fn identity(&self) -> Identity {
@@ -118,7 +118,7 @@ impl Window {
     }
 
     /// Adds a batch that was encoded with [`Window::next_claim`].
-    pub(super) fn push(&mut self, batch: Sealed) {
+    pub(super) fn push(&mut self, batch: EncodedBatch) {
         self.sequence_next = sequence_after(self.sequence_next, batch.records);
         self.batches.push_back(batch);
     }
@@ -130,15 +130,15 @@ impl Window {
         in_flight_max: usize,
         request: u64,
         now: Timestamp,
-    ) -> Option<&Sealed> {
+    ) -> Option<&EncodedBatch> {
         if self.failure.is_some() || self.sent >= in_flight_max {
             return None;
         }
         let batch = self.batches.get_mut(self.sent)?;
-        if !batch.in_doubt {
+        if !batch.outcome_unknown {
             batch.first_sent = now;
         }
-        batch.awaited = Some(request);
+        batch.in_flight = Some(request);
         batch.promise.maybe_written = true;
         self.sent += 1;
         Some(batch)
@@ -147,36 +147,40 @@ impl Window {
     /// Returns whether resending the oldest batch could duplicate it, because the partition may
     /// have written it and since forgotten the producer. This only affects the first batch of an
     /// epoch: the partition rejects any other sequence number from an unknown producer.
-    pub(super) fn is_beyond_memory(&self, now: Timestamp) -> bool {
-        let oldest = self.batches.front().filter(|batch| self.sent == 0 && batch.in_doubt);
+    pub(super) fn is_past_deduplication(&self, now: Timestamp) -> bool {
+        let oldest = self.batches.front().filter(|batch| self.sent == 0 && batch.outcome_unknown);
         oldest.is_some_and(|batch| {
             let is_first =
                 batch::Info::read(&batch.bytes).is_ok_and(|info| info.base_sequence == 0);
-            is_first && now.0 - batch.first_sent.0 >= REMEMBERED_MS
+            is_first && now.0 - batch.first_sent.0 >= DEDUPLICATION_MS
         })
     }
 
-    pub(super) fn answer(&mut self, request: u64, answer: Result<Written, v1::Error>) -> Answered {
-        let at = self.batches.iter().position(|batch| batch.awaited == Some(request));
+    pub(super) fn on_response(
+        &mut self,
+        request: u64,
+        response: Result<Written, v1::Error>,
+    ) -> ResponseEffect {
+        let at = self.batches.iter().position(|batch| batch.in_flight == Some(request));
         let Some(batch) = at.and_then(|at| self.batches.get_mut(at)) else {
-            return Answered::Stale;
+            return ResponseEffect::Stale;
         };
-        batch.awaited = None;
-        let failure = match answer {
+        batch.in_flight = None;
+        let failure = match response {
             Ok(written) if at == Some(0) && self.failure.is_none() => {
                 self.sent -= 1;
                 let oldest = self.batches.pop_front().expect("it was found at the front");
-                return Answered::Written(oldest, written);
+                return ResponseEffect::Written(oldest, written);
             }
             // The broker writes batches in order, so the earlier ones are written too. It will
             // deduplicate all of them when they are resent.
             Ok(_) => {
-                batch.in_doubt = true;
+                batch.outcome_unknown = true;
                 None
             }
             Err(error) => {
-                batch.in_doubt |= error.maybe_written;
-                batch.promise.maybe_written = batch.in_doubt;
+                batch.outcome_unknown |= error.maybe_written;
+                batch.promise.maybe_written = batch.outcome_unknown;
                 Some(error)
             }
         };
@@ -188,18 +192,18 @@ impl Window {
                 ..v1::Error::default()
             }));
         }
-        if self.awaits_answer() {
-            return Answered::Draining;
+        if self.has_in_flight() {
+            return ResponseEffect::Draining;
         }
         self.sent = 0;
-        self.failure.take().map_or(Answered::Draining, Answered::Drained)
+        self.failure.take().map_or(ResponseEffect::Draining, ResponseEffect::Drained)
     }
 
     /// Abandons all requests in flight after the stream broke. Returns the error being drained, if
     /// any.
     pub(super) fn abandon(&mut self) -> Option<v1::Error> {
         for batch in &mut self.batches {
-            batch.in_doubt |= batch.awaited.take().is_some();
+            batch.outcome_unknown |= batch.in_flight.take().is_some();
         }
         self.sent = 0;
         self.failure.take()
@@ -207,26 +211,26 @@ impl Window {
 
     /// Removes the oldest batch. Unless it was written, the later batches must be renumbered or
     /// failed.
-    pub(super) fn take_oldest(&mut self) -> Option<Sealed> {
+    pub(super) fn take_oldest(&mut self) -> Option<EncodedBatch> {
         self.sent = self.sent.saturating_sub(1);
         self.batches.pop_front()
     }
 
     /// Splits the oldest batch in two. Returns `false` if it has only one record or may already be
     /// written. No request may be in flight.
-    pub(super) fn cut_oldest(&mut self, codec: Codec) -> Result<bool, BatchError> {
-        let is_fit = |batch: &&mut Sealed| batch.records > 1 && !batch.maybe_written();
+    pub(super) fn split_oldest(&mut self, codec: Codec) -> Result<bool, BatchError> {
+        let is_fit = |batch: &&mut EncodedBatch| batch.records > 1 && !batch.maybe_written();
         let Some(oldest) = self.batches.front_mut().filter(is_fit) else { return Ok(false) };
-        let ([first, second], at) = cut(&oldest.bytes, codec)?;
+        let ([first, second], at) = split(&oldest.bytes, codec)?;
         let rest = oldest.records - at;
-        let rest = Sealed::new(second, rest, oldest.opened, oldest.promise.cut(at));
+        let rest = EncodedBatch::new(second, rest, oldest.opened, oldest.promise.split(at));
         (oldest.bytes, oldest.records) = (first, at);
         self.batches.insert(1, rest);
         Ok(true)
     }
 
     /// Removes all batches that may already be written.
-    pub(super) fn take_doubtful(&mut self) -> Vec<Sealed> {
+    pub(super) fn take_maybe_written(&mut self) -> Vec<EncodedBatch> {
         let batches = std::mem::take(&mut self.batches);
         let (doubtful, certain): (Vec<_>, VecDeque<_>) = {
             let mut doubtful = Vec::new();
@@ -242,7 +246,7 @@ impl Window {
     }
 
     /// Removes all batches.
-    pub(super) fn take_all(&mut self) -> Vec<Sealed> {
+    pub(super) fn take_all(&mut self) -> Vec<EncodedBatch> {
         (self.sent, self.failure) = (0, None);
         self.batches.drain(..).collect()
     }

@@ -83,8 +83,8 @@ impl ReaderBuilder {
     }
 
     /// Sets the largest size that a batch may have after decompression. The default is 64 MiB.
-    pub fn inflate_bytes_max(mut self, bytes: usize) -> Self {
-        self.config.inflate_bytes_max = bytes;
+    pub fn decompressed_bytes_max(mut self, bytes: usize) -> Self {
+        self.config.decompressed_bytes_max = bytes;
         self
     }
 
@@ -103,22 +103,22 @@ impl ReaderBuilder {
             let topic = topic?;
             if let Some(partition) = partition {
                 let name = TopicPartition { topic, partition };
-                let facts = cluster.topic_of(&name).await?;
-                starts.insert(name, (start, facts.id));
+                let metadata = cluster.topic_of(&name).await?;
+                starts.insert(name, (start, metadata.id));
                 continue;
             }
-            let facts = cluster.topic_now(&topic).await?;
-            for partition in (0..facts.partitions).map(PartitionId) {
+            let metadata = cluster.fresh_topic(&topic).await?;
+            for partition in (0..metadata.partitions).map(PartitionId) {
                 let name = TopicPartition { topic: topic.clone(), partition };
-                starts.insert(name, (start, facts.id.clone()));
+                starts.insert(name, (start, metadata.id.clone()));
             }
             if config.until == Until::Never {
-                followed.entry(topic).or_insert(facts);
+                followed.entry(topic).or_insert(metadata);
             }
         }
         let within = config.unavailable_timeout;
         let latest = starts.iter_mut().filter(|(_, (start, _))| *start == Position::Latest);
-        fix_latest(&cluster, latest.map(|(name, (start, _))| (name, start)), within).await?;
+        resolve_latest(&cluster, latest.map(|(name, (start, _))| (name, start)), within).await?;
         let credit = Credit::share(buffer_bytes, starts.len());
         let source = Arc::new(Source::new(Arc::clone(&cluster), config));
         let (chunks_to, chunks) = mpsc::unbounded_channel();
@@ -144,19 +144,19 @@ impl ReaderBuilder {
 
 /// Replaces each [`Position::Latest`] with the current high watermark. If the fetcher resolved it
 /// later, it would skip the records written in between.
-async fn fix_latest<'a>(
+async fn resolve_latest<'a>(
     cluster: &Arc<Cluster>,
     starts: impl Iterator<Item = (&'a TopicPartition, &'a mut Position)>,
     within: Duration,
 ) -> Result<(), Error> {
-    let (names, places): (Vec<_>, Vec<_>) = starts.unzip();
+    let (names, positions): (Vec<_>, Vec<_>) = starts.unzip();
     if names.is_empty() {
         return Ok(());
     }
     let items = names.into_iter().map(|name| (name.clone(), OffsetAt::Latest)).collect();
-    let ends = Admin::new(Arc::clone(cluster)).look_up(items, within).await;
-    for (place, (_, end)) in places.into_iter().zip(ends) {
-        *place = Position::Offset(end?.offset);
+    let ends = Admin::new(Arc::clone(cluster)).list_offsets_within(items, within).await;
+    for (position, (_, end)) in positions.into_iter().zip(ends) {
+        *position = Position::Offset(end?.offset);
     }
     Ok(())
 }

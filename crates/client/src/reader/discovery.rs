@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::Position;
-use crate::cluster::{Cluster, TopicFacts};
+use crate::cluster::{Cluster, TopicMetadata};
 use crate::fetch::{Chunk, Credit, Fetcher, Source};
 
 /// The shortest default pause between two metadata refreshes.
@@ -34,7 +34,7 @@ pub(super) struct Discovery {
 
 impl Discovery {
     /// Follows `topics` until the reader ends or is dropped.
-    pub(super) async fn run(mut self, topics: BTreeMap<TopicName, TopicFacts>) {
+    pub(super) async fn run(mut self, topics: BTreeMap<TopicName, TopicMetadata>) {
         let mut fetchers = JoinSet::new();
         while self.chunks.strong_count() > 0 {
             sleep(self.pause()).await;

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 pub use builder::ReaderBuilder;
 pub use error::ReadError;
 
-use crate::fetch::{Chunk, Outlet, ReadBytes};
+use crate::fetch::{Chunk, Reservation, Sink};
 
 /// A position in a partition to read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +96,7 @@ pub struct Reader {
     chunks: mpsc::UnboundedReceiver<Chunk>,
     current: std::vec::IntoIter<ReadRecord>,
     /// The current chunk's share of the fetch buffer. Dropping it returns credit to the fetcher.
-    reading: Option<ReadBytes>,
+    reading: Option<Reservation>,
     positions: BTreeMap<TopicPartition, ReadPosition>,
     /// Dropping the reader aborts these tasks.
     _fetchers: JoinSet<()>,
@@ -189,7 +189,7 @@ impl Reader {
 
     /// Advances the position past the delivered record at `offset`.
     fn advance(&mut self, offset: Offset) {
-        let partition = self.reading.as_ref().map(ReadBytes::partition);
+        let partition = self.reading.as_ref().map(Reservation::partition);
         let position = partition.and_then(|partition| self.positions.get_mut(partition));
         if let Some(position) = position {
             position.next = Some(offset.next());
@@ -214,7 +214,7 @@ impl fmt::Debug for Reader {
     }
 }
 
-impl Outlet for mpsc::UnboundedSender<Chunk> {
+impl Sink for mpsc::UnboundedSender<Chunk> {
     fn put(&self, chunk: Chunk) {
         // The send fails only if the reader was dropped, which also aborts this fetcher.
         let _ = self.send(chunk);

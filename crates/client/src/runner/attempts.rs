@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::breaker::Breaker;
 use super::handler::{HandlerError, HandlerErrorKind};
-use super::stats::Tally;
+use super::stats::Counters;
 use crate::Clock;
 
 /// A retry policy with exponential backoff.
@@ -31,7 +31,7 @@ pub struct Retry {
 }
 
 /// The default cap on the backoff when retries are unlimited.
-const FOR_EVER_PAUSE_MAX: Duration = Duration::from_secs(60);
+const UNLIMITED_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 impl Retry {
     /// Retries up to `times` times. The backoff starts at `first` and doubles each time.
@@ -55,8 +55,8 @@ impl Retry {
     }
 
     /// Removes the limit on the number of retries.
-    pub(super) fn for_ever(self) -> Self {
-        Self { times: None, max: self.max.or(Some(FOR_EVER_PAUSE_MAX)), ..self }
+    pub(super) fn unlimited(self) -> Self {
+        Self { times: None, max: self.max.or(Some(UNLIMITED_PAUSE_MAX)), ..self }
     }
 
     fn pauses(self) -> impl Iterator<Item = Duration> + Send {
@@ -74,48 +74,48 @@ impl Retry {
 
 /// The retry policies, circuit breaker and concurrency limit shared by all handler calls.
 #[derive(Debug)]
-pub(super) struct Rules {
+pub(super) struct CallPolicy {
     pub(super) retry: Retry,
     /// The backoff between probes while a dependency is down.
     pub(super) probe: Retry,
     pub(super) breaker: Breaker,
     /// Limits the number of concurrent handler calls.
     pub(super) slots: Semaphore,
-    pub(super) tally: Tally,
+    pub(super) counters: Counters,
 }
 
 /// The outcome of handling records, after all retries.
 #[derive(Debug)]
-pub(super) enum Verdict {
+pub(super) enum Outcome {
     /// The handler succeeded.
     Done,
     /// The handler failed permanently.
-    Dead(Death),
+    Failed(Failure),
     /// The partition was revoked, or the runner is stopping.
-    Dropped,
+    Cancelled,
 }
 
 /// A permanent handler failure, as recorded in the dead letter's headers.
 #[derive(Debug)]
-pub(super) struct Death {
+pub(super) struct Failure {
     pub(super) error: HandlerError,
     pub(super) attempts: u32,
     pub(super) first_failure: Timestamp,
 }
 
-impl Rules {
+impl CallPolicy {
     /// Runs `call` with retries. `enter` returns a guard for each attempt, or `None` to cancel.
     pub(super) async fn attempt<P, F>(
         &self,
         clock: &dyn Clock,
         enter: impl Fn() -> Option<P>,
         call: impl Fn() -> F,
-    ) -> Verdict
+    ) -> Outcome
     where
         F: Future<Output = Result<(), HandlerError>>,
     {
         let mut pauses = self.retry.pauses();
-        let mut probes = self.probe.for_ever().pauses();
+        let mut probes = self.probe.unlimited().pauses();
         let (mut attempts, mut first_failure, mut probe) = (0, None, None);
         loop {
             if probe.is_none() {
@@ -125,12 +125,12 @@ impl Rules {
             if probe.is_none() && self.breaker.is_open() {
                 continue;
             }
-            let Some(pass) = enter() else { return Verdict::Dropped };
-            self.tally.call(probe.is_some());
-            let answer = call().await;
-            drop((pass, slot));
-            let error = match answer {
-                Ok(()) => return Verdict::Done,
+            let Some(guard) = enter() else { return Outcome::Cancelled };
+            self.counters.call(probe.is_some());
+            let result = call().await;
+            drop((guard, slot));
+            let error = match result {
+                Ok(()) => return Outcome::Done,
                 Err(error) => error,
             };
             if error.kind() == HandlerErrorKind::Unavailable {
@@ -138,7 +138,7 @@ impl Rules {
                     // The first caller to trip the breaker sends the probes. The others wait for it
                     // to close.
                     probe = self.breaker.trip();
-                    probes = self.probe.for_ever().pauses();
+                    probes = self.probe.unlimited().pauses();
                 }
                 if probe.is_some() {
                     sleep(probes.next().unwrap_or(self.probe.first)).await;
@@ -155,7 +155,7 @@ impl Rules {
             };
             match pause {
                 Some(pause) => sleep(pause).await,
-                None => return Verdict::Dead(Death { error, attempts, first_failure }),
+                None => return Outcome::Failed(Failure { error, attempts, first_failure }),
             }
         }
     }
@@ -170,28 +170,28 @@ mod tests {
     use super::*;
     use crate::SystemClock;
 
-    fn rules(slots: usize) -> Rules {
-        Rules {
+    fn policy(slots: usize) -> CallPolicy {
+        CallPolicy {
             retry: Retry::new(Duration::from_secs(1), 3),
             probe: Retry::new(Duration::from_secs(1), 0).max(Duration::from_secs(8)),
             breaker: Breaker::new(),
             slots: Semaphore::new(slots),
-            tally: Tally::default(),
+            counters: Counters::default(),
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn retries_come_after_one_two_and_four_seconds() {
-        let (rules, began) = (rules(1), Instant::now());
+        let (policy, began) = (policy(1), Instant::now());
         let calls = Mutex::new(Vec::new());
         let call = || async {
             calls.lock().unwrap().push(began.elapsed().as_secs_f64());
             Err(HandlerError::transient("no"))
         };
-        let Verdict::Dead(death) = rules.attempt(&SystemClock, || Some(()), call).await else {
+        let Outcome::Failed(failure) = policy.attempt(&SystemClock, || Some(()), call).await else {
             panic!("expected a permanent failure");
         };
-        assert_eq!(death.attempts, 4);
+        assert_eq!(failure.attempts, 4);
         let times = calls.into_inner().unwrap();
         let gaps = times.windows(2).map(|pair| pair[1] - pair[0]).collect::<Vec<_>>();
         for (gap, expected) in gaps.iter().zip([1.0, 2.0, 4.0]) {
@@ -202,23 +202,23 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn poison_is_not_tried_again() {
-        let rules = rules(1);
+        let policy = policy(1);
         let call = || async { Err(HandlerError::poison("bad")) };
-        let verdict = rules.attempt(&SystemClock, || Some(()), call).await;
-        assert!(matches!(verdict, Verdict::Dead(Death { attempts: 1, .. })), "{verdict:?}");
+        let verdict = policy.attempt(&SystemClock, || Some(()), call).await;
+        assert!(matches!(verdict, Outcome::Failed(Failure { attempts: 1, .. })), "{verdict:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_no_longer_wanted_is_dropped() {
-        let rules = rules(1);
-        let verdict = rules.attempt(&SystemClock, || None::<()>, || async { Ok(()) }).await;
-        assert!(matches!(verdict, Verdict::Dropped), "{verdict:?}");
+    async fn a_cancelled_call_is_not_made() {
+        let policy = policy(1);
+        let verdict = policy.attempt(&SystemClock, || None::<()>, || async { Ok(()) }).await;
+        assert!(matches!(verdict, Outcome::Cancelled), "{verdict:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn while_something_is_down_one_tries_and_none_dies() {
+    async fn one_call_probes_during_an_outage_and_none_fails() {
         const DOWN: Duration = Duration::from_secs(30);
-        let (rules, began) = (rules(10), Instant::now());
+        let (policy, began) = (policy(10), Instant::now());
         let (failed, done) = (Mutex::new(0), Mutex::new(0));
         let call = || async {
             // Simulate the latency of a network call.
@@ -230,9 +230,9 @@ mod tests {
             *done.lock().unwrap() += 1;
             Ok(())
         };
-        let attempts = (0..1_000).map(|_| rules.attempt(&SystemClock, || Some(()), call));
+        let attempts = (0..1_000).map(|_| policy.attempt(&SystemClock, || Some(()), call));
         let verdicts = futures_util::future::join_all(attempts).await;
-        assert!(verdicts.iter().all(|verdict| matches!(verdict, Verdict::Done)));
+        assert!(verdicts.iter().all(|verdict| matches!(verdict, Outcome::Done)));
         let (failed, done) = (failed.into_inner().unwrap(), done.into_inner().unwrap());
         assert!((10..=20).contains(&failed), "{failed} calls while it was down");
         assert_eq!(done, 1_000);
@@ -241,13 +241,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_tries_hands_that_on_when_it_goes() {
-        let rules = rules(2);
+    async fn a_cancelled_probe_closes_the_breaker() {
+        let policy = policy(2);
         let call = || async { Err(HandlerError::unavailable("down")) };
-        let first = rules.attempt(&SystemClock, || Some(()), call);
+        let first = policy.attempt(&SystemClock, || Some(()), call);
         assert!(tokio::time::timeout(Duration::from_secs(2), first).await.is_err());
-        assert!(!rules.breaker.is_open());
-        let second = rules.attempt(&SystemClock, || Some(()), || async { Ok(()) });
-        assert!(matches!(second.await, Verdict::Done));
+        assert!(!policy.breaker.is_open());
+        let second = policy.attempt(&SystemClock, || Some(()), || async { Ok(()) });
+        assert!(matches!(second.await, Outcome::Done));
     }
 }

@@ -9,15 +9,15 @@ use tidelog_types::TopicName;
 use tokio::sync::{Semaphore, watch};
 
 use super::Runner;
-use super::attempts::{Retry, Rules};
+use super::attempts::{CallPolicy, Retry};
 use super::breaker::Breaker;
-use super::dead_letter::{DeadLetters, Morgue};
+use super::dead_letter::{DeadLetterWriter, DeadLetters};
 use super::dispatch::{Dispatcher, Grouping};
-use super::flight::Flight;
 use super::handler::Call;
-use super::stats::Tally;
+use super::in_flight::InFlight;
+use super::stats::Counters;
 use super::work::Shared;
-use crate::settings::refuse;
+use crate::settings::invalid_setting;
 use crate::{Client, ConsumerBuilder, Error, IntoTopicName, StartPolicy};
 
 /// The default limit on the records in a handler's batch.
@@ -162,25 +162,33 @@ impl RunnerBuilder {
         let topics = self.topics?;
         if self.concurrency_max == 0 || self.concurrency_max > Semaphore::MAX_PERMITS {
             let value = self.concurrency_max.to_string();
-            return Err(refuse("concurrency_max", &value, "must be greater than 0"));
+            return Err(invalid_setting("concurrency_max", &value, "must be greater than 0"));
         }
         if let Grouping::Batches(0) = self.grouping {
-            return Err(refuse("batch_records_max", "0", "must be greater than 0"));
+            return Err(invalid_setting("batch_records_max", "0", "must be greater than 0"));
         }
-        let flight = Flight::new(self.consumer.drain_timeout());
-        let consumer = self.consumer.listener(flight.clone());
+        let in_flight = InFlight::new(self.consumer.drain_timeout());
+        let consumer = self.consumer.listener(in_flight.clone());
         consumer.check()?;
         let group = consumer.group().to_owned();
-        let morgue = Morgue::open(self.dead_letters, &self.client, &topics).await?;
-        let rules = Rules {
+        let dead_letter_writer =
+            DeadLetterWriter::open(self.dead_letters, &self.client, &topics).await?;
+        let policy = CallPolicy {
             retry: self.retry,
             probe: self.probe,
             breaker: Breaker::new(),
             slots: Semaphore::new(self.concurrency_max),
-            tally: Tally::default(),
+            counters: Counters::default(),
         };
         let clock = Arc::clone(&self.client.environment().clock);
-        let shared = Arc::new(Shared { rules, flight, call: self.call, morgue, clock, group });
+        let shared = Arc::new(Shared {
+            policy,
+            in_flight,
+            call: self.call,
+            dead_letter_writer,
+            clock,
+            group,
+        });
         let consumer = consumer.build().await?;
         let dispatcher = Dispatcher::new(consumer, Arc::clone(&shared), self.grouping);
         let (stop, stopped) = watch::channel(false);

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::RunError;
-use super::attempts::Death;
+use super::attempts::Failure;
 use crate::admin::{NewTopic, TopicFacts};
 use crate::cluster::locked;
 use crate::{Admin, Client, Error, ProduceError, ProduceFailure, Producer, ReadRecord, Record};
@@ -31,7 +31,7 @@ pub const DEAD_LETTER_FIRST_FAILURE: &str = "dlq.first.failure.ms";
 /// The size limit of the error header.
 const ERROR_BYTES_MAX: usize = 1_000;
 /// An upper bound on the size of all dead-letter headers.
-const STORY_BYTES_MAX: usize = 4096;
+const HEADERS_BYTES_MAX: usize = 4096;
 const MESSAGE_BYTES: &str = "max.message.bytes";
 /// The backoff before retrying a failed write or topic creation.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -47,41 +47,41 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// ```
 #[derive(Clone, Debug)]
 pub struct DeadLetters {
-    place: Place,
+    destination: Destination,
     create: bool,
     partitions: Option<u32>,
     configs: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug)]
-enum Place {
+enum Destination {
     Suffix(String),
     Topic(TopicName),
     Nowhere,
 }
 
 impl DeadLetters {
-    fn new(place: Place) -> Self {
-        Self { place, create: true, partitions: None, configs: BTreeMap::new() }
+    fn new(destination: Destination) -> Self {
+        Self { destination, create: true, partitions: None, configs: BTreeMap::new() }
     }
 
     /// Uses one dead-letter topic per source topic, named `<topic><suffix>`.
     #[must_use]
     pub fn suffix(suffix: impl Into<String>) -> Self {
-        Self::new(Place::Suffix(suffix.into()))
+        Self::new(Destination::Suffix(suffix.into()))
     }
 
     /// Uses one dead-letter topic for all source topics.
     #[must_use]
     pub fn topic(topic: TopicName) -> Self {
-        Self::new(Place::Topic(topic))
+        Self::new(Destination::Topic(topic))
     }
 
     /// Disables dead-lettering. The first record that fails permanently stops the runner with
     /// [`RunError::Dead`].
     #[must_use]
     pub fn nowhere() -> Self {
-        Self::new(Place::Nowhere)
+        Self::new(Destination::Nowhere)
     }
 
     /// Disables the automatic creation of dead-letter topics. If one is missing, the runner fails
@@ -110,19 +110,19 @@ impl DeadLetters {
 
     /// Returns the dead-letter topic for `topic`.
     fn target(&self, topic: &TopicName) -> Result<Option<TopicName>, Error> {
-        match &self.place {
-            Place::Suffix(suffix) => Ok(Some(TopicName::new(&format!("{topic}{suffix}"))?)),
-            Place::Topic(topic) => Ok(Some(topic.clone())),
-            Place::Nowhere => Ok(None),
+        match &self.destination {
+            Destination::Suffix(suffix) => Ok(Some(TopicName::new(&format!("{topic}{suffix}"))?)),
+            Destination::Topic(topic) => Ok(Some(topic.clone())),
+            Destination::Nowhere => Ok(None),
         }
     }
 
     /// Returns whether `topic` is itself a dead-letter topic.
-    fn holds(&self, topic: &TopicName) -> bool {
-        match &self.place {
-            Place::Suffix(suffix) => topic.as_str().ends_with(suffix),
-            Place::Topic(place) => topic == place,
-            Place::Nowhere => false,
+    fn contains(&self, topic: &TopicName) -> bool {
+        match &self.destination {
+            Destination::Suffix(suffix) => topic.as_str().ends_with(suffix),
+            Destination::Topic(destination) => topic == destination,
+            Destination::Nowhere => false,
         }
     }
 
@@ -133,7 +133,7 @@ impl DeadLetters {
             Ok(_) => {}
             Err(Error::UnknownTopic { .. }) if self.create => {
                 let of = match admin.describe_topic(topic).await {
-                    Ok(facts) => Some(facts),
+                    Ok(description) => Some(description),
                     // The source topic need not exist yet.
                     Err(Error::UnknownTopic { .. }) => None,
                     Err(error) => return Err(error),
@@ -158,7 +158,7 @@ impl DeadLetters {
         if let Some(limit) =
             of.and_then(|of| of.config(MESSAGE_BYTES)).and_then(|limit| limit.parse::<usize>().ok())
         {
-            let limit = (limit + STORY_BYTES_MAX).min(BATCH_BYTES_MAX);
+            let limit = (limit + HEADERS_BYTES_MAX).min(BATCH_BYTES_MAX);
             new.configs.entry(MESSAGE_BYTES.to_owned()).or_insert_with(|| limit.to_string());
         }
         match admin.create_topics([new]).await?.pop() {
@@ -178,7 +178,7 @@ impl Default for DeadLetters {
 
 /// Writes records to their dead-letter topics.
 #[derive(Debug)]
-pub(super) struct Morgue {
+pub(super) struct DeadLetterWriter {
     dead_letters: DeadLetters,
     admin: Admin,
     producer: Producer,
@@ -186,7 +186,7 @@ pub(super) struct Morgue {
     targets: Mutex<BTreeMap<TopicName, TopicName>>,
 }
 
-impl Morgue {
+impl DeadLetterWriter {
     /// Ensures that the dead-letter topics for `topics` exist. A topic that matches a pattern gets
     /// its own with its first failed record.
     pub(super) async fn open(
@@ -209,12 +209,12 @@ impl Morgue {
         if let Some(target) = locked(&self.targets).get(topic) {
             return Ok(Some(target.clone()));
         }
-        self.open_place(topic).await
+        self.ensure_target(topic).await
     }
 
     /// Ensures that the dead-letter topic for `topic` exists, and retries retriable errors
     /// indefinitely.
-    async fn open_place(&self, topic: &TopicName) -> Result<Option<TopicName>, RunError> {
+    async fn ensure_target(&self, topic: &TopicName) -> Result<Option<TopicName>, RunError> {
         loop {
             match self.dead_letters.prepare(&self.admin, topic).await {
                 Ok(target) => {
@@ -233,13 +233,17 @@ impl Morgue {
 
     /// Writes a dead letter, and retries retriable errors indefinitely. The record must not be
     /// committed until this succeeds.
-    pub(super) async fn admit(&self, record: &ReadRecord, death: &Death) -> Result<(), RunError> {
+    pub(super) async fn write(
+        &self,
+        record: &ReadRecord,
+        failure: &Failure,
+    ) -> Result<(), RunError> {
         let topic = &record.topic;
         // A pattern can also match dead-letter topics. Don't forward their records again, which
         // would create `.dlq.dlq` and so on without end.
         let is_letter = record.headers.iter().any(|it| it.name.as_str() == DEAD_LETTER_TOPIC);
-        let is_put_aside = is_letter && self.dead_letters.holds(topic);
-        if is_put_aside && !locked(&self.targets).contains_key(topic) {
+        let is_dead_lettered = is_letter && self.dead_letters.contains(topic);
+        if is_dead_lettered && !locked(&self.targets).contains_key(topic) {
             warn!(%topic, offset = record.offset.0, "handler failed on a dead letter, skipping it");
             return Ok(());
         }
@@ -248,10 +252,10 @@ impl Morgue {
                 topic: record.topic.clone(),
                 partition: record.partition,
                 offset: record.offset,
-                reason: death.error.to_string(),
+                reason: failure.error.to_string(),
             });
         };
-        let mut letter = letter(target, record, death);
+        let mut letter = letter(target, record, failure);
         loop {
             match self.producer.send(letter.clone()).await {
                 Ok(_) => return Ok(()),
@@ -260,7 +264,7 @@ impl Morgue {
                 }
                 Err(error) if is_gone(&error) => {
                     warn!(topic = %target, "dead-letter topic was deleted");
-                    self.open_place(topic).await?;
+                    self.ensure_target(topic).await?;
                 }
                 // Drop the value instead of failing, because the next owner would fail in the same
                 // way. The headers still locate the original record.
@@ -295,7 +299,7 @@ fn failed(topic: &TopicName, source: ProduceError) -> RunError {
 }
 
 /// Copies `record`, and adds headers with its origin and the failure.
-fn letter(target: &TopicName, record: &ReadRecord, death: &Death) -> Record {
+fn letter(target: &TopicName, record: &ReadRecord, failure: &Failure) -> Record {
     let mut letter = Record::to(target).timestamp(record.timestamp);
     if let Some(key) = &record.key {
         letter = letter.key(key.clone());
@@ -309,7 +313,7 @@ fn letter(target: &TopicName, record: &ReadRecord, death: &Death) -> Record {
             None => letter.null_header(header.name.clone()),
         };
     }
-    let mut error = death.error.to_string();
+    let mut error = failure.error.to_string();
     let cut = (0..=ERROR_BYTES_MAX.min(error.len())).rev().find(|at| error.is_char_boundary(*at));
     error.truncate(cut.unwrap_or_default());
     letter
@@ -317,6 +321,6 @@ fn letter(target: &TopicName, record: &ReadRecord, death: &Death) -> Record {
         .header(DEAD_LETTER_PARTITION, record.partition.to_string())
         .header(DEAD_LETTER_OFFSET, record.offset.to_string())
         .header(DEAD_LETTER_ERROR, error)
-        .header(DEAD_LETTER_ATTEMPTS, death.attempts.to_string())
-        .header(DEAD_LETTER_FIRST_FAILURE, death.first_failure.to_string())
+        .header(DEAD_LETTER_ATTEMPTS, failure.attempts.to_string())
+        .header(DEAD_LETTER_FIRST_FAILURE, failure.first_failure.to_string())
 }

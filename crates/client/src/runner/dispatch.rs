@@ -37,7 +37,7 @@ enum Lane {
     Key(TopicPartition, Bytes),
     Partition(TopicPartition),
     /// A record without a key needs no ordering, so it gets its own lane.
-    Alone(u64),
+    Unordered(u64),
 }
 
 /// Receives records from the consumer, and spawns workers to handle them.
@@ -52,13 +52,13 @@ pub(super) struct Dispatcher {
     workers: JoinSet<(Lane, Work, Result<(), RunError>)>,
     records: usize,
     bytes: usize,
-    alone: u64,
+    unordered: u64,
 }
 
 impl Dispatcher {
     pub(super) fn new(consumer: Consumer, shared: Arc<Shared>, grouping: Grouping) -> Self {
         let (lanes, workers) = (HashMap::new(), JoinSet::new());
-        Self { consumer, shared, grouping, lanes, workers, records: 0, bytes: 0, alone: 0 }
+        Self { consumer, shared, grouping, lanes, workers, records: 0, bytes: 0, unordered: 0 }
     }
 
     /// Runs until `stop` resolves or an error occurs. Then waits for running calls, commits, and
@@ -70,8 +70,8 @@ impl Dispatcher {
     ) -> Result<(), RunError> {
         tokio::pin!(stop);
         let outcome = loop {
-            let breaker = self.shared.rules.breaker.clone();
-            let room = self.records < PENDING_RECORDS_MAX && self.bytes < PENDING_BYTES_MAX;
+            let breaker = self.shared.policy.breaker.clone();
+            let has_space = self.records < PENDING_RECORDS_MAX && self.bytes < PENDING_BYTES_MAX;
             let (open, max) = (breaker.is_open(), self.take_max());
             let outcome = tokio::select! {
                 biased;
@@ -82,7 +82,7 @@ impl Dispatcher {
                 // Receive nothing while the breaker is open. The consumer's full buffer then
                 // applies backpressure.
                 () = breaker.closed(), if open => Ok(()),
-                taken = self.consumer.recv_batch(max, WAIT), if room && !open => {
+                taken = self.consumer.recv_batch(max, WAIT), if has_space && !open => {
                     self.take(taken)
                 }
             };
@@ -90,7 +90,7 @@ impl Dispatcher {
                 break Err(error);
             }
         };
-        self.shared.flight.stop(stop_timeout).await;
+        self.shared.in_flight.stop(stop_timeout).await;
         self.workers.shutdown().await;
         let closed = self.consumer.close().await.map_err(RunError::from);
         outcome.and(closed)
@@ -138,10 +138,10 @@ impl Dispatcher {
                 for record in records {
                     let key = record.key.clone();
                     let work = Work::new(vec![record]);
-                    self.alone += 1;
+                    self.unordered += 1;
                     let lane = match key {
                         Some(key) => Lane::Key(work.partition(), key),
-                        None => Lane::Alone(self.alone),
+                        None => Lane::Unordered(self.unordered),
                     };
                     self.enqueue(lane, work);
                 }

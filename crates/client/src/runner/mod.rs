@@ -12,8 +12,8 @@ mod builder;
 mod dead_letter;
 mod dispatch;
 mod error;
-mod flight;
 mod handler;
+mod in_flight;
 mod stats;
 mod work;
 
@@ -95,19 +95,19 @@ impl Runner {
     /// Returns the error that stopped the runner.
     pub async fn wait(self) -> Result<RunnerStats, RunError> {
         self.task.await.unwrap_or(Err(RunError::Lost))?;
-        Ok(self.shared.rules.tally.stats())
+        Ok(self.shared.policy.counters.stats())
     }
 
     /// Returns the runner's current counters.
     #[must_use]
     pub fn stats(&self) -> RunnerStats {
-        self.shared.rules.tally.stats()
+        self.shared.policy.counters.stats()
     }
 
     /// Returns whether the runner is paused because a dependency is down.
     #[must_use]
     pub fn is_paused(&self) -> bool {
-        self.shared.rules.breaker.is_open()
+        self.shared.policy.breaker.is_open()
     }
 }
 

@@ -18,14 +18,14 @@ pub struct RunnerStats {
 
 /// The live counters behind [`RunnerStats`].
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct Counters {
     handled: AtomicU64,
     dead_lettered: AtomicU64,
     calls: AtomicU64,
     probes: AtomicU64,
 }
 
-impl Tally {
+impl Counters {
     pub(super) fn handled(&self, records: usize) {
         self.handled.fetch_add(records as u64, Ordering::Relaxed);
     }

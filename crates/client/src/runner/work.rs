@@ -6,10 +6,10 @@ use tidelog_types::TopicPartition;
 use tracing::Instrument;
 
 use super::RunError;
-use super::attempts::{Death, Rules, Verdict};
-use super::dead_letter::Morgue;
-use super::flight::{Flight, Pass};
+use super::attempts::{CallPolicy, Failure, Outcome};
+use super::dead_letter::DeadLetterWriter;
 use super::handler::Call;
+use super::in_flight::{CallGuard, InFlight};
 use crate::trace::process;
 use crate::{Clock, ConsumerRecord};
 
@@ -46,10 +46,10 @@ impl Work {
 
 /// The state shared by all workers of a runner.
 pub(super) struct Shared {
-    pub(super) rules: Rules,
-    pub(super) flight: Flight,
+    pub(super) policy: CallPolicy,
+    pub(super) in_flight: InFlight,
     pub(super) call: Call,
-    pub(super) morgue: Morgue,
+    pub(super) dead_letter_writer: DeadLetterWriter,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) group: String,
 }
@@ -57,25 +57,25 @@ pub(super) struct Shared {
 impl Shared {
     /// Passes the records to the handler, and dead-letters those that fail permanently.
     pub(super) async fn work(&self, work: &Work) -> Result<(), RunError> {
-        let death = match self.attempt(&work.records).await {
-            Verdict::Dead(death) => death,
-            Verdict::Done | Verdict::Dropped => return Ok(()),
+        let failure = match self.attempt(&work.records).await {
+            Outcome::Failed(failure) => failure,
+            Outcome::Done | Outcome::Cancelled => return Ok(()),
         };
         if let [record] = &work.records[..] {
-            return self.bury(record, &death).await;
+            return self.dead_letter(record, &failure).await;
         }
         // The batch failed. Retry its records one by one to find the bad ones.
         for record in &work.records {
             match self.attempt(std::slice::from_ref(record)).await {
-                Verdict::Done => {}
-                Verdict::Dropped => return Ok(()),
-                Verdict::Dead(death) => self.bury(record, &death).await?,
+                Outcome::Done => {}
+                Outcome::Cancelled => return Ok(()),
+                Outcome::Failed(failure) => self.dead_letter(record, &failure).await?,
             }
         }
         Ok(())
     }
 
-    async fn attempt(&self, records: &[ConsumerRecord]) -> Verdict {
+    async fn attempt(&self, records: &[ConsumerRecord]) -> Outcome {
         let call = || async {
             let copies = records.iter().map(|record| ConsumerRecord::clone(record).into_record());
             let copies = copies.collect::<Vec<_>>();
@@ -84,24 +84,28 @@ impl Shared {
             // Mark before the call's guard is dropped, so that a waiting revocation commits these
             // records.
             records.iter().for_each(ConsumerRecord::mark);
-            self.rules.tally.handled(records.len());
+            self.policy.counters.handled(records.len());
             Ok(())
         };
-        self.rules.attempt(&*self.clock, || self.enter(&records[0]), call).await
+        self.policy.attempt(&*self.clock, || self.enter(&records[0]), call).await
     }
 
-    async fn bury(&self, record: &ConsumerRecord, death: &Death) -> Result<(), RunError> {
-        let Some(_pass) = self.enter(record) else { return Ok(()) };
-        self.morgue.admit(record, death).await?;
+    async fn dead_letter(
+        &self,
+        record: &ConsumerRecord,
+        failure: &Failure,
+    ) -> Result<(), RunError> {
+        let Some(_guard) = self.enter(record) else { return Ok(()) };
+        self.dead_letter_writer.write(record, failure).await?;
         record.mark();
-        self.rules.tally.dead_lettered();
+        self.policy.counters.dead_lettered();
         Ok(())
     }
 
     /// Registers a call for the record. Returns `None` if its partition is revoked or lost.
-    fn enter(&self, record: &ConsumerRecord) -> Option<Pass> {
+    fn enter(&self, record: &ConsumerRecord) -> Option<CallGuard> {
         let (topic, partition) = (record.topic.clone(), record.partition);
-        let pass = self.flight.enter(&TopicPartition { topic, partition })?;
-        record.is_held().then_some(pass)
+        let guard = self.in_flight.enter(&TopicPartition { topic, partition })?;
+        record.is_owned().then_some(guard)
     }
 }

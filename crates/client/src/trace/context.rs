@@ -126,7 +126,7 @@ mod tests {
     const TEXT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]
-    fn what_is_read_is_written_again() {
+    fn traceparent_round_trips() {
         let context: TraceContext = TEXT.parse().unwrap();
         assert_eq!(context.trace_id(), 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736);
         assert_eq!(context.span_id(), 0x00f0_67aa_0ba9_02b7);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn later_versions_and_flags_are_read_as_far_as_they_are_known() {
+    fn unknown_versions_and_flags_are_tolerated() {
         let context: TraceContext = TEXT.parse().unwrap();
         assert_eq!(TEXT.replace("00-4", "cc-4").parse(), Ok(context));
         assert_eq!(format!("{}-more-of-it", TEXT.replace("00-4", "cc-4")).parse(), Ok(context));
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn malformed_traceparents_are_rejected() {
         let cases = [
             String::new(),
             "00".to_owned(),

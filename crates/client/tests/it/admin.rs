@@ -7,7 +7,7 @@ use tidelog_client::{
     Admin, BrokerId, ErrorCode, Offset, PartitionId, Timestamp, TopicName, TopicPartition,
 };
 
-use crate::fake::{Cluster, PATIENCE, fill};
+use crate::fake::{Cluster, TIMEOUT, fill};
 
 fn topic(name: &str) -> TopicName {
     TopicName::new(name).unwrap()
@@ -38,13 +38,13 @@ async fn topics_are_created_listed_described_and_deleted() {
     assert_eq!(outcomes, [true, true, false, true]);
     let error = created[2].1.as_ref().unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::TopicAlreadyExists));
-    admin.wait_for_leaders(&topic("a"), PATIENCE).await.unwrap();
+    admin.wait_for_leaders(&topic("a"), TIMEOUT).await.unwrap();
     let listed = admin.list_topics().await.unwrap();
     let names = listed.iter().map(|topic| topic.name.as_str()).collect::<Vec<_>>();
     assert_eq!(names, ["a", "b", "c"]);
-    let facts = admin.describe_topic(&topic("b")).await.unwrap();
-    assert_eq!((facts.partitions.len(), facts.configs.len()), (2, 1));
-    assert_eq!(facts.partitions[1].leader.as_ref().unwrap().broker, BrokerId(2));
+    let description = admin.describe_topic(&topic("b")).await.unwrap();
+    assert_eq!((description.partitions.len(), description.configs.len()), (2, 1));
+    assert_eq!(description.partitions[1].leader.as_ref().unwrap().broker, BrokerId(2));
     let deleted = admin.delete_topics([topic("b"), topic("x")]).await.unwrap();
     assert!(deleted[0].1.is_ok() && deleted[1].1.is_err());
     let error = admin.describe_topic(&topic("b")).await.unwrap_err();
@@ -52,9 +52,9 @@ async fn topics_are_created_listed_described_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_creation_whose_answer_was_lost_counts() {
+async fn a_creation_with_a_lost_response_succeeds() {
     let cluster = Cluster::start(1);
-    cluster.world.change(|state| state.creations_unanswered = 1);
+    cluster.world.change(|state| state.creations_without_response = 1);
     let admin = admin(&cluster).await;
     let wanted = NewTopic::new(topic("t")).partitions(4);
     let created = admin.create_topics([wanted.clone()]).await.unwrap();
@@ -107,14 +107,14 @@ async fn leaders_are_transferred_and_rafts_described_by_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_and_health_come_from_any_broker_that_answers() {
+async fn any_responsive_broker_serves_cluster_and_health() {
     let mut cluster = Cluster::start(3);
     let admin = admin(&cluster).await;
     cluster.kill(1);
     cluster.world.freeze(2);
     for _ in 0..5 {
-        let facts = admin.cluster().await.unwrap();
-        assert_eq!((facts.brokers.len(), facts.answered_by), (3, BrokerId(3)));
+        let description = admin.cluster().await.unwrap();
+        assert_eq!((description.brokers.len(), description.answered_by), (3, BrokerId(3)));
     }
     let health = admin.health().await.unwrap();
     assert_eq!((health.status, health.dead_brokers), (HealthStatus::Degraded, vec![BrokerId(3)]));

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tidelog_client::{Client, Error, ErrorCode};
 
-use crate::fake::{Cluster, PATIENCE};
+use crate::fake::{Cluster, TIMEOUT};
 
 /// Returns the address of a closed port.
 fn closed_port() -> String {
@@ -13,7 +13,7 @@ fn closed_port() -> String {
 }
 
 #[tokio::test]
-async fn a_dead_bootstrap_names_every_address() {
+async fn a_failed_connect_lists_every_address() {
     let addresses = [closed_port(), closed_port()];
     let began = Instant::now();
     let error = Client::builder(&addresses).connect().await.unwrap_err();
@@ -25,7 +25,7 @@ async fn a_dead_bootstrap_names_every_address() {
 }
 
 #[tokio::test]
-async fn a_silent_bootstrap_is_given_up_within_five_seconds() {
+async fn an_unresponsive_bootstrap_times_out_within_five_seconds() {
     // The kernel accepts connections on this listener, but no server ever responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = [silent.local_addr().unwrap().to_string(), closed_port()];
@@ -37,7 +37,7 @@ async fn a_silent_bootstrap_is_given_up_within_five_seconds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_broker_that_answers_is_enough() {
+async fn one_responsive_broker_is_enough() {
     let cluster = Cluster::start(1);
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap().to_string();
@@ -49,7 +49,7 @@ async fn one_broker_that_answers_is_enough() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_cluster_or_none_is_told() {
+async fn a_wrong_or_unformed_cluster_is_reported() {
     let cluster = Cluster::start(1);
     let error = cluster.client().cluster("other").connect().await.unwrap_err();
     assert!(matches!(error, Error::OtherCluster { .. }), "{error}");
@@ -62,7 +62,7 @@ async fn another_cluster_or_none_is_told() {
 async fn connect_waits_for_a_broker_that_is_starting() {
     let cluster = Cluster::start(1);
     cluster.world.change(|state| state.starting_calls = 3);
-    cluster.client().connect_timeout(PATIENCE).connect().await.unwrap();
+    cluster.client().connect_timeout(TIMEOUT).connect().await.unwrap();
 
     cluster.world.change(|state| state.starting_calls = u32::MAX);
     let error = cluster.client().connect_timeout(Duration::from_secs(1)).connect().await;
@@ -84,7 +84,7 @@ async fn a_broker_that_is_not_ready_is_the_last_resort() {
 
 /// The connect timeout can expire at any moment, including right after a request was sent.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_last_question_without_an_answer_hides_no_earlier_one() {
+async fn a_final_timeout_does_not_hide_an_earlier_rejection() {
     let cluster = Cluster::start(1);
     cluster.world.change(|state| state.unformed = true);
     let builder = cluster.client().connect_timeout(Duration::from_secs(1));

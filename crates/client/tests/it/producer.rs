@@ -13,7 +13,7 @@ use tidelog_client::{
 use tidelog_proto::v1::Error;
 use tokio::time::{sleep, timeout};
 
-use crate::fake::{Cluster, Fault, PATIENCE, World};
+use crate::fake::{Cluster, Fault, TIMEOUT, World};
 
 const TOPIC: &str = "orders";
 
@@ -41,14 +41,14 @@ async fn write(producer: &Producer, range: std::ops::Range<usize>) {
     }
     let mut next = None;
     for delivery in deliveries {
-        let written = timeout(PATIENCE, delivery).await.unwrap().unwrap();
+        let written = timeout(TIMEOUT, delivery).await.unwrap().unwrap();
         assert!(next.is_none_or(|next| written.offset == next), "{written:?} after {next:?}");
         next = Some(written.offset.next());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_are_written_in_order_and_told_their_offsets() {
+async fn records_are_written_in_order_and_report_their_offsets() {
     let cluster = Cluster::start(3);
     cluster.world.create(TOPIC, 3);
     let producer = producer(&cluster).await;
@@ -100,8 +100,8 @@ async fn order_holds_when_leaders_move_in_mid_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_answer_makes_no_duplicate() {
-    let faults = [Fault::LoseAnswer, Fault::LoseRequest, Fault::AnswerUnknown];
+async fn a_lost_response_causes_no_duplicate() {
+    let faults = [Fault::LoseResponse, Fault::LoseRequest, Fault::TimeOutAfterAppend];
     for fault in faults {
         let cluster = Cluster::start(2);
         cluster.world.create(TOPIC, 1);
@@ -116,12 +116,12 @@ async fn a_lost_answer_makes_no_duplicate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_for_now_is_retried_after_the_pause_asked_for() {
+async fn a_retry_honours_retry_after() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let full = Error::new(ErrorCode::ResourceExhausted, "budget is used up");
     let full = full.with_retry_after(Duration::from_millis(150));
-    cluster.world.plant(TOPIC, 0, [Fault::Refuse(full)]);
+    cluster.world.plant(TOPIC, 0, [Fault::Reject(full)]);
     let producer = producer(&cluster).await;
     let began = Instant::now();
     write(&producer, 0..20).await;
@@ -130,7 +130,7 @@ async fn a_refusal_for_now_is_retried_after_the_pause_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_leader_is_left_as_soon_as_there_is_another() {
+async fn the_producer_fails_over_from_a_killed_leader() {
     let mut cluster = Cluster::start(3);
     cluster.world.create(TOPIC, 1);
     let producer = producer(&cluster).await;
@@ -144,7 +144,7 @@ async fn a_killed_leader_is_left_as_soon_as_there_is_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_leader_is_left_within_two_seconds() {
+async fn the_producer_fails_over_from_a_frozen_leader_within_two_seconds() {
     let cluster = Cluster::start(3);
     cluster.world.create(TOPIC, 1);
     let producer = producer(&cluster).await;
@@ -153,13 +153,13 @@ async fn a_frozen_leader_is_left_within_two_seconds() {
     let delivery = producer.enqueue(record(10)).await.unwrap();
     cluster.world.move_leader(TOPIC, 0, 3);
     let began = Instant::now();
-    timeout(PATIENCE, delivery).await.unwrap().unwrap();
+    timeout(TIMEOUT, delivery).await.unwrap().unwrap();
     assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
     assert_eq!(cluster.world.values(TOPIC, 0), values(0..11));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_leader_that_lives_is_waited_for() {
+async fn a_slow_but_live_leader_is_not_abandoned() {
     let cluster = Cluster::start(2);
     cluster.world.create(TOPIC, 1);
     let producer = producer(&cluster).await;
@@ -169,10 +169,10 @@ async fn a_slow_leader_that_lives_is_waited_for() {
     // Wait until the producer has probed whether the broker is alive.
     let described = cluster.world.state().described;
     let asked = cluster.world.wait(|state| state.described > described + 1);
-    timeout(PATIENCE, asked).await.unwrap();
+    timeout(TIMEOUT, asked).await.unwrap();
     assert!(!delivery.is_finished());
     cluster.world.hold(false);
-    timeout(PATIENCE, delivery).await.unwrap().unwrap().unwrap();
+    timeout(TIMEOUT, delivery).await.unwrap().unwrap().unwrap();
     assert_eq!(cluster.world.values(TOPIC, 0), values(0..1));
 }
 
@@ -203,24 +203,24 @@ async fn a_full_buffer_gives_records_back_or_makes_them_wait() {
     tokio::task::yield_now().await;
     assert!(!waiting.is_finished());
     cluster.world.hold(false);
-    let written = timeout(PATIENCE, waiting).await.unwrap().unwrap().unwrap();
+    let written = timeout(TIMEOUT, waiting).await.unwrap().unwrap().unwrap();
     assert_eq!(written.offset, Offset(taken as u64));
     assert_eq!(cluster.world.values(TOPIC, 0), values(0..taken + 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_that_waits_for_ever_writes_all_the_same() {
+async fn infinite_timeouts_do_not_overflow() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().request_timeout(Duration::MAX).connect().await.unwrap();
     let producer = client.producer().delivery_timeout(Duration::MAX).request_timeout(Duration::MAX);
     let producer = producer.buffer_timeout(Duration::MAX).build().await.unwrap();
-    timeout(PATIENCE, producer.send(record(0))).await.unwrap().unwrap();
+    timeout(TIMEOUT, producer.send(record(0))).await.unwrap().unwrap();
 }
 
 /// A message above the broker's size limit would break the stream, which other partitions share.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_record_that_no_topic_takes_fails_alone_and_at_once() {
+async fn a_record_above_the_protocol_limit_fails_alone() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
@@ -228,14 +228,14 @@ async fn a_record_that_no_topic_takes_fails_alone_and_at_once() {
     let producer = producer.compression(Compression::None).build().await.unwrap();
     let large = producer.enqueue(record(0).value(vec![7; 17 << 20])).await.unwrap();
     let small = producer.enqueue(record(1)).await.unwrap();
-    let error = timeout(PATIENCE, large).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, large).await.unwrap().unwrap_err();
     assert!(matches!(error.failure(), ProduceFailure::TooLarge { .. }), "{error}");
     assert!(!error.maybe_written());
-    timeout(PATIENCE, small).await.unwrap().unwrap();
+    timeout(TIMEOUT, small).await.unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_buffer_is_an_error_in_the_end() {
+async fn a_full_buffer_eventually_times_out() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
@@ -249,11 +249,11 @@ async fn a_full_buffer_is_an_error_in_the_end() {
     let error = producer.enqueue(record(1).value(vec![0; 90])).await.unwrap_err();
     assert!(matches!(error.failure(), ProduceFailure::TooLarge { .. }), "{error}");
     cluster.world.hold(false);
-    timeout(PATIENCE, delivery).await.unwrap().unwrap();
+    timeout(TIMEOUT, delivery).await.unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn delivery_times_out_and_tells_what_may_be_written() {
+async fn a_delivery_timeout_reports_maybe_written() {
     // The second record times out a moment after the first. On a busy machine that moment is long
     // enough to send it, and then it may be written too.
     for _ in 0..20 {
@@ -275,8 +275,8 @@ async fn times_out_with_the_second_record_unsent() -> bool {
     let sent = producer.enqueue(record(1)).await.unwrap();
     cluster.world.wait(|state| state.topics[TOPIC].partitions[0].next_offset == 2).await;
     let unsent = producer.enqueue(record(2)).await.unwrap();
-    let sent = timeout(PATIENCE, sent).await.unwrap().unwrap_err();
-    let unsent = timeout(PATIENCE, unsent).await.unwrap().unwrap_err();
+    let sent = timeout(TIMEOUT, sent).await.unwrap().unwrap_err();
+    let unsent = timeout(TIMEOUT, unsent).await.unwrap().unwrap_err();
     assert!(matches!(sent.failure(), ProduceFailure::TimedOut { .. }), "{sent}");
     assert!(sent.maybe_written() && sent.is_retriable() && !sent.is_fatal());
     assert!(matches!(unsent.failure(), ProduceFailure::TimedOut { .. }), "{unsent}");
@@ -292,7 +292,7 @@ async fn times_out_with_the_second_record_unsent() -> bool {
 /// If the epoch bump only started with the next record, it could make that record time out too, and
 /// so on.
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_timeout_the_new_epoch_is_there_before_the_next_record() {
+async fn a_timeout_bumps_the_epoch_before_the_next_record() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
@@ -302,7 +302,7 @@ async fn after_a_timeout_the_new_epoch_is_there_before_the_next_record() {
     cluster.world.hold(true);
     producer.send(record(1)).await.unwrap_err();
     let fetched = cluster.world.wait(|state| state.epochs_taken == 1);
-    timeout(PATIENCE, fetched).await.expect("it is fetched at once");
+    timeout(TIMEOUT, fetched).await.expect("the epoch is bumped immediately");
     cluster.world.hold(false);
     write(&producer, 2..3).await;
     assert_eq!(cluster.world.state().epochs_taken, 1);
@@ -321,7 +321,7 @@ async fn a_partition_without_a_leader_times_out_as_not_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_times_out_all_the_time_writes_again_once_there_is_a_leader() {
+async fn the_producer_recovers_after_repeated_timeouts() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
@@ -337,7 +337,7 @@ async fn who_times_out_all_the_time_writes_again_once_there_is_a_leader() {
         if began.elapsed() > Duration::from_millis(1500) {
             lead(1);
         }
-        assert!(began.elapsed() < PATIENCE, "nothing is written any more");
+        assert!(began.elapsed() < TIMEOUT, "the producer never recovered");
         // Each record is its own batch, and fails independently.
         let full = record(1).value(vec![b'x'; 900]);
         outcomes.push(producer.enqueue(full).await.unwrap());
@@ -351,7 +351,7 @@ async fn who_times_out_all_the_time_writes_again_once_there_is_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_batch_fails_alone() {
+async fn a_rejected_batch_fails_alone() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
@@ -359,8 +359,8 @@ async fn a_refused_batch_fails_alone() {
     let producer = client.producer().linger(Duration::from_millis(50)).batch_bytes(1);
     let producer = producer.build().await.unwrap();
     write(&producer, 0..1).await;
-    let refused = Error::new(ErrorCode::InvalidRecord, "not this one");
-    cluster.world.plant(TOPIC, 0, [Fault::Pass, Fault::Refuse(refused)]);
+    let rejected = Error::new(ErrorCode::InvalidRecord, "not this one");
+    cluster.world.plant(TOPIC, 0, [Fault::Pass, Fault::Reject(rejected)]);
     let outcomes = producer.send_all((1..10).map(record)).await;
     let error = outcomes[1].as_ref().unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::InvalidRecord));
@@ -372,7 +372,7 @@ async fn a_refused_batch_fails_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forgotten_producer_takes_a_new_epoch() {
+async fn a_forgotten_producer_bumps_its_epoch() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let producer = producer(&cluster).await;
@@ -384,15 +384,15 @@ async fn a_forgotten_producer_takes_a_new_epoch() {
 }
 
 /// A clock that jumps ahead by a day after the first append.
-struct Asleep(Arc<World>);
+struct JumpingClock(Arc<World>);
 
-impl fmt::Debug for Asleep {
+impl fmt::Debug for JumpingClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Asleep")
     }
 }
 
-impl Clock for Asleep {
+impl Clock for JumpingClock {
     fn now(&self) -> Timestamp {
         let slept = self.0.state().topics[TOPIC].partitions[0].next_offset > 0;
         Timestamp(if slept { 24 * 60 * 60 * 1_000 } else { 1 })
@@ -402,21 +402,21 @@ impl Clock for Asleep {
 /// If the partition has forgotten the producer, it would append a retry of the first batch as a
 /// duplicate.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_machine_that_slept_does_not_send_a_first_batch_again() {
+async fn a_first_batch_is_not_resent_after_a_suspend() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     cluster.world.plant(TOPIC, 0, [Fault::Forget]);
-    let clock = Arc::new(Asleep(Arc::clone(&cluster.world)));
+    let clock = Arc::new(JumpingClock(Arc::clone(&cluster.world)));
     let client = cluster.client().environment(Environment { clock, ..Environment::default() });
     let producer = client.connect().await.unwrap().producer().build().await.unwrap();
-    let error = timeout(PATIENCE, producer.send(record(0))).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, producer.send(record(0))).await.unwrap().unwrap_err();
     assert!(error.maybe_written(), "{error}");
     write(&producer, 1..3).await;
     assert_eq!(cluster.world.values(TOPIC, 0), values(0..3));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forgotten_producer_does_not_guess_about_what_may_be_written() {
+async fn a_forgotten_producer_fails_batches_with_an_unknown_outcome() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let producer = producer(&cluster).await;
@@ -427,7 +427,7 @@ async fn a_forgotten_producer_does_not_guess_about_what_may_be_written() {
     let unknown = Error::new(ErrorCode::UnknownProducerId, "who is that");
     cluster.world.change(|state| {
         let partition = state.partition(TOPIC, 0).unwrap();
-        partition.faults.extend([Fault::Refuse(unknown)]);
+        partition.faults.extend([Fault::Reject(unknown)]);
         partition.leader = 1;
         state.frozen.insert(1);
     });
@@ -438,14 +438,14 @@ async fn a_forgotten_producer_does_not_guess_about_what_may_be_written() {
         state.frozen.clear();
     });
     // In either case, the record was written exactly once.
-    let outcome = timeout(PATIENCE, delivery).await.unwrap();
+    let outcome = timeout(TIMEOUT, delivery).await.unwrap();
     assert!(outcome.map_or_else(|error| error.maybe_written(), |_| true));
     write(&producer, 2..4).await;
     assert_eq!(cluster.world.values(TOPIC, 0), values(0..4));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unknown_topic_or_partition_is_told_at_once() {
+async fn an_unknown_topic_or_partition_fails_immediately() {
     let cluster = Cluster::start(3);
     cluster.world.create(TOPIC, 1);
     let producer = producer(&cluster).await;
@@ -464,7 +464,7 @@ async fn an_unknown_topic_or_partition_is_told_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_created_anew_is_another_topic() {
+async fn a_recreated_topic_is_a_different_topic() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let producer = producer(&cluster).await;
@@ -487,13 +487,13 @@ async fn a_flush_waits_for_all_records_of_a_topic_that_is_gone() {
     let first = producer.enqueue(to(0)).await.unwrap();
     let second = producer.enqueue(to(1)).await.unwrap();
     cluster.world.change(|state| state.topics.remove(TOPIC));
-    let error = timeout(PATIENCE, producer.flush()).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, producer.flush()).await.unwrap().unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::UnknownTopicOrPartition), "{error}");
     assert!(first.outcome().is_some() && second.outcome().is_some());
     // Every delivery for the deleted topic must resolve.
     cluster.world.create(TOPIC, 2);
     let again = producer.enqueue(to(1)).await.unwrap();
-    timeout(PATIENCE, producer.flush()).await.unwrap().unwrap();
+    timeout(TIMEOUT, producer.flush()).await.unwrap().unwrap();
     assert!(again.outcome().unwrap().is_ok());
 }
 
@@ -506,7 +506,7 @@ async fn a_topic_that_seemed_gone_is_written_under_a_new_identity() {
     let producer = producer(&cluster).await;
     write(&producer, 0..1).await;
     let topic = cluster.world.change(|state| state.topics.remove(TOPIC).unwrap());
-    let error = timeout(PATIENCE, producer.send(record(1))).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, producer.send(record(1))).await.unwrap().unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::UnknownTopicOrPartition), "{error}");
     assert!(!error.maybe_written());
     cluster.world.change(|state| state.topics.insert(TOPIC.to_owned(), topic));
@@ -531,7 +531,7 @@ async fn batches_keep_below_the_topics_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_are_cut_when_their_topic_takes_less_than_it_did() {
+async fn batches_are_split_when_the_topic_limit_is_lowered() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
@@ -544,7 +544,7 @@ async fn batches_are_cut_when_their_topic_takes_less_than_it_did() {
     // These records are sent as one batch.
     write(&producer, 1..200).await;
     assert_eq!(cluster.world.values(TOPIC, 0), values(0..200));
-    assert_eq!(cluster.world.state().epochs_taken, 0, "nothing had to begin anew");
+    assert_eq!(cluster.world.state().epochs_taken, 0, "no epoch bump is needed");
 
     let large = Record::to(TOPIC).value("x".repeat(300)).partition(PartitionId(0));
     let records = (200..230).map(record).chain([large]).chain((230..250).map(record));
@@ -554,24 +554,24 @@ async fn batches_are_cut_when_their_topic_takes_less_than_it_did() {
     }
     let error = producer.flush().await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::MessageTooLarge));
-    let refused = deliveries.iter().filter(|it| it.outcome().unwrap().is_err()).count();
-    assert_eq!(refused, 1, "the large one alone");
+    let rejected = deliveries.iter().filter(|it| it.outcome().unwrap().is_err()).count();
+    assert_eq!(rejected, 1, "only the large record fails");
     assert_eq!(cluster.world.values(TOPIC, 0), values(0..250));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn close_flushes_and_takes_no_more() {
+async fn close_flushes_and_rejects_new_records() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
     // Without the flush, the batch would linger for a minute.
     let producer = client.producer().linger(Duration::from_secs(60)).build().await.unwrap();
     let delivery = producer.enqueue(record(0)).await.unwrap();
-    timeout(PATIENCE, producer.flush()).await.unwrap().unwrap();
+    timeout(TIMEOUT, producer.flush()).await.unwrap().unwrap();
     assert!(delivery.outcome().is_some());
     let other = producer.clone();
     let delivery = producer.enqueue(record(1)).await.unwrap();
-    timeout(PATIENCE, producer.close(PATIENCE)).await.unwrap().unwrap();
+    timeout(TIMEOUT, producer.close(TIMEOUT)).await.unwrap().unwrap();
     delivery.await.unwrap();
     let error = other.send(record(2)).await.unwrap_err();
     assert!(matches!(error.failure(), ProduceFailure::Closed) && error.is_fatal());
@@ -582,7 +582,7 @@ async fn close_flushes_and_takes_no_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_close_that_runs_out_of_time_tells_what_may_be_written() {
+async fn a_close_timeout_reports_maybe_written() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
@@ -594,8 +594,8 @@ async fn a_close_that_runs_out_of_time_tells_what_may_be_written() {
     let unsent = producer.enqueue(record(1)).await.unwrap();
     let error = producer.close(Duration::from_millis(50)).await.unwrap_err();
     assert!(matches!(error.failure(), ProduceFailure::Closed), "{error}");
-    let sent = timeout(PATIENCE, sent).await.unwrap().unwrap_err();
-    let unsent = timeout(PATIENCE, unsent).await.unwrap().unwrap_err();
+    let sent = timeout(TIMEOUT, sent).await.unwrap().unwrap_err();
+    let unsent = timeout(TIMEOUT, unsent).await.unwrap().unwrap_err();
     assert!(sent.maybe_written() && !unsent.maybe_written());
 }
 
@@ -607,23 +607,23 @@ async fn a_dropped_producer_leaves_no_delivery_waiting() {
     cluster.world.hold(true);
     let delivery = producer.enqueue(record(0)).await.unwrap();
     drop(producer);
-    let error = timeout(PATIENCE, delivery).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, delivery).await.unwrap().unwrap_err();
     assert!(matches!(error.failure(), ProduceFailure::Closed), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_go_by_kafkas_names() {
+async fn settings_accept_kafka_names() {
     let cluster = Cluster::start(1);
     let client = cluster.client().connect().await.unwrap();
     let built = client.producer().set("linger.ms", "7").set("compression.type", "zstd").build();
     assert!(built.await.is_ok());
-    let refused = [
+    let rejected = [
         ("linger.ms", "soon", "linger.ms=\"soon\": must be a non-negative integer"),
         ("acks", "1", "acks=\"1\": must be all: writes always wait for a quorum"),
         ("batch.size", "0", "batch.size=\"0\": must be between 1 and 1048576"),
         ("no.such", "1", "no.such=\"1\": is not a producer setting"),
     ];
-    for (key, value, message) in refused {
+    for (key, value, message) in rejected {
         let error = client.producer().set(key, value).build().await.unwrap_err();
         assert_eq!(error.to_string(), message);
     }

@@ -7,7 +7,7 @@ use tidelog_client::{ErrorCode, PartitionId, Record};
 use tidelog_proto::v1::Error;
 use tokio::time::timeout;
 
-use crate::fake::{Cluster, Fault, PATIENCE};
+use crate::fake::{Cluster, Fault, TIMEOUT};
 
 /// A small random number generator of our own, so that a seed always gives the same sequence.
 struct Random(u64);
@@ -21,12 +21,12 @@ impl Random {
 
     fn fault(&mut self) -> Fault {
         match self.below(12) {
-            0 => Fault::LoseAnswer,
+            0 => Fault::LoseResponse,
             1 => Fault::LoseRequest,
-            2 => Fault::AnswerUnknown,
+            2 => Fault::TimeOutAfterAppend,
             3 => Fault::Move { to: self.below(3) as u32 + 1, hint: self.below(2) == 0 },
-            4 => Fault::Refuse(Error::new(ErrorCode::ResourceExhausted, "full")),
-            5 => Fault::Refuse(Error::new(ErrorCode::InvalidRecord, "bad")),
+            4 => Fault::Reject(Error::new(ErrorCode::ResourceExhausted, "full")),
+            5 => Fault::Reject(Error::new(ErrorCode::InvalidRecord, "bad")),
             _ => Fault::Pass,
         }
     }
@@ -49,12 +49,12 @@ async fn run(seed: u64) {
         deliveries.push((n, producer.enqueue(record).await.unwrap()));
     }
     let mut acked = HashSet::new();
-    let mut refused = HashSet::new();
+    let mut rejected = HashSet::new();
     for (n, delivery) in deliveries {
-        match timeout(PATIENCE * 3, delivery).await.unwrap() {
+        match timeout(TIMEOUT * 3, delivery).await.unwrap() {
             Ok(written) => assert!(acked.insert((n, written.offset.0)), "seed {seed}"),
             Err(error) if error.maybe_written() => {}
-            Err(_) => assert!(refused.insert(n), "seed {seed}"),
+            Err(_) => assert!(rejected.insert(n), "seed {seed}"),
         }
     }
     for partition in 0..2 {
@@ -65,15 +65,15 @@ async fn run(seed: u64) {
             "seed {seed}: twice, or out of order: {values:?}"
         );
         for (offset, n) in values.iter().enumerate() {
-            assert!(!refused.contains(n), "seed {seed}: {n} was written although it was rejected");
+            assert!(!rejected.contains(n), "seed {seed}: {n} was written although it was rejected");
             acked.remove(&(*n, offset as u64));
         }
     }
-    assert!(acked.is_empty(), "seed {seed}: acknowledged and not there: {acked:?}");
+    assert!(acked.is_empty(), "seed {seed}: acknowledged records are missing: {acked:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_acknowledged_is_there_once_and_in_order() {
+async fn acknowledged_records_are_written_once_and_in_order() {
     let seeds = match std::env::var("SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
         Err(_) => (0..4).map(|_| u64::from(rand_seed())).collect(),

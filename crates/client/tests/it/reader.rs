@@ -8,7 +8,7 @@ use tidelog_client::{
 };
 use tokio::time::timeout;
 
-use crate::fake::{Cluster, PATIENCE, World, fill};
+use crate::fake::{Cluster, TIMEOUT, World, fill};
 
 const TOPIC: &str = "orders";
 
@@ -28,7 +28,7 @@ fn fill_batches(world: &World, partition: usize, batches: std::ops::Range<usize>
 
 async fn read_all(reader: &mut Reader) -> Result<Vec<u64>, ReadError> {
     let mut offsets = Vec::new();
-    while let Some(record) = timeout(PATIENCE, reader.recv()).await.unwrap()? {
+    while let Some(record) = timeout(TIMEOUT, reader.recv()).await.unwrap()? {
         assert_eq!(record.value.unwrap(), record.offset.to_string());
         assert_eq!(record.timestamp, Timestamp(100 + record.offset.0 as i64));
         offsets.push(record.offset.0);
@@ -92,7 +92,7 @@ async fn partitions_that_were_added_since_are_read_too() {
 
 /// The record could be a reply to a request that is sent as soon as the reader is built.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_written_once_a_reader_is_there_is_read_from_latest_on() {
+async fn latest_includes_records_written_right_after_build() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     fill_batches(&cluster.world, 0, 0..2);
@@ -100,20 +100,20 @@ async fn what_is_written_once_a_reader_is_there_is_read_from_latest_on() {
     for batch in 2..40 {
         let mut reader = client.reader().topic(TOPIC, Position::Latest).build().await.unwrap();
         fill_batches(&cluster.world, 0, batch..batch + 1);
-        let record = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap().unwrap();
+        let record = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap().unwrap();
         assert_eq!(record.offset.0, batch as u64 * 3);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_tells_of_a_start_that_has_moved_is_not_silent() {
+async fn a_moved_log_start_does_not_count_as_unavailability() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     fill_batches(&cluster.world, 0, 0..4);
     cluster.world.change(|state| state.partition(TOPIC, 0).unwrap().trim_on_fetch = Some(3));
     let reader = client(&cluster).await.reader().topic(TOPIC, Position::Earliest);
     let mut reader = reader.unavailable_timeout(Duration::ZERO).build().await.unwrap();
-    let first = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap().unwrap();
+    let first = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap().unwrap();
     assert_eq!(first.offset, Offset(3));
 }
 
@@ -133,20 +133,20 @@ async fn the_start_may_move_until_the_first_record_is_read() {
     let reader = client(&cluster).await.reader().topic(TOPIC, Position::Earliest).until(Until::End);
     let mut reader = reader.build().await.unwrap();
     for offset in 3..12 {
-        let record = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap().unwrap();
+        let record = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap().unwrap();
         assert_eq!(record.offset, Offset(offset));
     }
-    assert!(timeout(PATIENCE, reader.recv()).await.unwrap().unwrap().is_none());
+    assert!(timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap().is_none());
 
     trim(6);
     let reader = client(&cluster).await.reader().topic(TOPIC, Position::Offset(Offset(3)));
     let mut reader = reader.build().await.unwrap();
-    let gone = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap_err();
+    let gone = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap_err();
     assert!(matches!(gone, ReadError::OffsetOutOfRange { .. }), "{gone}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn following_goes_on_at_new_leaders() {
+async fn a_reader_follows_leader_changes() {
     let cluster = Cluster::start(3);
     cluster.world.create(TOPIC, 1);
     fill_batches(&cluster.world, 0, 0..2);
@@ -154,7 +154,7 @@ async fn following_goes_on_at_new_leaders() {
     let mut reader = reader.build().await.unwrap();
     for round in 0..20 {
         for n in 0..6 {
-            let record = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap().unwrap();
+            let record = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap().unwrap();
             assert_eq!(record.offset.0, round * 6 + n);
         }
         cluster.world.move_leader(TOPIC, 0, round as u32 % 3 + 1);
@@ -164,7 +164,7 @@ async fn following_goes_on_at_new_leaders() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_or_dead_leader_is_left() {
+async fn a_reader_fails_over_from_a_frozen_or_dead_leader() {
     let mut cluster = Cluster::start(3);
     cluster.world.create(TOPIC, 1);
     fill_batches(&cluster.world, 0, 0..1);
@@ -203,7 +203,7 @@ async fn a_slow_link_is_given_more_time() {
     let reader = client(&cluster).await.reader().topic(TOPIC, Position::Earliest);
     let mut reader = reader.until(Until::End).build().await.unwrap();
     for offset in 0..RECORDS {
-        let record = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap().unwrap();
+        let record = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap().unwrap();
         assert_eq!(record.offset, Offset(offset));
     }
 }
@@ -225,7 +225,7 @@ async fn a_missing_batch_is_an_error_and_not_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_is_an_error_and_not_handed_out() {
+async fn a_corrupt_batch_is_reported_and_not_delivered() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     fill_batches(&cluster.world, 0, 0..2);
@@ -245,7 +245,7 @@ async fn damage_is_an_error_and_not_handed_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_offset_that_is_gone_is_an_error_of_its_own() {
+async fn a_deleted_offset_is_out_of_range() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     fill_batches(&cluster.world, 0, 0..2);
@@ -254,7 +254,7 @@ async fn an_offset_that_is_gone_is_an_error_of_its_own() {
     for offset in [0, 99] {
         let start = Position::Offset(Offset(offset));
         let mut reader = client.reader().topic(TOPIC, start).build().await.unwrap();
-        let error = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap_err();
+        let error = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap_err();
         assert!(matches!(error, ReadError::OffsetOutOfRange { .. }), "{error}");
         assert_eq!(reader.recv().await.unwrap(), None);
     }
@@ -273,7 +273,7 @@ async fn a_reader_that_does_not_read_is_not_sent_more_than_its_buffer() {
     let mut reader = reader.buffer_bytes(BUFFER).until(Until::End).build().await.unwrap();
     reader.recv().await.unwrap().unwrap();
     let mut count = 1;
-    while let Some(records) = reader.recv_batch(7, PATIENCE).await.unwrap() {
+    while let Some(records) = reader.recv_batch(7, TIMEOUT).await.unwrap() {
         assert!((1..=7).contains(&records.len()));
         count += records.len();
     }
@@ -284,7 +284,7 @@ async fn a_reader_that_does_not_read_is_not_sent_more_than_its_buffer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_that_does_not_come_in_time_is_empty() {
+async fn recv_batch_is_empty_on_timeout() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let reader = client(&cluster).await.reader().topic(TOPIC, Position::Earliest);
@@ -292,12 +292,12 @@ async fn a_batch_that_does_not_come_in_time_is_empty() {
     let records = reader.recv_batch(10, Duration::from_millis(30)).await.unwrap();
     assert_eq!(records, Some(Vec::new()));
     fill_batches(&cluster.world, 0, 0..1);
-    let records = reader.recv_batch(10, PATIENCE).await.unwrap().unwrap();
+    let records = reader.recv_batch(10, TIMEOUT).await.unwrap().unwrap();
     assert_eq!(records.len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_is_not_there_is_told_at_once() {
+async fn an_unknown_topic_fails_the_build() {
     let cluster = Cluster::start(2);
     cluster.world.create(TOPIC, 1);
     let client = client(&cluster).await;
@@ -313,7 +313,7 @@ async fn a_topic_that_is_not_there_is_told_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_without_a_leader_is_given_up_in_the_end() {
+async fn a_leaderless_partition_eventually_fails() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     cluster.world.change(|state| state.partition(TOPIC, 0).unwrap().leader = 0);
@@ -333,7 +333,7 @@ async fn an_added_partition_is_read_from_its_beginning() {
     cluster.world.change(|state| state.add_partitions(TOPIC, 1));
     fill_batches(&cluster.world, 1, 0..1);
     for offset in 0..3 {
-        let record = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap().unwrap();
+        let record = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap().unwrap();
         assert_eq!((record.partition, record.offset), (PartitionId(1), Offset(offset)));
     }
     assert_eq!(reader.positions()[1].next, Some(Offset(3)));

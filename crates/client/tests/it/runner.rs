@@ -13,7 +13,7 @@ use tidelog_client::{
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::fake::{Cluster, PATIENCE};
+use crate::fake::{Cluster, TIMEOUT};
 
 const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
@@ -59,7 +59,7 @@ async fn done(runner: &Runner, records: u64) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, done).await.unwrap_or_else(|_| panic!("{:?}", runner.stats()));
+    timeout(TIMEOUT, done).await.unwrap_or_else(|_| panic!("{:?}", runner.stats()));
 }
 
 /// Reads all records in the dead-letter topic.
@@ -67,7 +67,7 @@ async fn dead_letters(client: &Client, topic: &str) -> Vec<ReadRecord> {
     let reader = client.reader().topic(topic, Position::Earliest).until(Until::End);
     let mut reader = reader.build().await.unwrap();
     let mut letters = Vec::new();
-    while let Some(letter) = timeout(PATIENCE, reader.recv()).await.unwrap().unwrap() {
+    while let Some(letter) = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap() {
         letters.push(letter);
     }
     letters
@@ -80,7 +80,7 @@ fn headers(letter: &ReadRecord) -> BTreeMap<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_are_handled_in_order_and_side_by_side() {
+async fn keys_are_handled_in_order_and_concurrently() {
     const KEYS: usize = 7;
     let cluster = Cluster::start(2);
     cluster.world.create(TOPIC, 2);
@@ -127,7 +127,7 @@ async fn keys_are_handled_in_order_and_side_by_side() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn poison_and_what_fails_too_often_are_put_aside_with_their_story() {
+async fn failed_records_are_dead_lettered_with_headers() {
     let cluster = Cluster::start(2);
     cluster.world.create(TOPIC, 1);
     let client = client(&cluster).await;
@@ -190,7 +190,7 @@ async fn poison_and_what_fails_too_often_are_put_aside_with_their_story() {
 
 /// With the dead-letter headers, the record exceeds the producer's default size limit.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_record_as_large_as_can_be_is_put_aside_whole() {
+async fn a_maximum_size_record_is_dead_lettered_whole() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     cluster.world.change(|state| {
@@ -201,8 +201,8 @@ async fn a_record_as_large_as_can_be_is_put_aside_whole() {
     let value = vec![7; (1 << 20) - 200];
     let producer = client.producer().build().await.unwrap();
     producer.send(Record::to(TOPIC).value(value.clone())).await.unwrap();
-    let refuse = |_| async { Err(HandlerError::poison("bad record")) };
-    let runner = fast(client.run(GROUP, [TOPIC], refuse)).build().await.unwrap();
+    let reject = |_| async { Err(HandlerError::poison("bad record")) };
+    let runner = fast(client.run(GROUP, [TOPIC], reject)).build().await.unwrap();
     done(&runner, 1).await;
     runner.stop().await.unwrap();
     let letters = dead_letters(&client, "orders.dlq").await;
@@ -212,7 +212,7 @@ async fn a_record_as_large_as_can_be_is_put_aside_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn while_a_dependency_is_down_few_calls_are_made_and_none_dies() {
+async fn an_outage_causes_few_calls_and_no_dead_letters() {
     let cluster = Cluster::start(2);
     cluster.world.create(TOPIC, 2);
     let client = client(&cluster).await;
@@ -247,7 +247,7 @@ async fn while_a_dependency_is_down_few_calls_are_made_and_none_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_are_of_one_partition_and_only_the_guilty_is_put_aside() {
+async fn only_the_bad_record_of_a_batch_is_dead_lettered() {
     let cluster = Cluster::start(2);
     cluster.world.create(TOPIC, 2);
     let client = client(&cluster).await;
@@ -263,8 +263,8 @@ async fn batches_are_of_one_partition_and_only_the_guilty_is_put_aside() {
                 if records.iter().any(|record| number(record) == 123) {
                     return Err(HandlerError::poison("one of them"));
                 }
-                let places = records.iter().map(|record| (record.partition.0, record.offset.0));
-                seen.lock().unwrap().extend(places);
+                let keys = records.iter().map(|record| (record.partition.0, record.offset.0));
+                seen.lock().unwrap().extend(keys);
                 Ok(())
             }
         }
@@ -276,7 +276,7 @@ async fn batches_are_of_one_partition_and_only_the_guilty_is_put_aside() {
     assert_eq!((stats.handled, stats.dead_lettered), (199, 1));
     for partition in 0..2 {
         let seen = seen.lock().unwrap();
-        assert!(seen.iter().filter(|place| place.0 == partition).is_sorted());
+        assert!(seen.iter().filter(|key| key.0 == partition).is_sorted());
     }
     let letters = dead_letters(&client, "orders.dlq").await;
     assert_eq!(letters.iter().map(number).collect::<Vec<_>>(), [123]);
@@ -311,12 +311,12 @@ async fn a_stop_waits_for_calls_in_progress_and_for_no_others() {
     let runner = runner.retry(Retry::new(Duration::from_secs(1_000), 3));
     let (stop, stopped) = oneshot::channel::<()>();
     let runner = runner.until(async { drop(stopped.await) }).build().await.unwrap();
-    timeout(PATIENCE, called.notified()).await.unwrap();
+    timeout(TIMEOUT, called.notified()).await.unwrap();
     done(&runner, 8).await;
     stop.send(()).unwrap();
     let waiting = tokio::spawn(runner.wait());
     go_on.notify_one();
-    let stats = timeout(PATIENCE, waiting).await.unwrap().unwrap().unwrap();
+    let stats = timeout(TIMEOUT, waiting).await.unwrap().unwrap().unwrap();
     assert_eq!((stats.handled, stats.dead_lettered), (9, 0));
     let mut state = cluster.world.state();
     assert_eq!(state.group(GROUP).committed(TOPIC, 0), Some(1));
@@ -324,7 +324,7 @@ async fn a_stop_waits_for_calls_in_progress_and_for_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revoked_partition_is_given_up_when_its_calls_are_done() {
+async fn a_revoked_partition_is_released_after_its_calls_finish() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 2);
     let client = client(&cluster).await;
@@ -344,20 +344,20 @@ async fn a_revoked_partition_is_given_up_when_its_calls_are_done() {
         }
     };
     let runner = fast(client.run(GROUP, [TOPIC], handler)).build().await.unwrap();
-    timeout(PATIENCE, called.notified()).await.unwrap();
+    timeout(TIMEOUT, called.notified()).await.unwrap();
     done(&runner, 39).await;
     let other = client.consumer(GROUP).topics([TOPIC]).start(StartPolicy::Error);
     let mut other = other.build().await.unwrap();
     let asked = cluster
         .world
         .wait(|state| state.groups[GROUP].position("revoking=true orders/1").is_some());
-    timeout(PATIENCE, asked).await.unwrap();
+    timeout(TIMEOUT, asked).await.unwrap();
     assert!(cluster.world.state().group(GROUP).position("free 1").is_none());
     go_on.notify_one();
     // All records were handled and committed, so the other member has nothing to process.
     let freed =
         cluster.world.wait(|state| state.groups[GROUP].position("grant orders/1 to 1").is_some());
-    timeout(PATIENCE, freed).await.unwrap();
+    timeout(TIMEOUT, freed).await.unwrap();
     {
         let mut state = cluster.world.state();
         let end = state.partition(TOPIC, 1).unwrap().next_offset as i64;
@@ -369,7 +369,7 @@ async fn a_revoked_partition_is_given_up_when_its_calls_are_done() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dead_letters_need_a_place() {
+async fn dead_letters_need_a_topic() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = client(&cluster).await;
@@ -381,7 +381,7 @@ async fn dead_letters_need_a_place() {
     let error = missing.build().await.unwrap_err();
     assert_eq!(error.to_string(), "topic orders.dead does not exist");
     let strict = runner().dead_letters(DeadLetters::nowhere()).build().await.unwrap();
-    let error = timeout(PATIENCE, strict.wait()).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, strict.wait()).await.unwrap().unwrap_err();
     assert_eq!(error.to_string(), "cannot handle orders/0 at offset 1: bad");
     assert!(matches!(error, RunError::Dead { .. }));
     // The records before the failure are committed, and the failed record is not.
@@ -395,7 +395,7 @@ async fn dead_letters_need_a_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_of_dead_letters_that_was_deleted_is_made_again() {
+async fn a_deleted_dead_letter_topic_is_recreated() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = client(&cluster).await;
@@ -410,7 +410,7 @@ async fn a_topic_of_dead_letters_that_was_deleted_is_made_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_that_a_pattern_finds_get_their_place_with_the_first_dead_letter() {
+async fn pattern_topics_get_a_dead_letter_topic_on_demand() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = client(&cluster).await;
@@ -437,15 +437,15 @@ async fn a_service_may_start_before_its_topic_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_that_refuses_stops_the_runner() {
+async fn a_rejected_join_stops_the_runner() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = client(&cluster).await;
     cluster.world.change(|state| {
-        state.group(GROUP).refuse_join = Some(ErrorCode::GroupMaxSizeReached);
+        state.group(GROUP).reject_join = Some(ErrorCode::GroupMaxSizeReached);
     });
     let runner = fast(client.run(GROUP, [TOPIC], |_: ReadRecord| async { Ok(()) }));
     let runner = runner.build().await.unwrap();
-    let error = timeout(PATIENCE, runner.wait()).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, runner.wait()).await.unwrap().unwrap_err();
     assert!(matches!(error, RunError::Consume(_)), "{error}");
 }

@@ -9,7 +9,7 @@ use tidelog_client::{
 };
 use tokio::sync::Notify;
 
-use super::{GROUP, TOPIC, builder, cluster, committed, group_is, place, take};
+use super::{GROUP, TOPIC, builder, cluster, committed, group_is, key, take};
 use crate::fake::fill;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -30,7 +30,7 @@ async fn only_what_is_marked_is_committed_and_no_record_is_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn auto_commit_takes_what_is_marked_by_and_by() {
+async fn auto_commit_commits_marked_records_periodically() {
     let cluster = cluster(1, 2, 6);
     let consumer = builder(&cluster).await.auto_commit(Duration::from_millis(20));
     let mut consumer = consumer.build().await.unwrap();
@@ -84,12 +84,12 @@ async fn a_static_member_stays_and_its_successor_takes_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stale_epoch_is_waited_out() {
+async fn a_commit_waits_for_the_new_member_epoch() {
     let cluster = cluster(1, 1, 3);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
     take(&mut consumer, 3).await.iter().for_each(|record| record.mark());
     cluster.world.change(|state| {
-        state.group(GROUP).refusals.push_back(ErrorCode::StaleMemberEpoch);
+        state.group(GROUP).rejections.push_back(ErrorCode::StaleMemberEpoch);
     });
     let commit = tokio::spawn(async move {
         consumer.commit().await.unwrap();
@@ -109,19 +109,19 @@ async fn a_stale_epoch_is_waited_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_may_pass_is_tried_again_and_a_refusal_is_told() {
+async fn retriable_commit_errors_are_retried_and_others_reported() {
     let cluster = cluster(2, 1, 3);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
     take(&mut consumer, 3).await.iter().for_each(|record| record.mark());
-    let refuse = |code| cluster.world.change(|state| state.group(GROUP).refusals.push_back(code));
-    refuse(ErrorCode::CoordinatorNotAvailable);
-    refuse(ErrorCode::CoordinatorLoadInProgress);
+    let reject = |code| cluster.world.change(|state| state.group(GROUP).rejections.push_back(code));
+    reject(ErrorCode::CoordinatorNotAvailable);
+    reject(ErrorCode::CoordinatorLoadInProgress);
     consumer.commit().await.unwrap();
     assert_eq!(committed(&cluster, 0), Some(3));
-    let error = consumer.commit_offsets([(place(0), Offset(4))]).await.unwrap_err();
+    let error = consumer.commit_offsets([(key(0), Offset(4))]).await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::OffsetOutOfRange));
     assert!(matches!(error, CommitError::Refused { .. }) && !error.is_retriable());
-    let error = consumer.commit_offsets([(place(7), Offset(1))]).await.unwrap_err();
+    let error = consumer.commit_offsets([(key(7), Offset(1))]).await.unwrap_err();
     assert_eq!(error.to_string(), "cannot commit orders/7: this consumer no longer owns it");
     assert!(!error.maybe_written());
 }
@@ -129,13 +129,13 @@ async fn what_may_pass_is_tried_again_and_a_refusal_is_told() {
 /// The first attempt succeeds but its response is lost, so a rejected retry does not prove that the
 /// commit failed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_after_a_lost_answer_leaves_the_commit_in_doubt() {
+async fn a_rejection_after_a_lost_response_is_maybe_written() {
     for (code, held) in [(ErrorCode::OffsetOutOfRange, true), (ErrorCode::FencedMemberEpoch, false)]
     {
         let cluster = cluster(1, 1, 3);
         let mut consumer = builder(&cluster).await.manual_commit().build().await.unwrap();
         take(&mut consumer, 3).await.iter().for_each(|record| record.mark());
-        cluster.world.change(|state| state.group(GROUP).lost_answers.push_back(code));
+        cluster.world.change(|state| state.group(GROUP).lost_responses.push_back(code));
         let error = consumer.commit().await.unwrap_err();
         assert_eq!(matches!(error, CommitError::Refused { .. }), held, "{error}");
         assert!(error.maybe_written(), "{error}");
@@ -144,30 +144,30 @@ async fn a_refusal_after_a_lost_answer_leaves_the_commit_in_doubt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_are_committed_with_what_goes_beside_them_and_read_back() {
+async fn offsets_round_trip_with_their_metadata() {
     let cluster = cluster(1, 2, 3);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
     take(&mut consumer, 6).await;
     let offset = OffsetCommit::new(Offset(2)).metadata("half way").leader_epoch(1);
-    consumer.commit_offsets([(place(0), offset)]).await.unwrap();
+    consumer.commit_offsets([(key(0), offset)]).await.unwrap();
     // Committing a lower offset has no effect.
-    consumer.commit_offsets([(place(0), Offset(1))]).await.unwrap();
-    let offsets = consumer.committed([place(0), place(1), place(5)]).await.unwrap();
-    let first = offsets[&place(0)].as_ref().unwrap();
+    consumer.commit_offsets([(key(0), Offset(1))]).await.unwrap();
+    let offsets = consumer.committed([key(0), key(1), key(5)]).await.unwrap();
+    let first = offsets[&key(0)].as_ref().unwrap();
     assert_eq!((first.offset, first.leader_epoch), (Offset(2), Some(1)));
     assert_eq!(first.metadata, "half way");
-    assert_eq!(offsets[&place(1)].as_ref().unwrap().offset, Offset(0));
-    assert_eq!(offsets[&place(5)], None);
+    assert_eq!(offsets[&key(1)].as_ref().unwrap().offset, Offset(0));
+    assert_eq!(offsets[&key(5)], None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_a_group_begins_is_committed_first() {
+async fn the_initial_position_is_committed_first() {
     for (start, expected) in [(StartPolicy::Earliest, 0), (StartPolicy::Latest, 3)] {
         let cluster = cluster(2, 1, 3);
         // The first offset lookups fail, and so does the first commit.
         cluster.world.change(|state| {
-            state.lookups_refused = 2;
-            state.group(GROUP).refusals.push_back(ErrorCode::CoordinatorNotAvailable);
+            state.lookups_rejected = 2;
+            state.group(GROUP).rejections.push_back(ErrorCode::CoordinatorNotAvailable);
         });
         let consumer = builder(&cluster).await.start(start).build().await.unwrap();
         group_is(&cluster, |group| group.committed(TOPIC, 0) == Some(expected)).await;
@@ -187,7 +187,7 @@ async fn closing_commits_a_first_position_that_was_still_being_looked_up() {
     let gate = Arc::new(Notify::new());
     let consumer = builder(&cluster).await.start(StartPolicy::Latest);
     let consumer = consumer.listener(Gated(Arc::clone(&gate))).build().await.unwrap();
-    super::holds(&cluster, &consumer, 1).await;
+    super::wait_until_owns(&cluster, &consumer, 1).await;
     let (closed, ()) = tokio::join!(biased; consumer.close(), async { gate.notify_one() });
     closed.unwrap();
     assert_eq!(committed(&cluster, 0), Some(3));

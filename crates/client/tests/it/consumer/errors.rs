@@ -5,7 +5,7 @@ use std::time::Duration;
 use tidelog_client::{ErrorCode, StartPolicy};
 use tokio::time::timeout;
 
-use super::{GROUP, PATIENCE, TOPIC, builder, client, cluster};
+use super::{GROUP, TIMEOUT, TOPIC, builder, client, cluster};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_are_checked_and_the_start_is_required() {
@@ -41,32 +41,32 @@ async fn settings_are_checked_and_the_start_is_required() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_that_refuses_is_fatal() {
+async fn a_rejected_join_is_fatal() {
     let codes = [ErrorCode::InvalidRegularExpression, ErrorCode::GroupMaxSizeReached];
     for code in codes.into_iter().chain([ErrorCode::FencedInstanceId]) {
         let cluster = cluster(1, 1, 3);
-        cluster.world.change(|state| state.group(GROUP).refuse_join = Some(code));
+        cluster.world.change(|state| state.group(GROUP).reject_join = Some(code));
         let mut consumer = builder(&cluster).await.build().await.unwrap();
-        let error = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap_err();
+        let error = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap_err();
         assert!(error.is_fatal() && !error.is_retriable(), "{error}");
         assert_eq!(error.code(), Some(code));
         assert_eq!(error.to_string(), "group billing is not available");
-        assert!(timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap().is_none());
+        assert!(timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap().is_none());
         consumer.close().await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_that_cannot_be_reached_is_told_and_waited_for() {
+async fn an_unreachable_coordinator_is_reported_and_retried() {
     let cluster = cluster(2, 1, 3);
     let consumer = builder(&cluster).await.unavailable_timeout(Duration::from_millis(200));
     cluster.world.change(|state| state.frozen.extend([1, 2]));
     let mut consumer = consumer.session_timeout(Duration::from_secs(1)).build().await.unwrap();
-    let error = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap_err();
     assert!(error.is_retriable() && !error.is_fatal(), "{error}");
     cluster.world.change(|state| state.frozen.clear());
     let record = loop {
-        match timeout(PATIENCE, consumer.recv()).await.unwrap() {
+        match timeout(TIMEOUT, consumer.recv()).await.unwrap() {
             Ok(record) => break record.unwrap(),
             Err(error) => assert!(error.is_retriable(), "{error}"),
         }

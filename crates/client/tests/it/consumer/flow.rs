@@ -11,18 +11,18 @@ use tidelog_client::{
 use tokio::time::{sleep, timeout};
 
 use super::{
-    Busy, GROUP, PATIENCE, TOPIC, Witness, builder, client, cluster, committed, group_is, grow,
-    holds, next, place, take,
+    Busy, GROUP, RecordingListener, TIMEOUT, TOPIC, builder, client, cluster, committed, group_is,
+    grow, key, next, take, wait_until_owns,
 };
 use crate::fake::{Cluster, World, fill};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn paused_partitions_wait_and_the_others_go_on() {
+async fn pausing_a_partition_does_not_block_the_others() {
     let cluster = cluster(1, 2, 30);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
-    holds(&cluster, &consumer, 2).await;
-    consumer.pause([place(0), place(9)]);
-    assert_eq!(consumer.paused(), [place(0)]);
+    wait_until_owns(&cluster, &consumer, 2).await;
+    consumer.pause([key(0), key(9)]);
+    assert_eq!(consumer.paused(), [key(0)]);
     let records = take(&mut consumer, 30).await;
     assert!(records.iter().all(|record| record.partition.0 == 1));
     assert_eq!(consumer.recv_batch(5, Duration::from_millis(50)).await.unwrap().unwrap().len(), 0);
@@ -32,10 +32,10 @@ async fn paused_partitions_wait_and_the_others_go_on() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, lag_is_known).await.unwrap();
+    timeout(TIMEOUT, lag_is_known).await.unwrap();
     let lag = consumer.lag();
     assert_eq!(lag.iter().map(|lag| lag.records).collect::<Vec<_>>(), [Some(30), Some(0)]);
-    consumer.resume([place(0)]);
+    consumer.resume([key(0)]);
     let records = take(&mut consumer, 30).await;
     assert_eq!((records[0].partition.0, records[0].offset), (0, Offset(0)));
     let positions = consumer.positions();
@@ -43,14 +43,14 @@ async fn paused_partitions_wait_and_the_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_with_a_backlog_leaves_the_others_their_turn() {
+async fn a_backlog_does_not_starve_other_partitions() {
     const RECORDS: usize = 3_000;
     let cluster = cluster(1, 2, RECORDS);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
-    holds(&cluster, &consumer, 2).await;
+    wait_until_owns(&cluster, &consumer, 2).await;
     let mut taken = [0; 2];
     while !taken.contains(&RECORDS) {
-        let records = consumer.recv_batch(50, PATIENCE).await.unwrap().unwrap();
+        let records = consumer.recv_batch(50, TIMEOUT).await.unwrap().unwrap();
         taken[records[0].partition.0 as usize] += records.len();
         // Fetching is faster than the application's processing.
         sleep(Duration::from_millis(5)).await;
@@ -59,12 +59,12 @@ async fn a_partition_with_a_backlog_leaves_the_others_their_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_seek_goes_on_elsewhere_and_forgets_what_was_handed_out() {
+async fn a_seek_moves_the_position_and_invalidates_delivered_records() {
     let cluster = cluster(1, 1, 9);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
     let old = take(&mut consumer, 9).await;
     old[..3].iter().for_each(|record| record.mark());
-    consumer.seek(&place(0), Position::Earliest).await.unwrap();
+    consumer.seek(&key(0), Position::Earliest).await.unwrap();
     let again = take(&mut consumer, 9).await;
     assert_eq!(again[0].offset, Offset(0));
     // Records from before the seek cannot move the position after it.
@@ -72,17 +72,17 @@ async fn a_seek_goes_on_elsewhere_and_forgets_what_was_handed_out() {
     again[..2].iter().for_each(|record| record.mark());
     consumer.commit().await.unwrap();
     assert_eq!(committed(&cluster, 0), Some(3));
-    consumer.seek(&place(0), Position::Timestamp(Timestamp(101))).await.unwrap();
+    consumer.seek(&key(0), Position::Timestamp(Timestamp(101))).await.unwrap();
     assert!(consumer.recv_batch(1, Duration::from_millis(50)).await.unwrap().unwrap().is_empty());
-    consumer.seek(&place(0), Position::Offset(Offset(7))).await.unwrap();
+    consumer.seek(&key(0), Position::Offset(Offset(7))).await.unwrap();
     assert_eq!(next(&mut consumer).await.offset, Offset(7));
-    let error = consumer.seek(&place(4), Position::Latest).await.unwrap_err();
+    let error = consumer.seek(&key(4), Position::Latest).await.unwrap_err();
     assert!(matches!(error, Error::NotAssigned { .. }), "{error}");
 }
 
 /// The log loses committed records, as after a cluster-wide power loss or an unsafe recovery.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_has_lost_records_is_told_and_none_of_the_new_ones_are_skipped() {
+async fn log_truncation_is_reported_and_no_new_record_is_skipped() {
     let cluster = cluster(1, 1, 9);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
     take(&mut consumer, 9).await.iter().for_each(|record| record.mark());
@@ -95,9 +95,9 @@ async fn a_log_that_has_lost_records_is_told_and_none_of_the_new_ones_are_skippe
     });
     grow(&cluster.world, 0, 3..12);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
-    let error = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("has lost records"), "{error}");
-    consumer.seek(&place(0), Position::Offset(Offset(3))).await.unwrap();
+    consumer.seek(&key(0), Position::Offset(Offset(3))).await.unwrap();
     assert_eq!(next(&mut consumer).await.offset, Offset(3));
 }
 
@@ -108,11 +108,11 @@ async fn at_end(consumer: &Consumer) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, told).await.unwrap();
+    timeout(TIMEOUT, told).await.unwrap();
 }
 
 /// Changes the partition while fetches are blocked, and then moves its leadership.
-fn behind_the_back(cluster: &Cluster, change: impl FnOnce(&World)) {
+fn change_while_unreadable(cluster: &Cluster, change: impl FnOnce(&World)) {
     cluster.world.change(|state| state.frozen.extend([1, 2]));
     change(&cluster.world);
     cluster.world.change(|state| {
@@ -124,12 +124,12 @@ fn behind_the_back(cluster: &Cluster, change: impl FnOnce(&World)) {
 /// Nothing was read since the commit, so the position's leader epoch can only come from the
 /// leader's response.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_has_lost_records_is_told_who_waits_at_an_offset_without_an_epoch() {
+async fn log_truncation_is_detected_at_an_offset_committed_without_an_epoch() {
     let cluster = cluster(2, 1, 9);
     cluster.world.change(|state| state.group(GROUP).seek(&(TOPIC.to_owned(), 0), 9));
     let mut consumer = builder(&cluster).await.build().await.unwrap();
     at_end(&consumer).await;
-    behind_the_back(&cluster, |world| {
+    change_while_unreadable(&cluster, |world| {
         world.change(|state| {
             let partition = state.partition(TOPIC, 0).unwrap();
             partition.log.truncate(1);
@@ -137,12 +137,12 @@ async fn a_log_that_has_lost_records_is_told_who_waits_at_an_offset_without_an_e
         });
         grow(world, 0, 3..12);
     });
-    let error = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("has lost records"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_group_begins_with_what_retention_has_left() {
+async fn a_new_group_starts_at_the_moved_log_start() {
     let cluster = cluster(1, 1, 9);
     cluster.world.change(|state| state.partition(TOPIC, 0).unwrap().trim_on_fetch = Some(6));
     let mut consumer = builder(&cluster).await.build().await.unwrap();
@@ -150,12 +150,12 @@ async fn a_new_group_begins_with_what_retention_has_left() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_group_begins_so_after_an_outage_too() {
+async fn a_new_group_starts_at_the_moved_log_start_after_an_outage() {
     let cluster = cluster(1, 1, 9);
     cluster.world.change(|state| state.unreadable = true);
     let builder = builder(&cluster).await.unavailable_timeout(Duration::from_millis(100));
     let mut consumer = builder.build().await.unwrap();
-    let error = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap_err();
     assert!(error.is_retriable(), "{error}");
     cluster.world.change(|state| {
         state.unreadable = false;
@@ -170,11 +170,11 @@ async fn a_new_group_begins_so_after_an_outage_too() {
             }
         }
     };
-    assert_eq!(timeout(PATIENCE, first).await.unwrap().unwrap().offset, Offset(6));
+    assert_eq!(timeout(TIMEOUT, first).await.unwrap().unwrap().offset, Offset(6));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_group_goes_on_behind_what_retention_has_taken_whole() {
+async fn a_new_group_starts_at_the_end_of_a_fully_expired_log() {
     let cluster = cluster(1, 1, 9);
     cluster.world.change(|state| state.partition(TOPIC, 0).unwrap().trim_on_fetch = Some(9));
     let consumer = builder(&cluster).await.build().await.unwrap();
@@ -185,48 +185,48 @@ async fn a_new_group_goes_on_behind_what_retention_has_taken_whole() {
 
 /// Once the consumer has reached the high watermark, it must not skip any later record.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_came_and_went_while_nobody_could_read_is_told() {
+async fn records_that_expired_during_an_outage_are_reported() {
     let cluster = cluster(2, 1, 0);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
     at_end(&consumer).await;
-    behind_the_back(&cluster, |world| {
+    change_while_unreadable(&cluster, |world| {
         grow(world, 0, 0..9);
         world.change(|state| state.partition(TOPIC, 0).unwrap().log_start = 6);
     });
-    let error = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap_err();
-    assert_eq!(error.partition(), Some(&place(0)), "{error}");
+    let error = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap_err();
+    assert_eq!(error.partition(), Some(&key(0)), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hole_is_told_and_a_seek_passes_it() {
+async fn a_gap_is_reported_and_a_seek_skips_it() {
     let cluster = cluster(1, 1, 9);
     cluster.world.change(|state| {
         state.group(GROUP).seek(&(TOPIC.to_owned(), 0), 2);
         state.partition(TOPIC, 0).unwrap().log_start = 6;
     });
     let mut consumer = builder(&cluster).await.build().await.unwrap();
-    let error = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap_err();
-    assert_eq!(error.partition(), Some(&place(0)));
+    let error = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap_err();
+    assert_eq!(error.partition(), Some(&key(0)));
     assert!(!error.is_retriable() && !error.is_fatal(), "{error}");
-    consumer.seek(&place(0), Position::Earliest).await.unwrap();
+    consumer.seek(&key(0), Position::Earliest).await.unwrap();
     assert_eq!(next(&mut consumer).await.offset, Offset(6));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_that_has_committed_nothing_is_an_error_when_it_should_be() {
+async fn the_error_start_policy_reports_a_missing_offset() {
     let cluster = cluster(1, 1, 3);
     let consumer = builder(&cluster).await.start(StartPolicy::Error);
     let mut consumer = consumer.build().await.unwrap();
-    let error = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap_err();
     assert!(matches!(error, ConsumeError::NoOffset { .. }), "{error}");
     assert_eq!(committed(&cluster, 0), None);
-    consumer.seek(&place(0), Position::Offset(Offset(1))).await.unwrap();
+    consumer.seek(&key(0), Position::Offset(Offset(1))).await.unwrap();
     assert_eq!(next(&mut consumer).await.offset, Offset(1));
     assert_eq!(committed(&cluster, 0), Some(1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_that_was_just_added_is_begun_though_brokers_have_not_heard_of_it() {
+async fn a_new_partition_starts_despite_lagging_metadata() {
     let cluster = cluster(3, 2, 3);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
     take(&mut consumer, 6).await;
@@ -256,7 +256,7 @@ async fn a_consumer_that_does_not_read_is_not_sent_more_than_its_buffer() {
     next(&mut consumer).await;
     let mut count = 1;
     while count < 400 {
-        let records = consumer.recv_batch(7, PATIENCE).await.unwrap().unwrap();
+        let records = consumer.recv_batch(7, TIMEOUT).await.unwrap().unwrap();
         assert!((1..=7).contains(&records.len()));
         count += records.len();
     }
@@ -282,59 +282,59 @@ async fn slow_processing_keeps_the_membership() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_marks_nothing_by_the_deadline_leaves_and_may_come_back() {
+async fn a_consumer_that_misses_the_processing_deadline_leaves_and_rejoins() {
     let cluster = cluster(1, 1, 3);
     let deadline = Duration::from_millis(300);
-    let witness = Witness::default();
+    let listener = RecordingListener::default();
     let consumer = builder(&cluster).await.processing_deadline(Some(deadline));
-    let mut consumer = consumer.listener(witness.clone()).build().await.unwrap();
+    let mut consumer = consumer.listener(listener.clone()).build().await.unwrap();
     let records = take(&mut consumer, 3).await;
     records[0].mark();
     group_is(&cluster, |group| group.members.is_empty() && !group.gone.is_empty()).await;
     // The marked records were committed.
     assert_eq!(committed(&cluster, 0), Some(1));
-    let error = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap_err();
     assert!(matches!(error, ConsumeError::ProcessingDeadline { .. }), "{error}");
     assert!(error.is_retriable());
     let again = take(&mut consumer, 2).await;
     assert_eq!(again[0].offset, Offset(1));
-    assert_eq!(witness.told(), ["assigned 0", "lost 0", "assigned 0"]);
+    assert_eq!(listener.told(), ["assigned 0", "lost 0", "assigned 0"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_partition_has_a_stream_that_ends_when_it_goes() {
+async fn a_partition_stream_ends_on_revocation() {
     let cluster = cluster(1, 2, 6);
     let mut consumer = builder(&cluster).await.build().await.unwrap();
     let mut partitions = consumer.partition_streams();
     let mut streams = Vec::new();
     while streams.len() < 2 {
-        streams.push(timeout(PATIENCE, partitions.next()).await.unwrap().unwrap().unwrap());
+        streams.push(timeout(TIMEOUT, partitions.next()).await.unwrap().unwrap().unwrap());
     }
     streams.sort_by_key(|stream| stream.partition().clone());
     let mut second = streams.pop().unwrap();
     let mut first = streams.pop().unwrap();
     for offset in 0..6 {
-        let record = timeout(PATIENCE, second.next()).await.unwrap().unwrap().unwrap();
+        let record = timeout(TIMEOUT, second.next()).await.unwrap().unwrap().unwrap();
         assert_eq!((record.partition.0, record.offset), (1, Offset(offset)));
         record.mark();
     }
     let other = builder(&cluster).await.build().await.unwrap();
-    assert!(timeout(PATIENCE, second.next()).await.unwrap().is_none());
-    holds(&cluster, &other, 1).await;
+    assert!(timeout(TIMEOUT, second.next()).await.unwrap().is_none());
+    wait_until_owns(&cluster, &other, 1).await;
     assert_eq!(committed(&cluster, 1), Some(6));
     for offset in 0..6 {
-        let record = timeout(PATIENCE, first.next()).await.unwrap().unwrap().unwrap();
+        let record = timeout(TIMEOUT, first.next()).await.unwrap().unwrap().unwrap();
         assert_eq!((record.partition.0, record.offset), (0, Offset(offset)));
     }
     // The partition is assigned again, and gets a new stream.
     other.close().await.unwrap();
-    let mut again = timeout(PATIENCE, partitions.next()).await.unwrap().unwrap().unwrap();
+    let mut again = timeout(TIMEOUT, partitions.next()).await.unwrap().unwrap().unwrap();
     grow(&cluster.world, 1, 6..9);
-    let record = timeout(PATIENCE, again.next()).await.unwrap().unwrap().unwrap();
+    let record = timeout(TIMEOUT, again.next()).await.unwrap().unwrap().unwrap();
     assert_eq!(record.offset, Offset(6));
     consumer.close().await.unwrap();
-    assert!(timeout(PATIENCE, partitions.next()).await.unwrap().is_none());
-    assert!(timeout(PATIENCE, first.next()).await.unwrap().is_none());
+    assert!(timeout(TIMEOUT, partitions.next()).await.unwrap().is_none());
+    assert!(timeout(TIMEOUT, first.next()).await.unwrap().is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -358,41 +358,41 @@ impl RebalanceListener for Preparing {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_that_are_asked_for_while_partitions_come_are_one_for_each() {
+async fn splitting_during_an_assignment_yields_one_stream_per_partition() {
     let cluster = cluster(1, 1, 6);
     let busy = Arc::new(Busy::default());
     let consumer = builder(&cluster).await.listener(Preparing(Arc::clone(&busy)));
     let mut consumer = consumer.build().await.unwrap();
-    timeout(PATIENCE, busy.entered.notified()).await.unwrap();
+    timeout(TIMEOUT, busy.entered.notified()).await.unwrap();
     let mut partitions = consumer.partition_streams();
     busy.let_go.notify_one();
-    let mut only = timeout(PATIENCE, partitions.next()).await.unwrap().unwrap().unwrap();
+    let mut only = timeout(TIMEOUT, partitions.next()).await.unwrap().unwrap().unwrap();
     for offset in 0..6 {
-        let record = timeout(PATIENCE, only.next()).await.unwrap().unwrap().unwrap();
+        let record = timeout(TIMEOUT, only.next()).await.unwrap().unwrap().unwrap();
         assert_eq!(record.offset, Offset(offset));
     }
     consumer.close().await.unwrap();
-    assert!(timeout(PATIENCE, partitions.next()).await.unwrap().is_none());
+    assert!(timeout(TIMEOUT, partitions.next()).await.unwrap().is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn closed_before_the_group_has_answered_it_leaves_all_the_same() {
+async fn a_consumer_closed_during_its_join_still_leaves() {
     let cluster = cluster(1, 1, 1);
     cluster.world.change(|state| state.group(GROUP).mute = true);
     let consumer = builder(&cluster).await.build().await.unwrap();
     group_is(&cluster, |group| group.members.len() == 1).await;
-    timeout(PATIENCE, consumer.close()).await.unwrap().unwrap();
+    timeout(TIMEOUT, consumer.close()).await.unwrap().unwrap();
     group_is(&cluster, |group| group.members.is_empty() && !group.gone.is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_look_at_the_end_does_not_move_a_new_group_there() {
+async fn seeking_to_the_end_does_not_commit_the_end_for_a_new_group() {
     let cluster = cluster(1, 1, 9);
     let busy = Arc::new(Busy::default());
     let consumer = builder(&cluster).await.listener(Preparing(Arc::clone(&busy)));
     let mut consumer = consumer.build().await.unwrap();
-    timeout(PATIENCE, busy.entered.notified()).await.unwrap();
-    consumer.seek(&place(0), Position::Latest).await.unwrap();
+    timeout(TIMEOUT, busy.entered.notified()).await.unwrap();
+    consumer.seek(&key(0), Position::Latest).await.unwrap();
     busy.let_go.notify_one();
     group_is(&cluster, |group| group.committed(TOPIC, 0).is_some()).await;
     assert_eq!(committed(&cluster, 0), Some(0));

@@ -16,7 +16,7 @@ use tidelog_client::{
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::fake::{Cluster, Group, PATIENCE, World, fill};
+use crate::fake::{Cluster, Group, TIMEOUT, World, fill};
 
 const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
@@ -40,7 +40,7 @@ fn grow(world: &World, partition: usize, offsets: std::ops::Range<usize>) {
     }
 }
 
-fn place(partition: u32) -> TopicPartition {
+fn key(partition: u32) -> TopicPartition {
     let topic = TopicName::new(TOPIC).unwrap();
     TopicPartition { topic, partition: PartitionId(partition) }
 }
@@ -55,7 +55,7 @@ async fn builder(cluster: &Cluster) -> ConsumerBuilder {
 }
 
 async fn next(consumer: &mut Consumer) -> ConsumerRecord {
-    timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap().unwrap()
+    timeout(TIMEOUT, consumer.recv()).await.unwrap().unwrap().unwrap()
 }
 
 /// Receives the next records, and checks that each partition's offsets are contiguous.
@@ -73,8 +73,8 @@ async fn take(consumer: &mut Consumer, count: usize) -> Vec<ConsumerRecord> {
 
 async fn group_is(cluster: &Cluster, wanted: impl Fn(&Group) -> bool) {
     let wait = cluster.world.wait(|state| state.groups.get(GROUP).is_some_and(&wanted));
-    if timeout(PATIENCE, wait).await.is_err() {
-        panic!("not in time: {:?}", cluster.world.state().groups[GROUP].journal);
+    if timeout(TIMEOUT, wait).await.is_err() {
+        panic!("timed out: {:?}", cluster.world.state().groups[GROUP].journal);
     }
 }
 
@@ -83,19 +83,19 @@ fn committed(cluster: &Cluster, partition: u32) -> Option<i64> {
 }
 
 /// Waits until the consumer owns the given number of partitions.
-async fn holds(cluster: &Cluster, consumer: &Consumer, partitions: usize) {
+async fn wait_until_owns(cluster: &Cluster, consumer: &Consumer, partitions: usize) {
     let held = async {
         while consumer.assignment().len() != partitions {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
     let groups = || cluster.world.state().groups[GROUP].journal.clone();
-    timeout(PATIENCE, held).await.unwrap_or_else(|_| panic!("{:?}", groups()));
+    timeout(TIMEOUT, held).await.unwrap_or_else(|_| panic!("{:?}", groups()));
 }
 
 /// A rebalance listener that records its callbacks, and can block in `revoked`.
 #[derive(Clone, Default)]
-struct Witness {
+struct RecordingListener {
     told: Arc<Mutex<Vec<String>>>,
     busy: Option<Arc<Busy>>,
 }
@@ -107,7 +107,7 @@ struct Busy {
     let_go: Notify,
 }
 
-impl Witness {
+impl RecordingListener {
     /// Returns a listener that blocks in every `revoked` callback until the test releases it.
     fn busy() -> (Self, Arc<Busy>) {
         let busy = Arc::new(Busy::default());
@@ -125,7 +125,7 @@ impl Witness {
     }
 }
 
-impl RebalanceListener for Witness {
+impl RebalanceListener for RecordingListener {
     fn assigned<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
         self.tell("assigned", partitions)
     }

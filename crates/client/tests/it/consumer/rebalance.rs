@@ -3,15 +3,15 @@
 use tidelog_client::{CommitError, Offset, Position};
 
 use super::{
-    GROUP, PATIENCE, TOPIC, Witness, builder, cluster, committed, group_is, grow, holds, next,
-    place, take,
+    GROUP, RecordingListener, TIMEOUT, TOPIC, builder, cluster, committed, group_is, grow, key,
+    next, take, wait_until_owns,
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_is_given_up_before_it_is_granted_and_the_next_owner_goes_on() {
+async fn a_partition_is_released_before_its_next_owner_resumes_it() {
     let cluster = cluster(3, 2, 6);
-    let witness = Witness::default();
-    let first = builder(&cluster).await.listener(witness.clone());
+    let listener = RecordingListener::default();
+    let first = builder(&cluster).await.listener(listener.clone());
     let mut first = first.build().await.unwrap();
     let records = take(&mut first, 12).await;
     let marked = records.iter().filter(|record| record.offset < Offset(4));
@@ -21,7 +21,7 @@ async fn a_partition_is_given_up_before_it_is_granted_and_the_next_owner_goes_on
     let records = take(&mut second, 2).await;
     assert!(records.iter().all(|record| record.partition.0 == 1));
     assert_eq!(records[0].offset, Offset(4));
-    assert_eq!(witness.told(), ["assigned 0 1", "revoked 1"]);
+    assert_eq!(listener.told(), ["assigned 0 1", "revoked 1"]);
     let journal = cluster.world.state().group(GROUP).journal.clone();
     let at = |entry: &str| journal.iter().position(|line| line == entry).unwrap();
     let order = ["revoking=true orders/1", "commit orders/1 4", "free 1", "grant orders/1 to 1"];
@@ -35,19 +35,19 @@ async fn a_partition_is_given_up_before_it_is_granted_and_the_next_owner_goes_on
     assert_eq!(take(&mut second, 3).await[0].partition.0, 1);
     // Partition 1 returns when the second member leaves.
     second.close().await.unwrap();
-    holds(&cluster, &first, 2).await;
+    wait_until_owns(&cluster, &first, 2).await;
     assert_eq!(next(&mut first).await.offset, Offset(4));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_of_a_revoked_partition_is_handed_out() {
+async fn a_revoked_partition_delivers_no_records() {
     let cluster = cluster(1, 2, 300);
     let mut first = builder(&cluster).await.build().await.unwrap();
     let kept = take(&mut first, 1).await;
     let second = builder(&cluster).await.build().await.unwrap();
-    holds(&cluster, &second, 1).await;
+    wait_until_owns(&cluster, &second, 1).await;
     // Many records of partition 1 were buffered, but none of them is delivered.
-    assert_eq!(first.assignment(), [place(0)]);
+    assert_eq!(first.assignment(), [key(0)]);
     let mut left = 300 - kept.iter().filter(|record| record.partition.0 == 0).count();
     while left > 0 {
         assert_eq!(next(&mut first).await.partition.0, 0);
@@ -58,8 +58,8 @@ async fn nothing_of_a_revoked_partition_is_handed_out() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_expired_loses_everything_and_joins_again() {
     let cluster = cluster(2, 1, 6);
-    let witness = Witness::default();
-    let consumer = builder(&cluster).await.listener(witness.clone());
+    let listener = RecordingListener::default();
+    let consumer = builder(&cluster).await.listener(listener.clone());
     let mut consumer = consumer.build().await.unwrap();
     let old = take(&mut consumer, 6).await;
     old[..2].iter().for_each(|record| record.mark());
@@ -74,8 +74,8 @@ async fn a_member_that_was_expired_loses_everything_and_joins_again() {
     }
     let again = take(&mut consumer, 4).await;
     assert_eq!(again[0].offset, Offset(2));
-    assert_eq!(witness.told(), ["assigned 0", "lost 0", "assigned 0"]);
-    assert!(!old[5].is_held() && again[0].is_held());
+    assert_eq!(listener.told(), ["assigned 0", "lost 0", "assigned 0"]);
+    assert!(!old[5].is_owned() && again[0].is_owned());
     // Marks on records from lost partitions have no effect.
     old.iter().for_each(|record| record.mark());
     consumer.commit().await.unwrap();
@@ -85,22 +85,22 @@ async fn a_member_that_was_expired_loses_everything_and_joins_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_that_is_sought_goes_on_from_there_under_a_new_grant() {
+async fn a_reset_group_resumes_under_a_new_assignment_epoch() {
     let cluster = cluster(1, 1, 9);
-    let witness = Witness::default();
-    let consumer = builder(&cluster).await.listener(witness.clone());
+    let listener = RecordingListener::default();
+    let consumer = builder(&cluster).await.listener(listener.clone());
     let mut consumer = consumer.build().await.unwrap();
     let old = take(&mut consumer, 9).await;
     old.iter().for_each(|record| record.mark());
     consumer.commit().await.unwrap();
     let admin = super::client(&cluster).await.admin();
-    let sought = admin.seek_group(GROUP, [(place(0), Position::Offset(Offset(4)))], false).await;
+    let sought = admin.seek_group(GROUP, [(key(0), Position::Offset(Offset(4)))], false).await;
     let (_, sought) = sought.unwrap().remove(0);
     let sought = sought.unwrap();
     assert_eq!((sought.before, sought.offset), (Some(Offset(9)), Offset(4)));
     let again = take(&mut consumer, 5).await;
     assert_eq!(again[0].offset, Offset(4));
-    assert_eq!(witness.told(), ["assigned 0", "lost 0", "assigned 0"]);
+    assert_eq!(listener.told(), ["assigned 0", "lost 0", "assigned 0"]);
     old.iter().for_each(|record| record.mark());
     again[..1].iter().for_each(|record| record.mark());
     consumer.commit().await.unwrap();
@@ -108,7 +108,7 @@ async fn a_group_that_is_sought_goes_on_from_there_under_a_new_grant() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_owner_gets_what_the_old_one_had_not_marked_whatever_broker_dies() {
+async fn unmarked_records_are_redelivered_after_any_broker_fails() {
     let mut cluster = cluster(3, 3, 30);
     let mut first = builder(&cluster).await.build().await.unwrap();
     take(&mut first, 10).await.iter().for_each(|record| record.mark());
@@ -116,11 +116,11 @@ async fn a_new_owner_gets_what_the_old_one_had_not_marked_whatever_broker_dies()
     cluster.kill(1);
     cluster.world.freeze(3);
     let mut second = builder(&cluster).await.build().await.unwrap();
-    holds(&cluster, &second, 1).await;
+    wait_until_owns(&cluster, &second, 1).await;
     let record = next(&mut second).await;
     let from = committed(&cluster, record.partition.0).unwrap();
     assert_eq!(record.offset, Offset(from as u64));
-    tokio::time::timeout(PATIENCE, second.close()).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, second.close()).await.unwrap().unwrap();
     group_is(&cluster, |group| group.members.len() == 1).await;
-    holds(&cluster, &first, 3).await;
+    wait_until_owns(&cluster, &first, 3).await;
 }

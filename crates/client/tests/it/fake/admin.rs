@@ -54,8 +54,8 @@ impl AdminService for Broker {
             )
         })?;
         let lost = self.world.change(|state| {
-            let lost = state.creations_unanswered > 0;
-            state.creations_unanswered = state.creations_unanswered.saturating_sub(1);
+            let lost = state.creations_without_response > 0;
+            state.creations_without_response = state.creations_without_response.saturating_sub(1);
             lost
         });
         if lost {

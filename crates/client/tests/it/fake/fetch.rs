@@ -15,17 +15,21 @@ use tonic::{Status, Streaming};
 
 use super::Broker;
 
-type Answers = mpsc::UnboundedSender<Result<FetchResponse, Status>>;
+type Responses = mpsc::UnboundedSender<Result<FetchResponse, Status>>;
 
 impl Broker {
-    pub(super) async fn fetch_all(self, mut requests: Streaming<FetchRequest>, answers: Answers) {
+    pub(super) async fn fetch_all(
+        self,
+        mut requests: Streaming<FetchRequest>,
+        responses: Responses,
+    ) {
         let Some(Ok(FetchRequest { request: Some(Request::Open(open)) })) = requests.next().await
         else {
             return;
         };
-        if let Err(error) = self.push(open, &mut requests, &answers).await {
+        if let Err(error) = self.push(open, &mut requests, &responses).await {
             // The client may have disconnected.
-            let _ = answers.send(Err(error.into()));
+            let _ = responses.send(Err(error.into()));
         }
     }
 
@@ -33,7 +37,7 @@ impl Broker {
         &self,
         open: FetchOpen,
         requests: &mut Streaming<FetchRequest>,
-        answers: &Answers,
+        responses: &Responses,
     ) -> Result<(), Error> {
         let (mut next, until) = self.begin(&open)?;
         self.trim_under(&open, next)?;
@@ -64,7 +68,7 @@ impl Broker {
                 sleep(Duration::from_secs_f64(bytes as f64 / rate as f64)).await;
             }
             changed.borrow_and_update();
-            if answers.send(Ok(response)).is_err() || done {
+            if responses.send(Ok(response)).is_err() || done {
                 return Ok(());
             }
             if !empty || std::mem::take(&mut first) {

@@ -8,35 +8,35 @@ use tidelog_types::ErrorCode;
 
 use super::world::State;
 
-pub(crate) type Place = (String, u32);
+pub(crate) type PartitionKey = (String, u32);
 
 #[derive(Default)]
 pub(crate) struct Group {
     pub(crate) epoch: u32,
     pub(crate) members: BTreeMap<String, Member>,
-    pub(crate) holders: BTreeMap<Place, Holder>,
-    pub(crate) offsets: BTreeMap<Place, v1::CommittedOffset>,
+    pub(crate) owners: BTreeMap<PartitionKey, Owner>,
+    pub(crate) offsets: BTreeMap<PartitionKey, v1::CommittedOffset>,
     /// Pins partitions to members, which are numbered from 0 in join order. Other partitions are
     /// assigned round-robin.
-    pub(crate) pins: BTreeMap<Place, usize>,
+    pub(crate) pins: BTreeMap<PartitionKey, usize>,
     /// Former members, which may not rejoin.
     pub(crate) gone: BTreeSet<String>,
     /// Static members that were replaced by another member with the same instance id.
     pub(crate) replaced: BTreeSet<String>,
     /// The errors for the next commits.
-    pub(crate) refusals: VecDeque<ErrorCode>,
+    pub(crate) rejections: VecDeque<ErrorCode>,
     /// The error for every commit of a partition, until the entry is removed.
-    pub(crate) refused: BTreeMap<Place, ErrorCode>,
+    pub(crate) rejected: BTreeMap<PartitionKey, ErrorCode>,
     /// The next commits succeed but lose their response, and each retry fails with this error.
-    pub(crate) lost_answers: VecDeque<ErrorCode>,
+    pub(crate) lost_responses: VecDeque<ErrorCode>,
     /// Immediate responses for the next heartbeats, as if from a deposed coordinator.
     pub(crate) outdated: VecDeque<v1::HeartbeatResponse>,
     /// The error for the next join.
-    pub(crate) refuse_join: Option<ErrorCode>,
+    pub(crate) reject_join: Option<ErrorCode>,
     /// Whether heartbeats take effect but get no response.
     pub(crate) mute: bool,
     /// The number of heartbeats received.
-    pub(crate) beats: u64,
+    pub(crate) heartbeats: u64,
     /// The events so far, in order.
     pub(crate) journal: Vec<String>,
 }
@@ -53,7 +53,7 @@ pub(crate) struct Member {
     pub(crate) silent_max: Duration,
 }
 
-pub(crate) struct Holder {
+pub(crate) struct Owner {
     pub(crate) member: String,
     pub(crate) granted: u32,
     pub(crate) revoking: bool,
@@ -78,22 +78,22 @@ impl State {
             })
         };
         let topics = self.topics.iter().filter(|(name, _)| wants(name));
-        let places = topics.flat_map(|(name, topic)| {
+        let keys = topics.flat_map(|(name, topic)| {
             (0..topic.partitions.len()).map(|at| (name.clone(), at as u32))
         });
-        let places = places.collect::<Vec<_>>();
-        for (at, place) in places.iter().enumerate() {
-            let turn = group.pins.get(place).copied().unwrap_or(at);
+        let keys = keys.collect::<Vec<_>>();
+        for (at, key) in keys.iter().enumerate() {
+            let turn = group.pins.get(key).copied().unwrap_or(at);
             let target = names[turn % names.len()].clone();
-            match group.holders.get_mut(place) {
-                None => group.grant(place, target),
-                Some(holder) => {
-                    let revoking = holder.member != target;
-                    if revoking != holder.revoking {
-                        holder.revoking = revoking;
-                        let member = holder.member.clone();
+            match group.owners.get_mut(key) {
+                None => group.grant(key, target),
+                Some(owner) => {
+                    let revoking = owner.member != target;
+                    if revoking != owner.revoking {
+                        owner.revoking = revoking;
+                        let member = owner.member.clone();
                         group.members.get_mut(&member).unwrap().revision += 1;
-                        group.journal.push(format!("revoking={revoking} {}/{}", place.0, place.1));
+                        group.journal.push(format!("revoking={revoking} {}/{}", key.0, key.1));
                     }
                 }
             }
@@ -107,12 +107,12 @@ impl State {
 }
 
 impl Group {
-    fn grant(&mut self, place: &Place, member: String) {
+    fn grant(&mut self, key: &PartitionKey, member: String) {
         self.epoch += 1;
         let number = self.members[&member].joined;
-        self.journal.push(format!("grant {}/{} to {number}", place.0, place.1));
-        let holder = Holder { member: member.clone(), granted: self.epoch, revoking: false };
-        self.holders.insert(place.clone(), holder);
+        self.journal.push(format!("grant {}/{} to {number}", key.0, key.1));
+        let owner = Owner { member: member.clone(), granted: self.epoch, revoking: false };
+        self.owners.insert(key.clone(), owner);
         self.touch(&member);
     }
 
@@ -148,8 +148,8 @@ impl Group {
             self.replaced.insert(old.clone());
             self.epoch += 1;
             let epoch = self.epoch;
-            for holder in self.holders.values_mut().filter(|holder| holder.member == old) {
-                (holder.member, holder.granted) = (id.to_owned(), epoch);
+            for owner in self.owners.values_mut().filter(|owner| owner.member == old) {
+                (owner.member, owner.granted) = (id.to_owned(), epoch);
             }
             self.touch(id);
         }
@@ -157,12 +157,12 @@ impl Group {
 
     /// Returns whether this is a former member that may not rejoin.
     pub(crate) fn check(&self, id: &str) -> Result<(), Error> {
-        let refuse = |code| Err(Error::new(code, "by the group"));
+        let reject = |code| Err(Error::new(code, "by the group"));
         if self.replaced.contains(id) {
-            return refuse(ErrorCode::FencedInstanceId);
+            return reject(ErrorCode::FencedInstanceId);
         }
         if self.gone.contains(id) {
-            return refuse(ErrorCode::UnknownMemberId);
+            return reject(ErrorCode::UnknownMemberId);
         }
         Ok(())
     }
@@ -176,21 +176,22 @@ impl Group {
         if let Some(removed) = self.members.remove(member) {
             self.journal.push(format!("leave {}", removed.joined));
             self.gone.insert(member.to_owned());
-            self.holders.retain(|_, holder| holder.member != member);
+            self.owners.retain(|_, owner| owner.member != member);
         }
     }
 
     pub(crate) fn acknowledge(&mut self, member: &str, holdings: &[v1::TopicPartition]) {
-        let kept =
-            |place: &Place| holdings.iter().any(|p| (&p.topic, p.partition) == (&place.0, place.1));
-        let before = self.holders.len();
-        let freed = |place: &Place, holder: &Holder| {
-            holder.member == member && holder.revoking && !kept(place)
+        let kept = |key: &PartitionKey| {
+            holdings.iter().any(|p| (&p.topic, p.partition) == (&key.0, key.1))
         };
-        self.holders.retain(|place, holder| !freed(place, holder));
-        if self.holders.len() < before {
+        let before = self.owners.len();
+        let freed = |key: &PartitionKey, owner: &Owner| {
+            owner.member == member && owner.revoking && !kept(key)
+        };
+        self.owners.retain(|key, owner| !freed(key, owner));
+        if self.owners.len() < before {
             self.epoch += 1;
-            self.journal.push(format!("free {}", before - self.holders.len()));
+            self.journal.push(format!("free {}", before - self.owners.len()));
             self.touch(member);
         }
     }
@@ -201,83 +202,83 @@ impl Group {
         commit: v1::OffsetCommit,
         end: u64,
     ) -> Result<v1::CommittedOffset, Error> {
-        let refuse = |code| Err(Error::new(code, "by the group"));
-        let place = (commit.topic, commit.partition);
-        let refused = self.refused.get(&place).copied();
-        if let Some(code) = refused.or_else(|| self.refusals.pop_front()) {
-            self.journal.push(format!("refused {}/{} {}", place.0, place.1, commit.offset));
-            return refuse(code);
+        let reject = |code| Err(Error::new(code, "by the group"));
+        let key = (commit.topic, commit.partition);
+        let rejected = self.rejected.get(&key).copied();
+        if let Some(code) = rejected.or_else(|| self.rejections.pop_front()) {
+            self.journal.push(format!("refused {}/{} {}", key.0, key.1, commit.offset));
+            return reject(code);
         }
         if request.member_id.is_empty() {
             if !self.members.is_empty() {
-                return refuse(ErrorCode::NonEmptyGroup);
+                return reject(ErrorCode::NonEmptyGroup);
             }
         } else {
             let Some(member) = self.members.get(&request.member_id) else {
-                return refuse(ErrorCode::UnknownMemberId);
+                return reject(ErrorCode::UnknownMemberId);
             };
             if member.epoch != request.member_epoch {
-                return refuse(ErrorCode::StaleMemberEpoch);
+                return reject(ErrorCode::StaleMemberEpoch);
             }
-            if self.holders.get(&place).is_none_or(|holder| holder.member != request.member_id) {
-                return refuse(ErrorCode::FencedMemberEpoch);
+            if self.owners.get(&key).is_none_or(|owner| owner.member != request.member_id) {
+                return reject(ErrorCode::FencedMemberEpoch);
             }
         }
         if commit.offset < 0 || commit.offset as u64 > end {
-            return refuse(ErrorCode::OffsetOutOfRange);
+            return reject(ErrorCode::OffsetOutOfRange);
         }
-        self.journal.push(format!("commit {}/{} {}", place.0, place.1, commit.offset));
+        self.journal.push(format!("commit {}/{} {}", key.0, key.1, commit.offset));
         let offset = v1::CommittedOffset {
             offset: commit.offset,
             leader_epoch: commit.leader_epoch.unwrap_or(-1),
             metadata: commit.metadata,
             commit_time_ms: 77,
         };
-        let kept = self.offsets.entry(place).or_insert_with(|| offset.clone());
+        let kept = self.offsets.entry(key).or_insert_with(|| offset.clone());
         if offset.offset > kept.offset {
             *kept = offset;
         }
         Ok(kept.clone())
     }
 
-    pub(crate) fn seek(&mut self, place: &Place, offset: i64) -> v1::CommittedOffset {
+    pub(crate) fn seek(&mut self, key: &PartitionKey, offset: i64) -> v1::CommittedOffset {
         let none = v1::CommittedOffset { offset: -1, ..Default::default() };
         let new = v1::CommittedOffset { offset, leader_epoch: -1, ..Default::default() };
-        let before = self.offsets.insert(place.clone(), new);
-        self.journal.push(format!("seek {}/{} {offset}", place.0, place.1));
+        let before = self.offsets.insert(key.clone(), new);
+        self.journal.push(format!("seek {}/{} {offset}", key.0, key.1));
         self.epoch += 1;
         let epoch = self.epoch;
-        if let Some(holder) = self.holders.get_mut(place) {
-            holder.granted = epoch;
-            let member = holder.member.clone();
+        if let Some(owner) = self.owners.get_mut(key) {
+            owner.granted = epoch;
+            let member = owner.member.clone();
             self.touch(&member);
         }
         before.unwrap_or(none)
     }
 
     /// Revokes a partition until the next rebalance.
-    pub(crate) fn revoke(&mut self, place: &Place) {
-        let holder = self.holders.get_mut(place).unwrap();
-        holder.revoking = true;
-        self.members.get_mut(&holder.member).unwrap().revision += 1;
+    pub(crate) fn revoke(&mut self, key: &PartitionKey) {
+        let owner = self.owners.get_mut(key).unwrap();
+        owner.revoking = true;
+        self.members.get_mut(&owner.member).unwrap().revision += 1;
     }
 
     /// Builds the heartbeat response for a member.
-    pub(crate) fn answer(
+    pub(crate) fn respond(
         &self,
         id: &str,
         topic_id: impl Fn(&str) -> String,
     ) -> v1::HeartbeatResponse {
         let member = &self.members[id];
         let held = |revoking: bool| {
-            let held = self.holders.iter();
+            let held = self.owners.iter();
             let held = held.filter(move |(_, h)| h.member == id && h.revoking == revoking);
-            let assigned = held.map(|(place, holder)| v1::AssignedPartition {
-                topic: place.0.clone(),
-                topic_id: topic_id(&place.0),
-                partition: place.1,
-                granted_epoch: holder.granted,
-                committed: self.offsets.get(place).filter(|_| !revoking).cloned(),
+            let assigned = held.map(|(key, owner)| v1::AssignedPartition {
+                topic: key.0.clone(),
+                topic_id: topic_id(&key.0),
+                partition: key.1,
+                granted_epoch: owner.granted,
+                committed: self.offsets.get(key).filter(|_| !revoking).cloned(),
             });
             assigned.collect()
         };

@@ -12,20 +12,20 @@ use tonic::{Request, Response, Status, Streaming};
 use super::Broker;
 use super::world::State;
 
-fn refuse<T>(code: ErrorCode) -> Result<T, Error> {
+fn reject<T>(code: ErrorCode) -> Result<T, Error> {
     Err(Error::new(code, "by the group"))
 }
 
 fn beat(state: &mut State, request: &v1::HeartbeatRequest) -> Result<(), Error> {
     let (name, id) = (&request.group_id, &request.member_id);
     let group = state.group(name);
-    group.beats += 1;
+    group.heartbeats += 1;
     group.check(id)?;
-    if let Some(code) = group.refuse_join.take() {
-        return refuse(code);
+    if let Some(code) = group.reject_join.take() {
+        return reject(code);
     }
     match (group.members.get_mut(id), &request.subscription) {
-        (None, None) => return refuse(ErrorCode::UnknownMemberId),
+        (None, None) => return reject(ErrorCode::UnknownMemberId),
         (None, Some(subscription)) => group.join(id, subscription.clone()),
         (Some(member), _) => {
             member.silent_max = member.silent_max.max(member.heard.elapsed());
@@ -40,14 +40,14 @@ fn beat(state: &mut State, request: &v1::HeartbeatRequest) -> Result<(), Error> 
     Ok(())
 }
 
-fn answer(state: &State, request: &v1::HeartbeatRequest) -> Result<v1::HeartbeatResponse, Error> {
+fn respond(state: &State, request: &v1::HeartbeatRequest) -> Result<v1::HeartbeatResponse, Error> {
     let group = &state.groups[&request.group_id];
     group.check(&request.member_id)?;
     if !group.members.contains_key(&request.member_id) {
-        return refuse(ErrorCode::UnknownMemberId);
+        return reject(ErrorCode::UnknownMemberId);
     }
     let topic_id = |topic: &str| state.topics[topic].id.clone();
-    Ok(group.answer(&request.member_id, topic_id))
+    Ok(group.respond(&request.member_id, topic_id))
 }
 
 fn end(state: &mut State, topic: &str, partition: u32) -> Option<u64> {
@@ -67,10 +67,10 @@ impl GroupService for Broker {
         self.world.thaw(self.id).await;
         self.world.change(|state| beat(state, &request))?;
         self.world.wait(|state| !state.groups[&request.group_id].mute).await;
-        let news = |state: &State| match answer(state, &request) {
-            Ok(answer) => {
+        let news = |state: &State| match response(state, &request) {
+            Ok(response) => {
                 let outdated = &state.groups[&request.group_id].outdated;
-                answer.revision != request.revision || !outdated.is_empty()
+                response.revision != request.revision || !outdated.is_empty()
             }
             Err(_) => true,
         };
@@ -81,7 +81,7 @@ impl GroupService for Broker {
         if let Some(outdated) = self.world.change(outdated) {
             return Ok(Response::new(outdated));
         }
-        Ok(Response::new(answer(&self.world.state(), &request)?))
+        Ok(Response::new(response(&self.world.state(), &request)?))
     }
 
     async fn leave_group(
@@ -115,8 +115,8 @@ impl GroupService for Broker {
         });
         let lost = self.world.change(|state| {
             let group = state.group(&request.group_id);
-            let lost = group.lost_answers.pop_front();
-            group.refusals.extend(lost);
+            let lost = group.lost_responses.pop_front();
+            group.rejections.extend(lost);
             lost.is_some()
         });
         if lost {
@@ -132,15 +132,15 @@ impl GroupService for Broker {
         let request = request.into_inner();
         let mut state = self.world.state();
         let group = state.group(&request.group_id);
-        let mut places =
+        let mut keys =
             request.partitions.into_iter().map(|p| (p.topic, p.partition)).collect::<Vec<_>>();
-        if places.is_empty() {
-            places = group.offsets.keys().cloned().collect();
+        if keys.is_empty() {
+            keys = group.offsets.keys().cloned().collect();
         }
-        let offsets = places.into_iter().map(|place| v1::GroupOffset {
-            committed: group.offsets.get(&place).cloned(),
-            topic: place.0,
-            partition: place.1,
+        let offsets = keys.into_iter().map(|key| v1::GroupOffset {
+            committed: group.offsets.get(&key).cloned(),
+            topic: key.0,
+            partition: key.1,
         });
         Ok(Response::new(v1::FetchOffsetsResponse { offsets: offsets.collect() }))
     }
@@ -168,12 +168,12 @@ impl GroupService for Broker {
             return Err(Error::new(ErrorCode::GroupIdNotFound, "no such group").into());
         };
         let members = group.members.iter().map(|(member_id, member)| {
-            let held = group.holders.iter().filter(|(_, holder)| holder.member == *member_id);
-            let holdings = held.map(|(place, holder)| v1::GroupHolding {
-                topic: place.0.clone(),
-                partition: place.1,
-                granted_epoch: holder.granted,
-                revoking: holder.revoking,
+            let held = group.owners.iter().filter(|(_, owner)| owner.member == *member_id);
+            let holdings = held.map(|(key, owner)| v1::GroupHolding {
+                topic: key.0.clone(),
+                partition: key.1,
+                granted_epoch: owner.granted,
+                revoking: owner.revoking,
             });
             v1::GroupMember {
                 member_id: member_id.clone(),
@@ -186,9 +186,9 @@ impl GroupService for Broker {
                 ..v1::GroupMember::default()
             }
         });
-        let offsets = group.offsets.iter().map(|(place, committed)| v1::GroupOffset {
-            topic: place.0.clone(),
-            partition: place.1,
+        let offsets = group.offsets.iter().map(|(key, committed)| v1::GroupOffset {
+            topic: key.0.clone(),
+            partition: key.1,
             committed: Some(committed.clone()),
         });
         let address = state.addresses.get(&self.id).cloned();
@@ -214,8 +214,8 @@ impl GroupService for Broker {
                 let result = if end.is_none_or(|end| target.offset as u64 > end) {
                     Outcome::Error(Error::new(ErrorCode::OffsetOutOfRange, "beyond the end"))
                 } else {
-                    let place = (target.topic, target.partition);
-                    Outcome::Before(state.group(&request.group_id).seek(&place, target.offset))
+                    let key = (target.topic, target.partition);
+                    Outcome::Before(state.group(&request.group_id).seek(&key, target.offset))
                 };
                 v1::SeekGroupResult { result: Some(result) }
             });
@@ -230,8 +230,8 @@ impl GroupService for Broker {
     ) -> Result<Response<v1::DeleteGroupResponse>, Status> {
         let id = request.into_inner().group_id;
         self.world.change(|state| match state.groups.get(&id) {
-            None => refuse(ErrorCode::GroupIdNotFound),
-            Some(group) if !group.members.is_empty() => refuse(ErrorCode::NonEmptyGroup),
+            None => reject(ErrorCode::GroupIdNotFound),
+            Some(group) if !group.members.is_empty() => reject(ErrorCode::NonEmptyGroup),
             Some(_) => {
                 state.groups.remove(&id);
                 Ok(())
@@ -248,7 +248,7 @@ impl GroupService for Broker {
         let results = self.world.change(|state| {
             let group = state.group(&request.group_id);
             let partitions = request.partitions.into_iter().map(|p| {
-                let held = group.holders.contains_key(&(p.topic.clone(), p.partition));
+                let held = group.owners.contains_key(&(p.topic.clone(), p.partition));
                 let code = ErrorCode::GroupSubscribedToTopic;
                 let error = held.then(|| Error::new(code, "it is subscribed to"));
                 if error.is_none() {

@@ -88,7 +88,7 @@ impl MetadataService for Broker {
     ) -> Result<Response<v1::DescribeTopicsResponse>, Status> {
         use v1::describe_topics_result::Result as Described;
         self.world.thaw(self.id).await;
-        let answer = self.world.change(|state| {
+        let response = self.world.change(|state| {
             match state.elect_after.take() {
                 Some((0, topic, partition, to)) => state.move_leader(&topic, partition, to),
                 Some((left, topic, partition, to)) => {
@@ -108,7 +108,7 @@ impl MetadataService for Broker {
             let results = results.collect();
             v1::DescribeTopicsResponse { results, brokers: brokers(state) }
         });
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn list_topics(

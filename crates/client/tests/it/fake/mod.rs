@@ -24,7 +24,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
 
 pub(crate) use group::Group;
-pub(crate) use world::{Fault, PATIENCE, World, fill};
+pub(crate) use world::{Fault, TIMEOUT, World, fill};
 
 const BYTES_MAX: usize = 32 << 20;
 

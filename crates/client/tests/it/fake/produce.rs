@@ -31,7 +31,7 @@ impl Broker {
             let partition = state.partition(topic, at).unwrap();
             let fault = partition.faults.pop_front().unwrap_or(Fault::Pass);
             match fault {
-                Fault::Refuse(error) => return Ok(Err(error)),
+                Fault::Reject(error) => return Ok(Err(error)),
                 Fault::LoseRequest => return Err(Broken),
                 Fault::Move { to, hint } => {
                     state.move_leader(topic, at, to);
@@ -50,12 +50,12 @@ impl Broker {
                 Err(error) => return Ok(Err(error)),
             };
             match fault {
-                Fault::LoseAnswer => Err(Broken),
+                Fault::LoseResponse => Err(Broken),
                 Fault::Forget => {
                     partition.producers.clear();
                     Err(Broken)
                 }
-                Fault::AnswerUnknown => {
+                Fault::TimeOutAfterAppend => {
                     Ok(Err(Error::new(ErrorCode::RequestTimedOut, "no quorum")))
                 }
                 _ => Ok(Ok(v1::Appended {
@@ -72,14 +72,14 @@ impl Broker {
     async fn produce_all(
         self,
         mut requests: Streaming<ProduceRequest>,
-        answers: mpsc::UnboundedSender<Result<ProduceResponse, Status>>,
+        responses: mpsc::UnboundedSender<Result<ProduceResponse, Status>>,
     ) {
         use v1::produce_response::Result as Outcome;
         while let Some(Ok(request)) = requests.next().await {
             self.world.thaw(self.id).await;
             let Ok(outcome) = self.take(&request) else {
                 // The client may have disconnected.
-                let _ = answers.send(Err(Status::unavailable("broke off")));
+                let _ = responses.send(Err(Status::unavailable("broke off")));
                 return;
             };
             self.world.wait(|state| !state.holding).await;
@@ -88,7 +88,7 @@ impl Broker {
                 Err(error) => Outcome::Error(error),
             });
             let correlation_id = request.correlation_id;
-            if answers.send(Ok(ProduceResponse { correlation_id, result })).is_err() {
+            if responses.send(Ok(ProduceResponse { correlation_id, result })).is_err() {
                 return;
             }
         }
@@ -105,8 +105,8 @@ impl LogService for Broker {
         request: Request<Streaming<ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
         self.world.thaw(self.id).await;
-        let (answers, outgoing) = mpsc::unbounded_channel();
-        tokio::spawn(self.clone().produce_all(request.into_inner(), answers));
+        let (responses, outgoing) = mpsc::unbounded_channel();
+        tokio::spawn(self.clone().produce_all(request.into_inner(), responses));
         Ok(Response::new(Box::pin(UnboundedReceiverStream::new(outgoing))))
     }
 
@@ -115,8 +115,8 @@ impl LogService for Broker {
         request: Request<Streaming<v1::FetchRequest>>,
     ) -> Result<Response<Self::FetchStream>, Status> {
         self.world.thaw(self.id).await;
-        let (answers, outgoing) = mpsc::unbounded_channel();
-        tokio::spawn(self.clone().fetch_all(request.into_inner(), answers));
+        let (responses, outgoing) = mpsc::unbounded_channel();
+        tokio::spawn(self.clone().fetch_all(request.into_inner(), responses));
         Ok(Response::new(Box::pin(UnboundedReceiverStream::new(outgoing))))
     }
 
@@ -130,8 +130,8 @@ impl LogService for Broker {
             let at = item.partition as usize;
             let result = match state.check_leader(self.id, &item.topic, "", at) {
                 Err(error) => Listed::Error(error),
-                Ok(()) if state.lookups_refused > 0 => {
-                    state.lookups_refused -= 1;
+                Ok(()) if state.lookups_rejected > 0 => {
+                    state.lookups_rejected -= 1;
                     Listed::Error(Error::new(ErrorCode::OffsetNotAvailable, "not yet"))
                 }
                 Ok(()) => {

@@ -16,15 +16,15 @@ use super::Group;
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
     /// The broker rejects the batch with this error.
-    Refuse(Error),
+    Reject(Error),
     /// The broker appends the batch, and breaks the stream before responding.
-    LoseAnswer,
-    /// Like [`Fault::LoseAnswer`], but the partition also forgets its producers.
+    LoseResponse,
+    /// Like [`Fault::LoseResponse`], but the partition also forgets its producers.
     Forget,
     /// The stream breaks before the batch is appended.
     LoseRequest,
     /// The broker appends the batch, but responds with `REQUEST_TIMED_OUT`.
-    AnswerUnknown,
+    TimeOutAfterAppend,
     /// The leader changes first. The error may include a hint to the new leader.
     Move { to: u32, hint: bool },
     /// No fault: a placeholder in a sequence of faults.
@@ -54,14 +54,14 @@ pub(crate) struct State {
     /// Brokers that mark their descriptions of the cluster as possibly out of date.
     pub(crate) not_ready: BTreeSet<u32>,
     /// The number of topic creations that succeed but lose their response.
-    pub(crate) creations_unanswered: u32,
+    pub(crate) creations_without_response: u32,
     /// The number of `DescribeCluster` calls, which include the client's liveness probes.
     pub(crate) described: u32,
     pub(crate) controller: u32,
     /// Whether all fetches fail with a retriable error.
     pub(crate) unreadable: bool,
     /// The number of offset lookups to fail with a retriable error.
-    pub(crate) lookups_refused: u32,
+    pub(crate) lookups_rejected: u32,
     pub(crate) producer_next: i64,
     pub(crate) epochs_taken: u32,
     /// Moves this partition's leader after the given number of topic descriptions.
@@ -248,18 +248,18 @@ impl Partition {
         let limits = batch::Limits { batch_bytes_max: limit };
         let info = batch::check(bytes, &limits)
             .map_err(|error| Error::new(error.error_code(), error.to_string()))?;
-        let refuse = |code| Err(Error::new(code, "by its sequence"));
+        let reject = |code| Err(Error::new(code, "by its sequence"));
         let (first, count) = (info.base_sequence, info.count);
         if info.has_producer() {
             let epoch = info.producer_epoch.0;
             let known = self.producers.get(&info.producer_id.0);
             match known {
-                None if first != 0 => return refuse(ErrorCode::UnknownProducerId),
+                None if first != 0 => return reject(ErrorCode::UnknownProducerId),
                 Some(known) if epoch < known.epoch => {
-                    return refuse(ErrorCode::InvalidProducerEpoch);
+                    return reject(ErrorCode::InvalidProducerEpoch);
                 }
                 Some(known) if epoch > known.epoch && first != 0 => {
-                    return refuse(ErrorCode::OutOfOrderSequence);
+                    return reject(ErrorCode::OutOfOrderSequence);
                 }
                 Some(known) if epoch == known.epoch => {
                     let again = known.last.iter().find(|last| (last.0, last.1) == (first, count));
@@ -268,7 +268,7 @@ impl Partition {
                     }
                     let (base, records, _) = *known.last.back().unwrap();
                     if base + records as i32 != first {
-                        return refuse(ErrorCode::OutOfOrderSequence);
+                        return reject(ErrorCode::OutOfOrderSequence);
                     }
                 }
                 _ => {}
@@ -308,4 +308,4 @@ pub(crate) fn fill(world: &World, topic: &str, partition: usize, values: &[(&str
 }
 
 /// A generous timeout that no passing test should reach.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);

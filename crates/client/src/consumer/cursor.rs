@@ -13,11 +13,11 @@ use tidelog_types::{Offset, TopicPartition};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use super::event::{Announce, Event, Taken};
+use super::event::{Event, Notifier, Taken};
 use super::marks::Marks;
 use super::{ConsumeError, ConsumerRecord};
 use crate::cluster::locked;
-use crate::fetch::{Chunk, Outlet, Place, ReadBytes};
+use crate::fetch::{Chunk, FetchPosition, Reservation, Sink};
 use crate::{ReadPosition, ReadRecord};
 
 /// The lifecycle of a cursor. It only moves forwards.
@@ -26,7 +26,7 @@ enum Phase {
     /// The start offset is not known yet.
     Starting,
     /// Records are being delivered.
-    Reading,
+    Delivering,
     /// Delivery has stopped, but records can still be marked and committed.
     Stopped,
     /// Marks are ignored, and nothing more is committed.
@@ -38,7 +38,7 @@ enum Phase {
 ///
 /// One lock guards both delivery and marks, so a stopped cursor never delivers another record. Each
 /// record refers to its own cursor, so a record from before a seek cannot be marked in the new one.
-pub(super) struct Reading {
+pub(super) struct Cursor {
     pub(super) partition: TopicPartition,
     pub(super) topic_id: String,
     pub(super) granted_epoch: u32,
@@ -54,21 +54,21 @@ struct State {
     paused: bool,
     /// Whether the cursor is already in the consumer's ready queue.
     listed: bool,
-    announce: Announce,
-    pieces: VecDeque<Piece>,
+    notifier: Notifier,
+    queue: VecDeque<Entry>,
     marks: Marks,
     /// The offset at which the cursor started. There is nothing to commit until it advances past
     /// this.
     start: Offset,
     /// Set after a seek until the first mark, so that a seek alone does not move the committed
     /// offset.
-    sought: bool,
+    after_seek: bool,
     /// The position that was marked before a seek, and still has to be committed.
-    owed: Option<Place>,
-    committed: Option<Place>,
+    carried_over: Option<FetchPosition>,
+    committed: Option<FetchPosition>,
     high_watermark: Option<Offset>,
     /// The position after the last fetched record.
-    fetched: Place,
+    fetched: FetchPosition,
     /// Whether the fetcher's last error was retriable.
     retry: bool,
     fetcher: Option<AbortHandle>,
@@ -78,29 +78,29 @@ struct State {
 }
 
 /// An entry in the delivery queue.
-enum Piece {
-    Records { records: vec::IntoIter<ReadRecord>, _read: ReadBytes },
+enum Entry {
+    Records { records: vec::IntoIter<ReadRecord>, _read: Reservation },
     Failure(ConsumeError),
 }
 
-impl Reading {
+impl Cursor {
     pub(super) fn new(
         partition: TopicPartition,
         topic_id: String,
         granted_epoch: u32,
-        committed: Option<Place>,
-        announce: Announce,
+        committed: Option<FetchPosition>,
+        notifier: Notifier,
     ) -> Self {
         let state = State {
             phase: Phase::Starting,
             paused: false,
             listed: false,
-            announce,
-            pieces: VecDeque::new(),
+            notifier,
+            queue: VecDeque::new(),
             marks: Marks::new(Offset::ZERO),
             start: Offset::ZERO,
-            sought: false,
-            owed: None,
+            after_seek: false,
+            carried_over: None,
             committed,
             high_watermark: None,
             fetched: Offset::ZERO.into(),
@@ -116,11 +116,12 @@ impl Reading {
     pub(super) fn again(&self) -> Self {
         let (partition, topic_id) = (self.partition.clone(), self.topic_id.clone());
         let mut old = locked(&self.state);
-        let announce = old.announce.clone();
-        let new = Self::new(partition, topic_id, self.granted_epoch, old.committed, announce);
+        let notifier = old.notifier.clone();
+        let new = Self::new(partition, topic_id, self.granted_epoch, old.committed, notifier);
         {
             let mut state = locked(&new.state);
-            (state.paused, state.sought, state.owed) = (old.paused, true, old.due());
+            (state.paused, state.after_seek, state.carried_over) =
+                (old.paused, true, old.uncommitted());
             state.high_watermark = old.high_watermark;
         }
         old.end(Phase::Ended);
@@ -130,10 +131,10 @@ impl Reading {
     }
 
     /// Starts delivery at `start`. `read` spawns the fetcher task.
-    pub(super) fn begin(&self, start: Place, read: impl FnOnce() -> AbortHandle) {
+    pub(super) fn begin(&self, start: FetchPosition, read: impl FnOnce() -> AbortHandle) {
         let mut state = locked(&self.state);
         if state.phase == Phase::Starting {
-            state.phase = Phase::Reading;
+            state.phase = Phase::Delivering;
             (state.start, state.fetched) = (start.offset, start);
             state.marks = Marks::new(start.offset);
             state.fetcher = Some(read());
@@ -141,9 +142,9 @@ impl Reading {
     }
 
     /// Returns the position to restart the fetcher at, if its last error was retriable.
-    pub(super) fn retry(&self) -> Option<Place> {
+    pub(super) fn retry(&self) -> Option<FetchPosition> {
         let mut state = locked(&self.state);
-        let retry = std::mem::take(&mut state.retry) && state.phase == Phase::Reading;
+        let retry = std::mem::take(&mut state.retry) && state.phase == Phase::Delivering;
         retry.then_some(state.fetched)
     }
 
@@ -164,16 +165,16 @@ impl Reading {
     }
 
     /// Returns whether a seek created this cursor and no record has been marked since.
-    pub(super) fn is_sought(&self) -> bool {
-        locked(&self.state).sought
+    pub(super) fn is_after_seek(&self) -> bool {
+        locked(&self.state).after_seek
     }
 
-    pub(super) fn is_held(&self) -> bool {
+    pub(super) fn is_owned(&self) -> bool {
         locked(&self.state).phase < Phase::Ended
     }
 
     pub(super) fn is_stopped(&self) -> bool {
-        locked(&self.state).phase > Phase::Reading
+        locked(&self.state).phase > Phase::Delivering
     }
 
     pub(super) fn is_paused(&self) -> bool {
@@ -183,28 +184,28 @@ impl Reading {
     pub(super) fn pause(self: &Arc<Self>, paused: bool) {
         let mut state = locked(&self.state);
         state.paused = paused;
-        self.announce(&mut state);
+        self.notify(&mut state);
     }
 
     /// Changes how the cursor signals that it has records.
-    pub(super) fn announce_by(self: &Arc<Self>, announce: Announce) {
+    pub(super) fn set_notifier(self: &Arc<Self>, notifier: Notifier) {
         let mut state = locked(&self.state);
-        (state.announce, state.listed) = (announce, false);
-        self.announce(&mut state);
+        (state.notifier, state.listed) = (notifier, false);
+        self.notify(&mut state);
     }
 
     pub(super) fn mark(&self, offset: Offset) {
         let mut state = locked(&self.state);
         if state.phase < Phase::Ended {
             state.marks.mark(offset);
-            state.sought = false;
+            state.after_seek = false;
             state.progress = Instant::now();
         }
     }
 
     /// Returns the position to commit, if the marks have advanced past the committed offset.
-    pub(super) fn due(&self) -> Option<Place> {
-        locked(&self.state).due()
+    pub(super) fn uncommitted(&self) -> Option<FetchPosition> {
+        locked(&self.state).uncommitted()
     }
 
     /// Returns a leader epoch to commit with `offset`, or `None` if the cursor has not fetched that
@@ -214,20 +215,20 @@ impl Reading {
         fetched.epoch.filter(|_| offset <= fetched.offset)
     }
 
-    pub(super) fn committed(&self) -> Option<Place> {
+    pub(super) fn committed(&self) -> Option<FetchPosition> {
         locked(&self.state).committed
     }
 
     /// Records a successful commit.
-    pub(super) fn set_committed(&self, place: Place) {
+    pub(super) fn set_committed(&self, position: FetchPosition) {
         let mut state = locked(&self.state);
-        state.committed = state.committed.max(Some(place));
+        state.committed = state.committed.max(Some(position));
     }
 
     /// Returns whether any delivered record is still unmarked.
     pub(super) fn is_waiting(&self) -> bool {
         let state = locked(&self.state);
-        state.phase == Phase::Reading && !state.marks.is_done()
+        state.phase == Phase::Delivering && !state.marks.is_done()
     }
 
     /// Returns the time from which the processing deadline is measured.
@@ -255,8 +256,8 @@ impl Reading {
     pub(super) fn fail(self: &Arc<Self>, error: ConsumeError) {
         let mut state = locked(&self.state);
         if state.phase < Phase::Stopped {
-            state.pieces.push_back(Piece::Failure(error));
-            self.announce(&mut state);
+            state.queue.push_back(Entry::Failure(error));
+            self.notify(&mut state);
         }
     }
 
@@ -292,7 +293,7 @@ impl Reading {
             if records.len() >= max {
                 return (None, self.requeue(&mut state));
             }
-            if let Some(Piece::Failure(_)) = state.pieces.front()
+            if let Some(Entry::Failure(_)) = state.queue.front()
                 && !records.is_empty()
             {
                 return (None, false);
@@ -310,7 +311,7 @@ impl Reading {
         }
     }
 
-    /// Like [`Reading::take`], but also registers the partition stream's waker.
+    /// Like [`Cursor::take`], but also registers the partition stream's waker.
     pub(super) fn poll_take(self: &Arc<Self>, cx: &Context<'_>) -> Taken {
         // Register first, so that a record that arrives after the check still wakes the stream.
         self.waker.register(cx.waker());
@@ -320,19 +321,19 @@ impl Reading {
     /// Moves the cursor to the back of the ready queue, so that partitions are served round-robin.
     fn requeue(self: &Arc<Self>, state: &mut State) -> bool {
         state.listed = false;
-        self.announce(state);
+        self.notify(state);
         true
     }
 
-    fn announce(self: &Arc<Self>, state: &mut State) {
-        let quiet = state.pieces.is_empty() || state.paused || state.phase > Phase::Reading;
-        match &state.announce {
-            Announce::Stream => self.waker.wake(),
-            Announce::Consumer(events) if !quiet && !state.listed => {
+    fn notify(self: &Arc<Self>, state: &mut State) {
+        let quiet = state.queue.is_empty() || state.paused || state.phase > Phase::Delivering;
+        match &state.notifier {
+            Notifier::Stream => self.waker.wake(),
+            Notifier::Consumer(events) if !quiet && !state.listed => {
                 // The send fails only if the consumer was dropped.
                 state.listed = events.send(Event::Ready(Arc::clone(self))).is_ok();
             }
-            Announce::Consumer(_) => {}
+            Notifier::Consumer(_) => {}
         }
     }
 }
@@ -341,25 +342,25 @@ impl State {
     /// Removes the next record or error. The flag is true if it was the last one in its queue
     /// entry.
     fn pop(&mut self) -> Option<(Result<ReadRecord, ConsumeError>, bool)> {
-        if self.paused || self.phase > Phase::Reading {
+        if self.paused || self.phase > Phase::Delivering {
             return None;
         }
-        match self.pieces.front_mut()? {
-            Piece::Records { records, .. } => {
+        match self.queue.front_mut()? {
+            Entry::Records { records, .. } => {
                 let record = records.next().expect("empty entries are removed from the queue");
                 let last = records.as_slice().is_empty();
                 if last {
-                    self.pieces.pop_front();
+                    self.queue.pop_front();
                 }
                 if self.marks.is_done() {
                     self.progress = Instant::now();
                 }
-                self.marks.hand_out(record.offset);
+                self.marks.deliver(record.offset);
                 self.skip();
                 Some((Ok(record), last))
             }
-            Piece::Failure(_) => match self.pieces.pop_front() {
-                Some(Piece::Failure(error)) => {
+            Entry::Failure(_) => match self.queue.pop_front() {
+                Some(Entry::Failure(error)) => {
                     self.skip();
                     Some((Err(error), true))
                 }
@@ -370,37 +371,38 @@ impl State {
 
     /// Once the queue is empty, advances past any compacted offsets after the last record.
     fn skip(&mut self) {
-        if self.pieces.is_empty() {
+        if self.queue.is_empty() {
             self.marks.skip(self.fetched.offset);
         }
     }
 
-    fn due(&self) -> Option<Place> {
+    fn uncommitted(&self) -> Option<FetchPosition> {
         let done = self.marks.done();
-        let own = done > self.start && self.phase > Phase::Starting && !self.sought;
+        let own = done > self.start && self.phase > Phase::Starting && !self.after_seek;
         // The record before `done` may have an older epoch than the last fetched one. The newer
         // epoch also works for truncation detection, because it belongs to the same log.
-        let own = own.then_some(Place { offset: done, epoch: self.fetched.epoch });
-        let due = own.max(self.owed);
+        let own = own.then_some(FetchPosition { offset: done, epoch: self.fetched.epoch });
+        let uncommitted = own.max(self.carried_over);
         let committed = self.committed.map(|committed| committed.offset);
-        due.filter(|due| Some(due.offset) > committed && self.phase < Phase::Ended)
+        uncommitted
+            .filter(|uncommitted| Some(uncommitted.offset) > committed && self.phase < Phase::Ended)
     }
 
     fn end(&mut self, phase: Phase) {
         self.phase = self.phase.max(phase);
         // Discard the buffered records. No new credit is granted, because the fetcher is aborted.
-        self.pieces.clear();
+        self.queue.clear();
         if let Some(fetcher) = self.fetcher.take() {
             fetcher.abort();
         }
     }
 }
 
-impl Outlet for Arc<Reading> {
+impl Sink for Arc<Cursor> {
     fn put(&self, chunk: Chunk) {
         let Chunk { high_watermark, next, records, read } = chunk;
         let mut state = locked(&self.state);
-        if state.phase != Phase::Reading {
+        if state.phase != Phase::Delivering {
             return;
         }
         match records {
@@ -411,26 +413,26 @@ impl Outlet for Arc<Reading> {
                     return state.skip();
                 }
                 let records = records.into_iter();
-                state.pieces.push_back(Piece::Records { records, _read: read });
+                state.queue.push_back(Entry::Records { records, _read: read });
             }
             Err(error) => {
                 state.retry = error.is_retriable();
-                state.pieces.push_back(Piece::Failure(error.into()));
+                state.queue.push_back(Entry::Failure(error.into()));
             }
         }
-        self.announce(&mut state);
+        self.notify(&mut state);
     }
 
-    fn heard(&self, high_watermark: Offset, next: Place) {
+    fn advance(&self, high_watermark: Offset, next: FetchPosition) {
         let mut state = locked(&self.state);
-        if state.phase == Phase::Reading {
+        if state.phase == Phase::Delivering {
             (state.high_watermark, state.fetched) = (Some(high_watermark), next);
             state.skip();
         }
     }
 }
 
-impl fmt::Debug for Reading {
+impl fmt::Debug for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reading")
             .field("partition", &self.partition)
@@ -452,26 +454,31 @@ mod tests {
     /// Returns an empty chunk that ends at `next`, as if compaction had removed all its records.
     fn hole(next: u64) -> Chunk {
         let (high_watermark, next) = (Offset(next), Offset(next).into());
-        Chunk { high_watermark, next, records: Ok(Vec::new()), read: ReadBytes::none(partition()) }
+        Chunk {
+            high_watermark,
+            next,
+            records: Ok(Vec::new()),
+            read: Reservation::none(partition()),
+        }
     }
 
-    fn begun(reading: Reading, start: u64) -> Arc<Reading> {
-        reading.begin(Offset(start).into(), || {
+    fn begun(cursor: Cursor, start: u64) -> Arc<Cursor> {
+        cursor.begin(Offset(start).into(), || {
             tokio::spawn(std::future::pending::<()>()).abort_handle()
         });
-        Arc::new(reading)
+        Arc::new(cursor)
     }
 
     #[tokio::test]
-    async fn what_is_missing_is_passed_over_and_a_seek_alone_moves_no_group() {
+    async fn compacted_offsets_are_committed_but_a_seek_alone_is_not() {
         let committed = Some(Offset(100).into());
-        let first = Reading::new(partition(), String::new(), 1, committed, Announce::Stream);
+        let first = Cursor::new(partition(), String::new(), 1, committed, Notifier::Stream);
         let first = begun(first, 100);
         first.put(hole(110));
-        assert_eq!((first.lag(), first.due()), (Some(0), Some(Offset(110).into())));
+        assert_eq!((first.lag(), first.uncommitted()), (Some(0), Some(Offset(110).into())));
         first.set_committed(Offset(110).into());
-        let sought = begun(first.again(), 5_000);
-        sought.put(hole(5_010));
-        assert_eq!((sought.lag(), sought.due()), (Some(0), None));
+        let after_seek = begun(first.again(), 5_000);
+        after_seek.put(hole(5_010));
+        assert_eq!((after_seek.lag(), after_seek.uncommitted()), (Some(0), None));
     }
 }

@@ -6,16 +6,16 @@ use tidelog_types::batch::{self, BatchError, Builder, Codec, Info, NewRecord, Re
 use super::window::sequence_after;
 
 /// The decompression limit. Our own batches cannot exceed the largest allowed producer buffer.
-const INFLATE_BYTES_MAX: usize = 1 << 30;
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 /// Splits a batch of two or more records in half, keeping their sequence numbers. Also returns the
 /// first half's record count.
-pub(super) fn cut(batch: &Bytes, codec: Codec) -> Result<([Bytes; 2], u32), BatchError> {
+pub(super) fn split(batch: &Bytes, codec: Codec) -> Result<([Bytes; 2], u32), BatchError> {
     let info = Info::read(batch)?;
     let middle = info.count / 2;
     let mut halves = [Builder::new(), Builder::new()];
-    for (place, record) in (0..).zip(batch::records(batch, INFLATE_BYTES_MAX)?) {
-        push(&mut halves[usize::from(place >= middle)], &record?)?;
+    for (index, record) in (0..).zip(batch::records(batch, DECOMPRESSED_BYTES_MAX)?) {
+        push(&mut halves[usize::from(index >= middle)], &record?)?;
     }
     let [first, second] = halves;
     let finish = |half: Builder, sequence| {

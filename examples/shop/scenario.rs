@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use crate::audit::Audit;
 use crate::process::{Launcher, Process};
 use crate::services::Kind;
-use crate::{Error, StoryArgs, journal};
+use crate::{Error, ScenarioArgs, journal};
 
 const BROKERS: u32 = 3;
 const PARTITIONS: u32 = 6;
@@ -23,11 +23,11 @@ const CONSUMERS: [Kind; 3] = [Kind::Inventory, Kind::Shipping, Kind::Notificatio
 /// The number of orders per product, chosen so that the stock never runs out.
 const ORDERS_PER_PRODUCT: u32 = 40;
 /// A generous timeout for steps that normally take a second or two.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
 /// Runs the scenario. All child processes are stopped when it ends or is interrupted.
-pub(crate) async fn tell(args: &StoryArgs) -> Result<Audit, Error> {
+pub(crate) async fn run(args: &ScenarioArgs) -> Result<Audit, Error> {
     let temporary = tempfile::Builder::new().prefix("tidelog-shop-").tempdir()?;
     let dir = match &args.dir {
         Some(dir) => std::path::absolute(dir)?,
@@ -37,26 +37,26 @@ pub(crate) async fn tell(args: &StoryArgs) -> Result<Audit, Error> {
     if std::fs::read_dir(&dir)?.next().is_some() {
         return Err(format!("{} is not empty", dir.display()).into());
     }
-    let told = tokio::select! {
+    let result = tokio::select! {
         biased;
         interrupted = tokio::signal::ctrl_c() => {
             interrupted?;
             return Err("interrupted before the audit".into());
         }
-        told = tell_in(args, &dir) => told,
+        result = run_in(args, &dir) => result,
     };
-    if !told.as_ref().is_ok_and(Audit::holds) && args.dir.is_none() {
+    if !result.as_ref().is_ok_and(Audit::passed) && args.dir.is_none() {
         println!("logs and journals are kept in {}", temporary.keep().display());
     }
-    told
+    result
 }
 
-async fn tell_in(args: &StoryArgs, dir: &Path) -> Result<Audit, Error> {
-    let begun = Instant::now();
-    let say = |what: &str| println!("== {:>5.1} s  {what}", begun.elapsed().as_secs_f64());
+async fn run_in(args: &ScenarioArgs, dir: &Path) -> Result<Audit, Error> {
+    let started = Instant::now();
+    let say = |what: &str| println!("== {:>5.1} s  {what}", started.elapsed().as_secs_f64());
     let mut cluster = LocalCluster::create(&Setup::new(dir, BROKERS)?)?;
     cluster.start_all()?;
-    cluster.ready(PATIENCE).await?;
+    cluster.ready(TIMEOUT).await?;
     let client = connect(&cluster.bootstrap(), "shop").await?;
     create_topic(&client).await?;
     say(&format!(
@@ -99,13 +99,13 @@ async fn tell_in(args: &StoryArgs, dir: &Path) -> Result<Audit, Error> {
     cluster.broker_mut(broker).start()?;
     say(&format!("started broker {broker} again"));
 
-    order.ended(PATIENCE + Duration::from_secs(args.seconds.into())).await?;
+    order.ended(TIMEOUT + Duration::from_secs(args.seconds.into())).await?;
     for kind in CONSUMERS {
         until_done(&launcher, kind, args.orders, &mut services).await?;
     }
     say("all services have processed all orders");
     for service in services {
-        service.stop(PATIENCE).await?;
+        service.stop(TIMEOUT).await?;
     }
     say("every service has left its group");
     Ok(Audit::read(&launcher, &CONSUMERS)?)
@@ -126,7 +126,7 @@ async fn until_done(
     events: u32,
     services: &mut [Process],
 ) -> Result<(), Error> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let path = launcher.journal(kind);
     loop {
         let entries = journal::read(&path)?;
@@ -134,11 +134,11 @@ async fn until_done(
         if done >= events as usize {
             return Ok(());
         }
-        services.iter_mut().try_for_each(Process::still_runs)?;
+        services.iter_mut().try_for_each(Process::check_running)?;
         if Instant::now() >= deadline {
             let name = kind.name();
             return Err(
-                format!("{name} applied only {done} of {events} events in {PATIENCE:?}").into()
+                format!("{name} applied only {done} of {events} events in {TIMEOUT:?}").into()
             );
         }
         sleep(POLL).await;
@@ -147,7 +147,7 @@ async fn until_done(
 
 /// Polls until the `VICTIM` partition has a leader that satisfies `wanted`, and returns it.
 async fn leader(client: &Client, wanted: impl Fn(u32) -> bool) -> Result<u32, Error> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         // A broker that is being killed may return an error, so retry until the deadline.
         match leader_now(client, TOPIC, VICTIM).await {

@@ -8,38 +8,38 @@ use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::{Backoff, Cluster, locked, one_of};
+use super::{Backoff, Cluster, best_error, locked};
 use crate::Error;
 
 /// The broker that responded last. It is tried first, because it is probably still alive.
 #[derive(Debug, Default)]
-pub(crate) struct Preferred(Mutex<Option<String>>);
+pub(crate) struct PreferredBroker(Mutex<Option<String>>);
 
 /// The timeouts of a request that fails over between brokers.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct Timeouts {
     /// The timeout per broker.
-    pub(crate) each: Duration,
+    pub(crate) per_broker: Duration,
     /// The total timeout.
-    pub(crate) all: Duration,
+    pub(crate) total: Duration,
 }
 
 impl Cluster {
     /// Tries one broker at a time until a broker returns a response or a non-retriable error. The
     /// request may be executed more than once.
     ///
-    /// Unlike [`Cluster::ask_any`], this never has two attempts in flight, so it suits writes and
+    /// Unlike [`Cluster::request_any`], this never has two attempts in flight, so it suits writes and
     /// long polls.
-    pub(crate) async fn ask_in_turn<T, F>(
+    pub(crate) async fn request_in_turn<T, F>(
         &self,
-        preferred: &Preferred,
-        patience: Patience,
+        preferred: &PreferredBroker,
+        timeouts: Timeouts,
         call: impl Fn(Channel) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let deadline = Instant::now() + patience.all;
+        let deadline = Instant::now() + timeouts.total;
         let mut backoff = Backoff::long();
         let mut failed = Vec::<(String, Error)>::new();
         loop {
@@ -53,25 +53,25 @@ impl Cluster {
             for address in addresses {
                 let left = deadline.saturating_duration_since(Instant::now());
                 if left.is_zero() {
-                    return Err(one_of(failed));
+                    return Err(best_error(failed));
                 }
-                match self.ask(&address, left.min(patience.each), &call).await {
+                match self.request(&address, left.min(timeouts.per_broker), &call).await {
                     Err(error) if error.is_retriable() => {
-                        if let Error::Refused(refusal) = &error {
-                            pause = pause.max(refusal.retry_after.unwrap_or_default());
+                        if let Error::Refused(rejection) = &error {
+                            pause = pause.max(rejection.retry_after.unwrap_or_default());
                         }
                         failed.retain(|(tried, _)| *tried != address);
                         failed.push((address, error));
                     }
-                    answer => {
+                    response => {
                         *locked(&preferred.0) = Some(address);
-                        return answer;
+                        return response;
                     }
                 }
             }
             *locked(&preferred.0) = None;
             if Instant::now() + pause >= deadline {
-                return Err(one_of(failed));
+                return Err(best_error(failed));
             }
             sleep(pause).await;
         }

@@ -15,52 +15,52 @@ use crate::{Listening, RebalanceListener};
 /// Counts the running calls per partition, and blocks new calls for revoked partitions. Clones
 /// share the same state.
 #[derive(Clone, Debug)]
-pub(super) struct Flight {
+pub(super) struct InFlight {
     state: Arc<Mutex<State>>,
     changed: Arc<watch::Sender<()>>,
     /// How long a revocation waits for running calls.
-    patience: Duration,
+    drain_timeout: Duration,
 }
 
 #[derive(Debug, Default)]
 struct State {
     running: BTreeMap<TopicPartition, usize>,
-    going: BTreeSet<TopicPartition>,
-    all_going: bool,
+    revoked: BTreeSet<TopicPartition>,
+    stopping: bool,
 }
 
 /// Counts as a running call until it is dropped.
 #[derive(Debug)]
-pub(super) struct Pass {
-    flight: Flight,
+pub(super) struct CallGuard {
+    in_flight: InFlight,
     partition: TopicPartition,
 }
 
-impl Flight {
-    pub(super) fn new(patience: Duration) -> Self {
-        Self { state: Arc::default(), changed: Arc::new(watch::Sender::new(())), patience }
+impl InFlight {
+    pub(super) fn new(drain_timeout: Duration) -> Self {
+        Self { state: Arc::default(), changed: Arc::new(watch::Sender::new(())), drain_timeout }
     }
 
     /// Registers a call. Returns `None` if the partition is revoked or the runner is stopping.
-    pub(super) fn enter(&self, partition: &TopicPartition) -> Option<Pass> {
+    pub(super) fn enter(&self, partition: &TopicPartition) -> Option<CallGuard> {
         let mut state = locked(&self.state);
-        if state.all_going || state.going.contains(partition) {
+        if state.stopping || state.revoked.contains(partition) {
             return None;
         }
         *state.running.entry(partition.clone()).or_default() += 1;
-        Some(Pass { flight: self.clone(), partition: partition.clone() })
+        Some(CallGuard { in_flight: self.clone(), partition: partition.clone() })
     }
 
     /// Blocks all new calls, and waits up to `within` for the running ones.
     pub(super) async fn stop(&self, within: Duration) {
-        locked(&self.state).all_going = true;
-        self.landed(within, |state| state.running.is_empty()).await;
+        locked(&self.state).stopping = true;
+        self.wait_until(within, |state| state.running.is_empty()).await;
     }
 
-    async fn landed(&self, within: Duration, landed: impl Fn(&State) -> bool) {
+    async fn wait_until(&self, within: Duration, is_done: impl Fn(&State) -> bool) {
         let mut changed = self.changed.subscribe();
         let wait = async {
-            while !landed(&locked(&self.state)) {
+            while !is_done(&locked(&self.state)) {
                 // This cannot fail, because `self` holds the sender.
                 let _ = changed.changed().await;
             }
@@ -70,9 +70,9 @@ impl Flight {
     }
 }
 
-impl Drop for Pass {
+impl Drop for CallGuard {
     fn drop(&mut self) {
-        let mut state = locked(&self.flight.state);
+        let mut state = locked(&self.in_flight.state);
         if let Some(running) = state.running.get_mut(&self.partition) {
             *running -= 1;
             if *running == 0 {
@@ -80,26 +80,26 @@ impl Drop for Pass {
             }
         }
         drop(state);
-        self.flight.changed.send_replace(());
+        self.in_flight.changed.send_replace(());
     }
 }
 
-impl RebalanceListener for Flight {
+impl RebalanceListener for InFlight {
     fn assigned<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
         let mut state = locked(&self.state);
-        state.going.retain(|partition| !partitions.contains(partition));
+        state.revoked.retain(|partition| !partitions.contains(partition));
         Box::pin(std::future::ready(()))
     }
 
     fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
-        locked(&self.state).going.extend(partitions.iter().cloned());
-        Box::pin(self.landed(self.patience, |state| {
+        locked(&self.state).revoked.extend(partitions.iter().cloned());
+        Box::pin(self.wait_until(self.drain_timeout, |state| {
             partitions.iter().all(|partition| !state.running.contains_key(partition))
         }))
     }
 
     fn lost<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
-        locked(&self.state).going.extend(partitions.iter().cloned());
+        locked(&self.state).revoked.extend(partitions.iter().cloned());
         Box::pin(std::future::ready(()))
     }
 }

@@ -417,8 +417,8 @@ pub struct ScrubFacts {
 }
 
 impl From<v1::ScrubPartitionResponse> for ScrubFacts {
-    fn from(told: v1::ScrubPartitionResponse) -> Self {
-        let v1::ScrubPartitionResponse { bytes, mended, stepped_out, left } = told;
+    fn from(response: v1::ScrubPartitionResponse) -> Self {
+        let v1::ScrubPartitionResponse { bytes, mended, stepped_out, left } = response;
         Self { bytes, mended, stepped_out, left }
     }
 }
@@ -443,7 +443,7 @@ impl TopicFacts {
         replicas.max().unwrap_or_default() as u32
     }
 
-    pub(super) fn read(address: &str, topic: v1::TopicDescription) -> Result<Self, Error> {
+    pub(super) fn from_proto(address: &str, topic: v1::TopicDescription) -> Result<Self, Error> {
         Ok(Self {
             name: topic_name(address, &topic.name)?,
             id: topic_id(address, &topic.id)?,
@@ -536,12 +536,15 @@ impl From<v1::BrokerSoftware> for SoftwareFacts {
 }
 
 /// Converts a feature level from the wire. Brokers that predate feature levels send 0.
-fn level(said: u32) -> FeatureLevel {
-    if said == 0 { FeatureLevel::FIRST } else { FeatureLevel(said) }
+fn level(wire: u32) -> FeatureLevel {
+    if wire == 0 { FeatureLevel::FIRST } else { FeatureLevel(wire) }
 }
 
 impl Health {
-    pub(super) fn read(address: &str, health: v1::ClusterHealthResponse) -> Result<Self, Error> {
+    pub(super) fn from_proto(
+        address: &str,
+        health: v1::ClusterHealthResponse,
+    ) -> Result<Self, Error> {
         let status = match health.status() {
             v1::HealthStatus::Healthy => HealthStatus::Healthy,
             v1::HealthStatus::Degraded => HealthStatus::Degraded,
@@ -598,7 +601,7 @@ impl From<v1::DeadBroker> for OutageFacts {
 }
 
 impl RaftFacts {
-    pub(super) fn read(address: &str, raft: v1::PartitionRaft) -> Result<Self, Error> {
+    pub(super) fn from_proto(address: &str, raft: v1::PartitionRaft) -> Result<Self, Error> {
         Ok(Self {
             answered_by: BrokerId(raft.broker_id),
             leads: raft.leads,
