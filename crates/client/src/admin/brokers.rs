@@ -5,8 +5,9 @@ use tidelog_proto::v1;
 use tidelog_types::{BrokerId, PartitionId, TopicPartition};
 
 use super::Admin;
-use super::description::topic_name;
+use super::decode::topic_name;
 use crate::Error;
+use crate::cluster::ANY_BROKER;
 
 /// A plan that rebalances replicas across brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,7 +128,7 @@ impl Admin {
 
 pub(super) fn planned_move(planned: v1::PlannedMove) -> Result<PlannedMove, Error> {
     let ids = |ids: Vec<u32>| ids.into_iter().map(BrokerId).collect();
-    let topic = topic_name("any", &planned.topic)?;
+    let topic = topic_name(ANY_BROKER, &planned.topic)?;
     Ok(PlannedMove {
         partition: TopicPartition { topic, partition: PartitionId(planned.partition) },
         before: ids(planned.before),

@@ -12,11 +12,10 @@ use super::{
     Admin, GroupFacts, GroupLag, GroupPartition, GroupSummary, OffsetAt, PerItem, SeekTarget,
     Sought,
 };
-use crate::cluster::{PreferredBroker, Timeouts};
+use crate::cluster::{ANY_BROKER, PreferredBroker, Timeouts};
 use crate::error::BrokerError;
 use crate::group::{
-    ANY_BROKER, CommittedOffset, GroupClient, OffsetCommit, check_count, client, group_name,
-    with_deadline,
+    CommittedOffset, GroupClient, OffsetCommit, check_count, client, group_name, with_deadline,
 };
 use crate::{Error, Position};
 

@@ -8,15 +8,21 @@
 //! contact only that broker. Methods named `check_*` or `plan_*` are dry runs.
 
 mod brokers;
-mod calls;
-mod description;
+mod cluster;
+mod controller;
+mod decode;
 mod features;
-mod group_facts;
+mod group_description;
 mod groups;
+mod health;
 mod moves;
+mod offsets;
+mod raft;
 mod recover;
+mod replicas;
 mod stop;
 mod topic_admin;
+mod topic_description;
 mod topics;
 mod trim;
 
@@ -33,24 +39,26 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 pub use brokers::{PlannedLoad, PlannedMove, Rebalance};
-pub use description::{
-    BrokerFacts, ClusterFacts, ConfigFacts, ConfigSource, CreatedTopic, Health, HealthStatus,
-    LeaderFacts, ListedOffset, Listener, NewTopic, OffsetAt, OneWayLink, OutageFacts,
-    PartitionFacts, RaftFacts, ReplicaFacts, ScrubFacts, SoftwareFacts, TopicFacts, TopicSummary,
-};
+pub use cluster::{BrokerFacts, ClusterFacts, Listener, SoftwareFacts};
 pub use features::{FeatureFacts, Finalized};
-
-pub use group_facts::{
+pub use group_description::{
     GroupFacts, GroupLag, GroupPartition, GroupState, GroupSummary, HoldingFacts, MemberFacts,
     SeekTarget, Sought,
 };
-
+pub use health::{Health, HealthStatus, OneWayLink, OutageFacts};
 pub use moves::PartitionMove;
+pub use offsets::{ListedOffset, OffsetAt};
+pub use raft::{RaftFacts, ReplicaFacts};
 pub use recover::{RecoveredGroup, UnsafeRecovery};
+pub use replicas::ScrubFacts;
 pub use stop::{CanStop, StopRisk};
+pub use topic_description::{
+    ConfigFacts, ConfigSource, CreatedTopic, LeaderFacts, NewTopic, PartitionFacts, TopicFacts,
+    TopicSummary,
+};
 
 use crate::Error;
-use crate::cluster::{Backoff, Cluster, RESPONSE_BYTES_MAX};
+use crate::cluster::{ANY_BROKER, Backoff, Cluster, RESPONSE_BYTES_MAX};
 
 /// The result of each item in a request, paired with the item's key.
 pub type PerItem<K, T> = Vec<(K, Result<T, Error>)>;
@@ -94,7 +102,7 @@ impl Admin {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                return Err(Error::TimedOut { address: "any".to_owned(), after: within });
+                return Err(Error::TimedOut { address: ANY_BROKER.to_owned(), after: within });
             }
             sleep(backoff.next()).await;
         }
@@ -159,7 +167,7 @@ impl Admin {
             }
             sleep(pause).await;
         }
-        let missing = || Err(Error::protocol("any", "no result for an item"));
+        let missing = || Err(Error::protocol(ANY_BROKER, "no result for an item"));
         results.into_iter().map(|result| result.unwrap_or_else(missing)).collect()
     }
 
@@ -169,7 +177,7 @@ impl Admin {
         match metadata.leader(&partition.topic, partition.partition) {
             Some(leader) => Ok(leader.address.to_string()),
             None => Err(Error::Unavailable {
-                address: "any".to_owned(),
+                address: ANY_BROKER.to_owned(),
                 reason: format!("{partition} has no leader"),
             }),
         }

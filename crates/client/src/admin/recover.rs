@@ -5,7 +5,7 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_types::{BrokerId, LogIndex, Offset, PartitionId, Timestamp, TopicPartition};
 
-use super::description::{offset, topic_name};
+use super::decode::{offset, topic_name};
 use super::{Admin, admin};
 use crate::Error;
 

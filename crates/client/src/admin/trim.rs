@@ -2,13 +2,11 @@
 
 use futures_util::FutureExt;
 use tidelog_proto::v1;
-use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_types::{Offset, TopicPartition};
 
-use super::description::offset;
-use super::{Admin, PerItem};
+use super::decode::offset;
+use super::{Admin, PerItem, admin};
 use crate::Error;
-use crate::cluster::RESPONSE_BYTES_MAX;
 use crate::error::BrokerError;
 
 impl Admin {
@@ -33,9 +31,7 @@ impl Admin {
             let timeout_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX).min(300_000);
             let request = v1::TrimPartitionsRequest { items: items.collect(), timeout_ms };
             let call = async move {
-                let client = AdminServiceClient::new(channel);
-                let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
-                let response = client.trim_partitions(request).await?;
+                let response = admin(channel).trim_partitions(request).await?;
                 Ok(response.map(|a| a.results.into_iter().map(|result| result.result).collect()))
             };
             call.boxed()

@@ -34,6 +34,9 @@ use crate::{Environment, Error};
 use metadata::Metadata;
 use refresh::Refreshes;
 
+/// The address shown in errors when the request was not for a particular broker.
+pub(crate) const ANY_BROKER: &str = "any";
+
 /// How long to wait for a broker before sending the same request to the next one as well.
 const HEDGE_DELAY: Duration = Duration::from_millis(150);
 

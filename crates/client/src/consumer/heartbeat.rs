@@ -13,8 +13,9 @@ use tokio::time::{Instant, sleep};
 use super::builder::Config;
 use super::core::Core;
 use crate::Error;
+use crate::cluster::ANY_BROKER;
 use crate::fetch::FetchPosition;
-use crate::group::{ANY_BROKER, CommittedOffset, partition};
+use crate::group::{CommittedOffset, partition};
 
 /// The longest time that the coordinator may hold a heartbeat while waiting for a change.
 const WAIT_MAX: Duration = Duration::from_secs(3);

@@ -20,8 +20,7 @@ use super::heartbeat::{HeartbeatMode, Heartbeater};
 use super::reconcile::{Step, reconcile, release_all};
 use super::{CommitError, ConsumeError};
 use crate::Error;
-use crate::cluster::Backoff;
-use crate::group::ANY_BROKER;
+use crate::cluster::{ANY_BROKER, Backoff};
 
 pub(super) use super::heartbeat::TargetAssignment;
 

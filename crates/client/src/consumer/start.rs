@@ -12,7 +12,7 @@ use super::core::Core;
 use super::cursor::Cursor;
 use super::{CommitError, ConsumeError};
 use crate::admin::OffsetAt;
-use crate::cluster::Backoff;
+use crate::cluster::{ANY_BROKER, Backoff};
 use crate::{Admin, Error, OffsetCommit};
 
 /// The timeout of one offset lookup. It is short so that a leaderless partition does not delay the
@@ -193,7 +193,7 @@ impl Core {
             }
             let cursors: Vec<_> = found.iter().map(|first| Arc::clone(&first.cursor)).collect();
             let error = Error::Unavailable {
-                address: "any".to_owned(),
+                address: ANY_BROKER.to_owned(),
                 reason: format!("cannot commit the initial position: {error}"),
             };
             retry.pause(&self, &cursors, error).await;

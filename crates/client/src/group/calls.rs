@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::{ANY_BROKER, CommittedOffset, partition};
+use super::{CommittedOffset, partition};
 use crate::Error;
-use crate::cluster::{Cluster, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts};
+use crate::cluster::{ANY_BROKER, Cluster, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts};
 use crate::error::BrokerError;
 
 /// The timeout per broker. It is long enough for the broker to wait out a coordinator election.

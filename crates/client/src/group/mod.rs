@@ -9,11 +9,9 @@ pub use offset::{CommittedOffset, OffsetCommit};
 use tidelog_proto::v1;
 use tidelog_types::{GroupName, TopicPartition};
 
+use crate::cluster::ANY_BROKER;
 use crate::settings::invalid_setting;
 use crate::{Entropy, Environment, Error};
-
-/// The address shown in errors when any broker may have sent the response.
-pub(crate) const ANY_BROKER: &str = "any";
 
 /// Validates a group id.
 pub(crate) fn group_name(group: &str) -> Result<GroupName, Error> {

@@ -3,8 +3,8 @@
 use tidelog_proto::v1;
 use tidelog_types::{Offset, Timestamp, TopicPartition};
 
-use super::ANY_BROKER;
 use crate::Error;
+use crate::cluster::ANY_BROKER;
 use crate::fetch::FetchPosition;
 
 /// An offset to commit, like Kafka's `OffsetAndMetadata`.

@@ -16,10 +16,10 @@ mod completion;
 mod config;
 mod error;
 mod link;
-mod partition;
 mod partitioner;
 mod prepare;
 mod record;
+mod sender;
 mod split;
 mod topic;
 mod window;
@@ -42,7 +42,7 @@ pub use error::{ProduceError, ProduceFailure, TryEnqueueError};
 pub use partitioner::{Murmur2, Partitioner, murmur2};
 pub use record::{IntoTopicName, Record, RecordMetadata};
 
-use crate::cluster::{Cluster, TopicMetadata, locked};
+use crate::cluster::{ANY_BROKER, Cluster, TopicMetadata, locked};
 use crate::{Error, trace};
 use completion::Completion;
 use config::Config;
@@ -472,7 +472,7 @@ async fn new_identity(cluster: &Cluster) -> Result<Identity, Error> {
     match timeout(after, identity).await {
         Ok(identity) => identity,
         Err(_) => {
-            let any = || Error::TimedOut { address: "any".to_owned(), after };
+            let any = || Error::TimedOut { address: ANY_BROKER.to_owned(), after };
             Err(locked(&last).take().unwrap_or_else(any))
         }
     }

@@ -13,7 +13,7 @@ use super::Core;
 use super::link::Link;
 use super::window::Identity;
 use crate::Error;
-use crate::cluster::{Backoff, Cluster, Leader, RESPONSE_BYTES_MAX};
+use crate::cluster::{ANY_BROKER, Backoff, Cluster, Leader, RESPONSE_BYTES_MAX};
 
 /// How long to wait for a stream to open before checking whether the leader has changed.
 const OPEN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -91,7 +91,7 @@ pub(super) async fn init_producer(
                 // duplicates.
                 return identity
                     .filter(|identity| Some(*identity) != to_replace)
-                    .ok_or_else(|| Error::protocol("any", "no new producer id or epoch"));
+                    .ok_or_else(|| Error::protocol(ANY_BROKER, "no new producer id or epoch"));
             }
             Err(error) if error.is_retriable() => on_error(error),
             Err(error) => return Err(error),

@@ -8,7 +8,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::accumulator::{Accumulator, Change};
 use super::completion::{Completion, Delivery};
-use super::partition::{Partition, Sender};
+use super::sender::{Partition, Sender};
 use super::window::Identity;
 use super::{Core, ProduceError, ProduceFailure, Record};
 use crate::Error;

@@ -231,18 +231,11 @@ impl Window {
 
     /// Removes all batches that may already be written.
     pub(super) fn take_maybe_written(&mut self) -> Vec<EncodedBatch> {
-        let batches = std::mem::take(&mut self.batches);
-        let (doubtful, certain): (Vec<_>, VecDeque<_>) = {
-            let mut doubtful = Vec::new();
-            let mut certain = VecDeque::new();
-            for batch in batches {
-                if batch.maybe_written() { doubtful.push(batch) } else { certain.push_back(batch) }
-            }
-            (doubtful, certain)
-        };
-        self.batches = certain;
+        let (maybe_written, unwritten): (VecDeque<_>, _) =
+            self.batches.drain(..).partition(EncodedBatch::maybe_written);
+        self.batches = unwritten;
         (self.sent, self.failure) = (0, None);
-        doubtful
+        maybe_written.into()
     }
 
     /// Removes all batches.

@@ -7,7 +7,8 @@ use tidelog_types::{GroupName, Offset, PartitionId, TopicName, TopicPartition};
 
 use super::LeaderFacts;
 use crate::Error;
-use crate::group::{ANY_BROKER, CommittedOffset, partition};
+use crate::cluster::ANY_BROKER;
+use crate::group::{CommittedOffset, partition};
 
 /// The state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

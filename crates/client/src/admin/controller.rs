@@ -1,0 +1,118 @@
+//! Sends metadata changes to the controller, with retries and redirects.
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tidelog_proto::v1::admin_service_client::AdminServiceClient;
+use tidelog_types::Kind;
+use tokio::time::{Instant, sleep};
+use tonic::transport::Channel;
+
+use super::{Admin, ResponseFuture, ResultsFuture, admin};
+use crate::Error;
+use crate::cluster::{ANY_BROKER, Backoff, best_error};
+
+/// The timeout per broker, after which the client tries the next one.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Admin {
+    /// Like [`Admin::at_controller`], for an idempotent request with a single result.
+    pub(super) async fn change<R>(
+        &self,
+        call: impl Fn(AdminServiceClient<Channel>, u32) -> ResponseFuture<R>,
+    ) -> Result<R, Error>
+    where
+        R: Send + 'static,
+    {
+        self.change_over(|channel, timeout_ms| call(admin(channel), timeout_ms)).await
+    }
+
+    /// Like [`Admin::change`], for a call to any service on the channel.
+    pub(super) async fn change_over<R: Send + 'static>(
+        &self,
+        call: impl Fn(Channel, u32) -> ResponseFuture<R>,
+    ) -> Result<R, Error> {
+        let call = |channel, _: &[usize], timeout_ms| {
+            let response = call(channel, timeout_ms);
+            async move { Ok(response.await?.map(|response| vec![response])) }.boxed()
+        };
+        let mut results = self.at_controller(1, call, |response, _| Ok(response)).await?;
+        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "the result is missing")))
+    }
+
+    /// Sends a metadata change to the controller, and retries the items that fail with a retriable
+    /// error. Any broker can forward the request, so this tries them in turn and follows redirects.
+    /// It never asks two brokers at once: the slower one would find the change already made, and
+    /// reject it.
+    ///
+    /// The second argument of `read` is true if an earlier attempt got no response, and so may
+    /// already have made the change.
+    pub(super) async fn at_controller<R, T>(
+        &self,
+        items: usize,
+        call: impl Fn(Channel, &[usize], u32) -> ResultsFuture<R>,
+        read: impl Fn(R, bool) -> Result<T, Error>,
+    ) -> Result<Vec<Result<T, Error>>, Error> {
+        let deadline = Instant::now() + self.cluster.request_timeout();
+        let mut backoff = Backoff::long();
+        let mut results = (0..items).map(|_| None).collect::<Vec<Option<Result<T, Error>>>>();
+        let mut addresses = self.cluster.addresses(None).into_iter().cycle();
+        let (mut hint, mut maybe_applied, mut failed) = (None, false, Vec::new());
+        loop {
+            let pending = (0..items).filter(|at| match &results[*at] {
+                None => true,
+                Some(Err(error)) => error.is_retriable(),
+                Some(Ok(_)) => false,
+            });
+            let pending = pending.collect::<Vec<_>>();
+            let left = deadline.saturating_duration_since(Instant::now()).min(ATTEMPT_TIMEOUT);
+            let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
+            let send = |channel| call(channel, &pending, timeout_ms);
+            let Some(address) = hint.take().or_else(|| addresses.next()) else { break };
+            if pending.is_empty() {
+                break;
+            }
+            let error = match self.cluster.request(&address, left, send).await {
+                Ok(responses) => {
+                    for (at, response) in pending.iter().zip(responses) {
+                        results[*at] = Some(read(response, maybe_applied));
+                    }
+                    let failed =
+                        results.iter().filter_map(|result| result.as_ref()?.as_ref().err());
+                    match failed.into_iter().find(|error| error.is_retriable()) {
+                        Some(error) => error.clone(),
+                        None => break,
+                    }
+                }
+                Err(error) if error.is_retriable() => {
+                    maybe_applied |= !matches!(error, Error::Refused(_));
+                    failed.retain(|(tried, _)| *tried != address);
+                    failed.push((address, error.clone()));
+                    error
+                }
+                Err(error) => return Err(error),
+            };
+            let pause = backoff.next();
+            if Instant::now() + pause >= deadline {
+                break;
+            }
+            hint = self.controller_hint(&error);
+            sleep(pause).await;
+        }
+        if results.iter().all(Option::is_none) && !failed.is_empty() {
+            return Err(best_error(failed));
+        }
+        let missing = || Err(Error::protocol(ANY_BROKER, "no result for an item"));
+        Ok(results.into_iter().map(|result| result.unwrap_or_else(missing)).collect())
+    }
+
+    fn controller_hint(&self, error: &Error) -> Option<String> {
+        let Error::Refused(rejection) = error else { return None };
+        if rejection.kind() != Kind::Redirect {
+            return None;
+        }
+        let hint = rejection.leader.as_ref()?;
+        let known = hint.known_address().map(str::to_owned);
+        known.or_else(|| self.cluster.metadata().broker_address(hint.broker()))
+    }
+}

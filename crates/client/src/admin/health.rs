@@ -1,0 +1,172 @@
+//! Reports the cluster's health.
+
+use std::time::Duration;
+
+use tidelog_proto::v1;
+use tidelog_types::{BrokerId, TopicPartition};
+
+use super::decode::brokers;
+use super::{Admin, admin};
+use crate::Error;
+use crate::cluster::ANY_BROKER;
+
+/// The overall health of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum HealthStatus {
+    /// All brokers are alive, and every partition has a leader and all of its replicas.
+    Healthy,
+    /// All partitions are available, but a broker or a replica is down.
+    Degraded,
+    /// A partition or the cluster's metadata cannot be written.
+    Unavailable,
+}
+
+/// The cluster's health, as seen by one broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// The overall status.
+    pub status: HealthStatus,
+    /// A one-sentence summary for operators.
+    pub summary: String,
+    /// The broker that served this request.
+    pub answered_by: BrokerId,
+    /// The controller (the leader of the metadata Raft group), if there is one.
+    pub controller: Option<BrokerId>,
+    /// The brokers that are down or unreachable.
+    pub dead_brokers: Vec<BrokerId>,
+    /// The state of each dead broker's replicas. Empty if an older broker served this request.
+    pub outages: Vec<OutageFacts>,
+    /// How long a broker can be down before its replicas are rebuilt on other brokers. Zero
+    /// disables rebuilding. `None` if no broker is down, or the controller was unreachable.
+    pub rebuild_after: Option<Duration>,
+    /// The brokers that reject produce requests because their disk is nearly full.
+    pub low_on_space: Vec<BrokerId>,
+    /// The brokers whose wall clock differs from the majority's by more than an hour. They use the
+    /// majority's time instead.
+    pub clocks_off: Vec<BrokerId>,
+    /// Pairs of brokers that can connect in only one direction.
+    pub one_way_links: Vec<OneWayLink>,
+    /// The total number of partitions.
+    pub partitions: u32,
+    /// The first 1,000 partitions that have no leader.
+    pub leaderless: Vec<TopicPartition>,
+    /// The number of partitions that have no leader.
+    pub leaderless_count: u32,
+    /// The first 1,000 partitions with a replica that is down or lagging far behind.
+    pub under_replicated: Vec<TopicPartition>,
+    /// The number of under-replicated partitions.
+    pub under_replicated_count: u32,
+}
+
+/// A broken direction between two brokers. The opposite direction works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OneWayLink {
+    /// The broker that cannot open a connection.
+    pub from: BrokerId,
+    /// The broker that it cannot connect to.
+    pub to: BrokerId,
+}
+
+/// A dead broker and the state of its replicas. If the controller is unreachable, only `broker` is
+/// set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OutageFacts {
+    /// The dead broker.
+    pub broker: BrokerId,
+    /// How long the controller has seen the broker as down. The outage may have started earlier.
+    pub gone: Option<Duration>,
+    /// The time until its replicas are rebuilt on other brokers. Zero means now, and `None` means
+    /// that no rebuild is scheduled.
+    pub rebuild_in: Option<Duration>,
+    /// Whether the broker is draining.
+    pub draining: bool,
+    /// The number of replicas assigned to the broker.
+    pub replicas: u32,
+    /// The number of partitions that were reassigned away from the broker, but still have it in
+    /// their Raft group.
+    pub moving: u32,
+    /// The brokers that would receive its replicas, with the number that each would receive.
+    pub rebuilt_on: Vec<(BrokerId, u32)>,
+    /// The number of replicas that no live broker can accept.
+    pub without_place: u32,
+    /// The number of replicas that cannot move because their partition has lost its quorum.
+    pub without_quorum: u32,
+}
+
+impl Health {
+    pub(super) fn from_proto(
+        address: &str,
+        health: v1::ClusterHealthResponse,
+    ) -> Result<Self, Error> {
+        let status = match health.status() {
+            v1::HealthStatus::Healthy => HealthStatus::Healthy,
+            v1::HealthStatus::Degraded => HealthStatus::Degraded,
+            v1::HealthStatus::Unavailable => HealthStatus::Unavailable,
+            v1::HealthStatus::Unspecified => {
+                return Err(Error::protocol(address, "the health status is missing"));
+            }
+        };
+        let partitions = |named: &[v1::TopicPartition]| {
+            let named = named.iter().map(TopicPartition::try_from);
+            named.collect::<Result<Vec<_>, _>>().map_err(Error::from)
+        };
+        Ok(Self {
+            status,
+            answered_by: BrokerId(health.broker_id),
+            controller: health.controller_id.map(BrokerId),
+            dead_brokers: brokers(health.dead_broker_ids),
+            outages: health.dead_brokers.into_iter().map(OutageFacts::from).collect(),
+            rebuild_after: health.rebuild_after_ms.map(Duration::from_millis),
+            low_on_space: brokers(health.low_on_space_broker_ids),
+            clocks_off: brokers(health.clock_off_broker_ids),
+            one_way_links: health.one_way_links.into_iter().map(OneWayLink::from).collect(),
+            partitions: health.partitions,
+            leaderless: partitions(&health.leaderless)?,
+            leaderless_count: health.leaderless_count,
+            under_replicated: partitions(&health.under_replicated)?,
+            under_replicated_count: health.under_replicated_count,
+            summary: health.summary,
+        })
+    }
+}
+
+impl From<v1::OneWayLink> for OneWayLink {
+    fn from(link: v1::OneWayLink) -> Self {
+        Self { from: BrokerId(link.from_broker_id), to: BrokerId(link.to_broker_id) }
+    }
+}
+
+impl From<v1::DeadBroker> for OutageFacts {
+    fn from(dead: v1::DeadBroker) -> Self {
+        let onto = dead.rebuilt_on.into_iter().map(|on| (BrokerId(on.broker_id), on.replicas));
+        Self {
+            broker: BrokerId(dead.broker_id),
+            gone: dead.gone_ms.map(Duration::from_millis),
+            rebuild_in: dead.rebuild_in_ms.map(Duration::from_millis),
+            draining: dead.draining,
+            replicas: dead.replicas,
+            moving: dead.moving,
+            rebuilt_on: onto.collect(),
+            without_place: dead.without_place,
+            without_quorum: dead.without_quorum,
+        }
+    }
+}
+
+impl Admin {
+    /// Returns the cluster's health, as seen by the first broker that responds.
+    ///
+    /// # Errors
+    /// If no broker responds.
+    pub async fn health(&self) -> Result<Health, Error> {
+        let send = |channel| async move {
+            admin(channel).cluster_health(v1::ClusterHealthRequest {}).await
+        };
+        let response = self.cluster.request_any(self.cluster.request_timeout(), send).await?;
+        Health::from_proto(ANY_BROKER, response)
+    }
+}

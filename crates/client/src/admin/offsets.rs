@@ -1,0 +1,93 @@
+//! Looks up offsets by position or by timestamp.
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tidelog_proto::v1;
+use tidelog_proto::v1::OffsetBound;
+use tidelog_proto::v1::log_service_client::LogServiceClient;
+use tidelog_types::{Offset, Timestamp, TopicPartition};
+
+use super::decode::offset;
+use super::{Admin, PerItem};
+use crate::Error;
+use crate::cluster::RESPONSE_BYTES_MAX;
+use crate::error::BrokerError;
+
+/// Selects the offset to look up in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OffsetAt {
+    /// The log start offset.
+    Earliest,
+    /// The high watermark: the offset after the last committed record.
+    Latest,
+    /// The first record with this timestamp or a later one, or the high watermark if there is none.
+    Timestamp(Timestamp),
+    /// This exact offset. Use it to find out when the record was appended.
+    Offset(Offset),
+}
+
+/// The result of an offset lookup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListedOffset {
+    /// The offset.
+    pub offset: Offset,
+    /// The record's timestamp for [`OffsetAt::Timestamp`], or the time when the leader appended it
+    /// for [`OffsetAt::Offset`]. `None` if there is no record at the offset.
+    pub timestamp: Option<Timestamp>,
+}
+
+impl Admin {
+    /// Looks up offsets at each partition's leader.
+    pub async fn list_offsets(
+        &self,
+        items: impl IntoIterator<Item = (TopicPartition, OffsetAt)>,
+    ) -> PerItem<TopicPartition, ListedOffset> {
+        self.list_offsets_within(items.into_iter().collect(), self.cluster.request_timeout()).await
+    }
+
+    /// Like [`Admin::list_offsets`], with a timeout of roughly `within`.
+    pub(crate) async fn list_offsets_within(
+        &self,
+        items: Vec<(TopicPartition, OffsetAt)>,
+        within: Duration,
+    ) -> PerItem<TopicPartition, ListedOffset> {
+        use v1::list_offsets_result::Result as Listed;
+        let (partitions, at): (Vec<_>, Vec<_>) = items.into_iter().unzip();
+        let call = |channel, items: &[usize]| {
+            let items = items.iter().map(|item| v1::ListOffsetsItem {
+                topic: partitions[*item].topic.to_string(),
+                partition: partitions[*item].partition.0,
+                spec: Some(match at[*item] {
+                    OffsetAt::Earliest => OffsetBound::Earliest.into(),
+                    OffsetAt::Latest => OffsetBound::Latest.into(),
+                    OffsetAt::Timestamp(time) => time.into(),
+                    OffsetAt::Offset(offset) => offset.into(),
+                }),
+            });
+            let request = v1::ListOffsetsRequest { items: items.collect(), unconfirmed: false };
+            let call = async move {
+                let client = LogServiceClient::new(channel);
+                let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
+                let response = client.list_offsets(request).await?;
+                Ok(response.map(|a| a.results.into_iter().map(|result| result.result).collect()))
+            };
+            call.boxed()
+        };
+        let read = |address: &str, result| match result {
+            Some(Listed::Found(found)) => {
+                let found: v1::ListedOffset = found;
+                Ok(ListedOffset {
+                    offset: offset(address, found.offset)?,
+                    timestamp: (found.time_ms >= 0).then_some(Timestamp(found.time_ms)),
+                })
+            }
+            Some(Listed::Error(error)) => Err(BrokerError::new(address, error).into()),
+            None => Err(Error::protocol(address, "no result for an item")),
+        };
+        let results = self.by_leader(&partitions, within, call, read).await;
+        partitions.into_iter().zip(results).collect()
+    }
+}

@@ -1,0 +1,98 @@
+//! Detects that an unresponsive leader has failed or was replaced, without waiting for a timeout.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_proto::v1::DescribeClusterRequest;
+use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
+use tidelog_types::TopicPartition;
+use tokio::time::Instant;
+
+use super::Sender;
+use crate::Error;
+use crate::producer::Core;
+use crate::producer::prepare::Session;
+
+/// If the leader has not responded for this long, ask the other brokers whether it was replaced.
+pub(super) const LEADER_CHECK_DELAY: Duration = Duration::from_millis(400);
+/// The interval between further checks. A longer interval finds a new leader later.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// If the leader has not responded for this long, also probe whether its broker is alive.
+const PROBE_DELAY: Duration = Duration::from_millis(1_500);
+/// The timeout of the liveness probe.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The result of checking an unresponsive leader.
+pub(super) enum LeaderStatus {
+    /// The leader may just be slow.
+    Alive,
+    /// Another broker has become the leader.
+    Moved,
+    /// The leader's broker failed the liveness probe.
+    Dead(Error),
+}
+
+impl Sender {
+    /// Starts a leader check if a response is overdue.
+    pub(super) fn check_leader(&mut self) {
+        let now = Instant::now();
+        if self.leader_check.is_some() || now < self.next_check || !self.window.has_in_flight() {
+            return;
+        }
+        let Some(session) = self.session.clone() else { return };
+        let probe = now >= self.last_response + PROBE_DELAY;
+        self.next_check = now + if probe { LEADER_CHECK_DELAY } else { LEADER_CHECK_INTERVAL };
+        self.leader_check =
+            Some(Box::pin(check_leader(Arc::clone(&self.core), self.name.clone(), session, probe)));
+    }
+
+    pub(super) fn on_leader_status(&mut self, status: LeaderStatus) {
+        let (Some(session), true) = (&self.session, self.window.has_in_flight()) else { return };
+        match status {
+            LeaderStatus::Alive => {}
+            LeaderStatus::Moved => {
+                let address = session.link.address().to_owned();
+                self.on_stream_failure(Error::Unavailable {
+                    address,
+                    reason: "it is no longer the leader".to_owned(),
+                });
+            }
+            LeaderStatus::Dead(error) => {
+                // Failing the link also notifies the other partitions on this broker.
+                session.link.fail(error.clone());
+                self.on_stream_failure(error);
+            }
+        }
+    }
+}
+
+/// Asks the other brokers whether the leader has changed. With `probe`, also probes the leader's
+/// broker.
+async fn check_leader(
+    core: Arc<Core>,
+    name: TopicPartition,
+    session: Session,
+    probe: bool,
+) -> LeaderStatus {
+    let address = session.link.address();
+    let others = core.cluster.refresh(&name.topic, Some(address));
+    let liveness = async {
+        if !probe {
+            return None;
+        }
+        let call = |channel| async move {
+            MetadataServiceClient::new(channel).describe_cluster(DescribeClusterRequest {}).await
+        };
+        let asked = core.cluster.request(address, PROBE_TIMEOUT, call).await;
+        // An error response still proves that the broker is alive.
+        asked.err().filter(|error| !matches!(error, Error::Refused(_)))
+    };
+    // Ignore a failed refresh, and decide from whatever the cache now has.
+    let (_, liveness) = tokio::join!(others, liveness);
+    let leader = core.cluster.metadata().leader(&name.topic, name.partition);
+    match (leader, liveness) {
+        (Some(leader), _) if leader.epoch > session.leader.epoch => LeaderStatus::Moved,
+        (_, Some(error)) => LeaderStatus::Dead(error),
+        _ => LeaderStatus::Alive,
+    }
+}

@@ -1,0 +1,308 @@
+//! The sender task of one partition, which encodes, sends and retries batches until each has an
+//! outcome.
+
+mod leader_check;
+mod recovery;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tidelog_proto::v1::ProduceRequest;
+use tidelog_types::TopicPartition;
+use tidelog_types::batch::BATCH_BYTES_MAX;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, sleep_until};
+use tracing::{debug, warn};
+
+use self::leader_check::{LEADER_CHECK_DELAY, LeaderStatus};
+use super::accumulator::{Accumulator, PendingBatch};
+use super::link::BatchResponse;
+use super::prepare::{Needs, Ready, Session, prepare};
+use super::window::{EncodedBatch, Identity, ResponseEffect, Window};
+use super::{Core, ProduceError, ProduceFailure};
+use crate::Error;
+use crate::cluster::{Leader, locked};
+
+/// The state shared between `enqueue` and a partition's sender task.
+pub(super) struct Partition {
+    pub(super) accumulator: Mutex<Accumulator>,
+    pub(super) changed: Notify,
+}
+
+pub(super) struct Sender {
+    core: Arc<Core>,
+    name: TopicPartition,
+    topic_id: String,
+    partition: Arc<Partition>,
+    window: Window,
+    session: Option<Session>,
+    preparing: Option<BoxFuture<'static, Result<Ready, Error>>>,
+    leader_check: Option<BoxFuture<'static, LeaderStatus>>,
+    responses: mpsc::UnboundedReceiver<BatchResponse>,
+    response_sender: mpsc::UnboundedSender<BatchResponse>,
+    /// When the leader last responded, or else when the task started waiting for it.
+    last_response: Instant,
+    next_check: Instant,
+    /// The number of failures since the last acknowledged batch.
+    failures: u32,
+    /// Set after a failure: only one batch is in flight until the leader acknowledges it.
+    probing: bool,
+    /// The producer id and epoch that must be replaced before the next batch is sent.
+    to_replace: Option<Identity>,
+    last_error: Arc<Mutex<Option<Error>>>,
+}
+
+/// The error that ends the task, because the partition can no longer be written.
+struct Ended(Error);
+
+impl Sender {
+    pub(super) fn new(
+        core: Arc<Core>,
+        name: TopicPartition,
+        topic_id: String,
+        partition: Arc<Partition>,
+        identity: Identity,
+    ) -> Self {
+        let (response_sender, responses) = mpsc::unbounded_channel();
+        let now = Instant::now();
+        Self {
+            core,
+            name,
+            topic_id,
+            partition,
+            window: Window::new(identity),
+            session: None,
+            preparing: None,
+            leader_check: None,
+            responses,
+            response_sender,
+            last_response: now,
+            next_check: now,
+            failures: 0,
+            probing: false,
+            to_replace: None,
+            last_error: Arc::default(),
+        }
+    }
+
+    /// Runs until the partition can no longer be written, or the producer aborts the task.
+    pub(super) async fn run(mut self) {
+        let Ended(error) = loop {
+            if let Err(ended) = self.step().await {
+                break ended;
+            }
+        };
+        let ended = ProduceError::new(error.clone(), false);
+        // If another partition already dropped the topic, don't repeat it: the name may be in use
+        // again.
+        if self.topic_error().is_none() {
+            let (topic, partition) = (&self.name.topic, self.name.partition.0);
+            warn!(%topic, partition, err = %error, "topic can no longer be written to");
+            self.core.forget_topic(&self.name.topic, &self.topic_id, &ended);
+        }
+        for batch in self.window.take_all() {
+            fail(batch, error.clone().into());
+        }
+        for batch in locked(&self.partition.accumulator).end(ended.clone()) {
+            batch.promise.complete(Err(ended.clone()));
+        }
+    }
+
+    /// Returns the error with which the whole topic was dropped, if it was.
+    fn topic_error(&self) -> Option<Error> {
+        match locked(&self.partition.accumulator).ended()?.failure() {
+            ProduceFailure::Client(error) => Some(error.clone()),
+            _ => None,
+        }
+    }
+
+    async fn step(&mut self) -> Result<(), Ended> {
+        self.expire();
+        self.expire_undeduplicable();
+        self.encode();
+        self.send();
+        if self.window.is_empty() {
+            if let Some(error) = self.topic_error() {
+                return Err(Ended(error));
+            }
+            // Stop connecting while idle, but let an epoch bump finish. If it restarted for each
+            // record, it could make every record time out.
+            if self.to_replace.is_none() || self.session.is_none() {
+                self.preparing = None;
+            }
+        } else if self.preparing.is_none() && (self.session.is_none() || self.to_replace.is_some())
+        {
+            self.prepare(Duration::ZERO, None);
+        }
+        let timer = self.next_timer();
+        let partition = Arc::clone(&self.partition);
+        let session = self.session.clone();
+        tokio::select! {
+            biased;
+            // The channel stays open: this task holds a sender.
+            Some(response) = self.responses.recv() => {
+                self.on_response(response);
+                return Ok(());
+            }
+            error = failed(session.as_ref()), if session.is_some() => {
+                self.on_stream_failure(error);
+                return Ok(());
+            }
+            ready = poll(&mut self.preparing), if self.preparing.is_some() => {
+                self.preparing = None;
+                self.on_ready(ready.map_err(Ended)?);
+                return Ok(());
+            }
+            status = poll(&mut self.leader_check), if self.leader_check.is_some() => {
+                self.leader_check = None;
+                self.on_leader_status(status);
+                return Ok(());
+            }
+            () = partition.changed.notified() => {}
+            () = sleep_until(timer.unwrap_or(self.last_response)), if timer.is_some() => {}
+        }
+        self.check_leader();
+        Ok(())
+    }
+
+    /// Encodes ready batches until the window is full.
+    fn encode(&mut self) {
+        let now = Instant::now();
+        while self.has_space() {
+            let linger = self.core.config.linger;
+            let Some(batch) = locked(&self.partition.accumulator).take(linger, now) else { return };
+            let PendingBatch { builder, opened, promise } = batch;
+            let records = builder.count();
+            match builder.finish(self.core.config.codec(), Some(self.window.next_claim())) {
+                // This single record exceeds the protocol's limit. Sending it would break the
+                // stream that all partitions share.
+                Ok(bytes) if bytes.len() > BATCH_BYTES_MAX => {
+                    let (bytes, bytes_max) = (bytes.len(), BATCH_BYTES_MAX);
+                    let failure = ProduceFailure::TooLarge { bytes, bytes_max };
+                    promise.complete(Err(ProduceError::new(failure, false)));
+                }
+                Ok(bytes) => self.window.push(EncodedBatch::new(bytes, records, opened, promise)),
+                Err(error) => {
+                    promise.complete(Err(ProduceError::new(ProduceFailure::Encode(error), false)));
+                }
+            }
+        }
+    }
+
+    fn has_space(&self) -> bool {
+        self.window.len() < self.core.config.in_flight_max && !self.window.is_draining()
+    }
+
+    fn send(&mut self) {
+        let ready = self.preparing.is_none() && self.to_replace.is_none();
+        let Some(session) = self.session.as_ref().filter(|_| ready) else { return };
+        let in_flight_max = if self.probing { 1 } else { self.core.config.in_flight_max };
+        loop {
+            let waited = self.window.has_in_flight();
+            let request = self.core.next_request();
+            let time = self.core.cluster.environment().clock.now();
+            let Some(batch) = self.window.send_next(in_flight_max, request, time) else { return };
+            let now = Instant::now();
+            let deadline = batch.opened + self.core.config.delivery_timeout;
+            let within = deadline.saturating_duration_since(now);
+            let within = within.min(self.core.config.request_timeout).as_millis().max(1);
+            let request = ProduceRequest {
+                correlation_id: request,
+                topic: self.name.topic.to_string(),
+                partition: self.name.partition.0,
+                batch: batch.bytes.clone(),
+                timeout_ms: u32::try_from(within).unwrap_or(u32::MAX),
+                topic_id: self.topic_id.clone(),
+            };
+            session.link.send(request, &self.response_sender);
+            if !waited {
+                (self.last_response, self.next_check) = (now, now + LEADER_CHECK_DELAY);
+            }
+        }
+    }
+
+    /// Starts connecting to the leader and bumping the producer epoch, if either is needed.
+    fn prepare(&mut self, pause: Duration, stale: Option<Leader>) {
+        let need =
+            Needs { pause, stale, session: self.session.clone(), to_replace: self.to_replace };
+        let (core, name, topic_id) =
+            (Arc::clone(&self.core), self.name.clone(), self.topic_id.clone());
+        let last_error = Arc::clone(&self.last_error);
+        let on_error = move |error: Error| {
+            debug!(err = %error, "looking for the leader");
+            *locked(&last_error) = Some(error);
+        };
+        self.leader_check = None;
+        self.preparing = Some(Box::pin(prepare(core, name, topic_id, need, on_error)));
+    }
+
+    fn on_ready(&mut self, ready: Ready) {
+        self.session = Some(ready.session);
+        let Some(identity) = ready.identity else { return };
+        self.to_replace = None;
+        if let Err(error) = self.window.renumber(identity) {
+            for batch in self.window.take_all() {
+                fail(batch, ProduceFailure::Encode(error.clone()));
+            }
+            // The sequence numbers now include the failed batches, so the epoch must be bumped
+            // again.
+            self.to_replace = Some(identity);
+        }
+    }
+
+    fn on_response(&mut self, response: BatchResponse) {
+        let now = Instant::now();
+        (self.last_response, self.next_check) = (now, now + LEADER_CHECK_DELAY);
+        match self.window.on_response(response.request, response.outcome) {
+            ResponseEffect::Stale | ResponseEffect::Draining => {}
+            ResponseEffect::Written(batch, written) => {
+                (self.failures, self.probing) = (0, false);
+                batch.promise.complete(Ok(written));
+            }
+            ResponseEffect::Drained(error) => {
+                let session = self.session.clone();
+                self.recover(error, session);
+            }
+        }
+    }
+
+    /// Returns when the next linger time, delivery timeout or leader check is due.
+    fn next_timer(&self) -> Option<Instant> {
+        let config = &self.core.config;
+        let (ready, collected) = {
+            let accumulator = locked(&self.partition.accumulator);
+            (accumulator.ready_at(config.linger), accumulator.oldest())
+        };
+        let has_space = self.has_space();
+        let oldest = [self.window.oldest(), collected].into_iter().flatten().min();
+        let silent =
+            self.session.is_some() && self.leader_check.is_none() && self.window.has_in_flight();
+        let due = [
+            ready.filter(|_| has_space),
+            oldest.map(|opened| opened + config.delivery_timeout),
+            silent.then_some(self.next_check),
+        ];
+        due.into_iter().flatten().min()
+    }
+}
+
+fn fail(batch: EncodedBatch, reason: ProduceFailure) {
+    let error = ProduceError::new(reason, batch.maybe_written());
+    batch.promise.complete(Err(error));
+}
+
+async fn failed(session: Option<&Session>) -> Error {
+    match session {
+        Some(session) => session.link.failed().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Awaits the future, or never resolves if there is none.
+async fn poll<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
+    match future {
+        Some(future) => future.await,
+        None => std::future::pending().await,
+    }
+}

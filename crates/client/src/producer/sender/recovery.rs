@@ -1,0 +1,185 @@
+//! Recovers from failed batches: retries them, splits them, or fails them and bumps the epoch.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_proto::v1::{self};
+use tidelog_types::{ErrorCode, Kind};
+use tokio::time::Instant;
+use tracing::{debug, info};
+
+use super::{Sender, fail};
+use crate::Error;
+use crate::cluster::{Leader, locked};
+use crate::error::BrokerError;
+use crate::producer::prepare::Session;
+use crate::producer::window::EncodedBatch;
+use crate::producer::{ProduceError, ProduceFailure};
+
+/// After this many retriable errors, refresh the metadata in case the leader has changed.
+const FAILURES_PER_REFRESH: u32 = 4;
+/// How often to resend a batch that was rejected as corrupt. The network may have corrupted it.
+const CORRUPT_RETRIES: u32 = 3;
+
+impl Sender {
+    /// Fails the batches whose delivery timeout has expired.
+    pub(super) fn expire(&mut self) {
+        let Some(limit) = Instant::now().checked_sub(self.core.config.delivery_timeout) else {
+            return;
+        };
+        if self.window.oldest().is_some_and(|opened| opened <= limit) {
+            let oldest = self.window.take_oldest();
+            self.fail_and_bump_epoch(oldest, &self.timed_out());
+        }
+        let old = locked(&self.partition.accumulator).take_older(limit);
+        for batch in old {
+            batch.promise.complete(Err(ProduceError::new(self.timed_out(), false)));
+        }
+    }
+
+    /// Fails a batch that the partition may no longer be able to deduplicate. This can happen after
+    /// a system suspend, or with a long delivery timeout.
+    pub(super) fn expire_undeduplicable(&mut self) {
+        if self.window.is_past_deduplication(self.core.cluster.environment().clock.now()) {
+            let last = locked(&self.last_error).clone();
+            let reason = last.map_or_else(|| self.timed_out(), ProduceFailure::SequenceLost);
+            self.fail_and_bump_epoch(None, &reason);
+        }
+    }
+
+    /// Fails `failed`, which leaves a gap in the sequence, and bumps the producer epoch (KIP-360).
+    /// Batches that may already be written fail too, because resending them with new sequence
+    /// numbers could duplicate them. The rest are sent under the new epoch, which fences the old
+    /// one.
+    fn fail_and_bump_epoch(
+        &mut self,
+        failed: impl IntoIterator<Item = EncodedBatch>,
+        reason: &ProduceFailure,
+    ) {
+        for batch in failed {
+            fail(batch, reason.clone());
+        }
+        for batch in self.window.take_maybe_written() {
+            fail(batch, reason.clone());
+        }
+        if self.to_replace.is_some() && self.preparing.is_some() {
+            // An epoch bump is already in progress. Restarting it for each failed batch could
+            // starve it.
+            return;
+        }
+        let to_replace = self.window.identity();
+        let (topic, partition) = (&self.name.topic, self.name.partition.0);
+        info!(%topic, partition, epoch = to_replace.epoch.0, "bumping the producer epoch");
+        self.to_replace = Some(to_replace);
+        let pause = self.pause();
+        self.prepare(pause, None);
+    }
+
+    fn timed_out(&self) -> ProduceFailure {
+        let last = locked(&self.last_error).clone().map(Box::new);
+        ProduceFailure::TimedOut { after: self.core.config.delivery_timeout, last }
+    }
+
+    /// Handles a broken stream. The batches in flight may or may not have been written.
+    pub(super) fn on_stream_failure(&mut self, error: Error) {
+        let Some(session) = self.session.take() else { return };
+        let (topic, partition) = (&self.name.topic, self.name.partition.0);
+        debug!(%topic, partition, err = %error, "produce stream failed");
+        *locked(&self.last_error) = Some(error);
+        if let Some(failure) = self.window.abandon() {
+            // The broker had already rejected a batch, and that error is more informative.
+            return self.recover(failure, Some(session));
+        }
+        self.retry(Some(session.leader), None);
+    }
+
+    /// Handles the rejection of the oldest batch, once no request is in flight.
+    pub(super) fn recover(&mut self, error: v1::Error, session: Option<Session>) {
+        let address = session.as_ref().map_or("", |session| session.link.address());
+        let code = error.error_code().ok();
+        let rejection = BrokerError::new(address, error);
+        let kind = rejection.kind();
+        let reason = Error::from(rejection.clone());
+        let (topic, partition) = (&self.name.topic, self.name.partition.0);
+        debug!(%topic, partition, err = %reason, "batch was not written");
+        *locked(&self.last_error) = Some(reason.clone());
+        match code {
+            Some(ErrorCode::DuplicateSequence) => {
+                if let Some(batch) = self.window.take_oldest() {
+                    batch
+                        .promise
+                        .complete(Err(ProduceError::new(ProduceFailure::OffsetUnknown, true)));
+                }
+            }
+            Some(
+                ErrorCode::OutOfOrderSequence
+                | ErrorCode::UnknownProducerId
+                | ErrorCode::InvalidProducerEpoch,
+            ) => self.fail_and_bump_epoch(None, &ProduceFailure::SequenceLost(reason)),
+            Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
+                // This broker may be lagging. The next refresh shows whether the topic was deleted.
+                self.core.cluster.metadata().mark_topic_suspect(&self.name.topic, &self.topic_id);
+                self.session = None;
+                self.retry(session.map(|session| session.leader), rejection.retry_after);
+            }
+            Some(ErrorCode::MessageTooLarge) if self.split_oldest() => {}
+            Some(ErrorCode::CorruptMessage) if self.failures < CORRUPT_RETRIES => {
+                self.retry(None, None);
+            }
+            _ if kind == Kind::Redirect => {
+                self.session = None;
+                let leader_changed = rejection.leader.is_some_and(|hint| {
+                    self.core.cluster.metadata().update_leader(&self.name, hint)
+                });
+                let stale = session.map(|session| session.leader).filter(|_| !leader_changed);
+                self.retry(stale, rejection.retry_after);
+            }
+            // After repeated failures, refresh the metadata: this broker may be a deposed leader.
+            _ if kind == Kind::Retry
+                && self.failures % FAILURES_PER_REFRESH == FAILURES_PER_REFRESH - 1 =>
+            {
+                self.session = None;
+                self.retry(session.map(|session| session.leader), rejection.retry_after);
+            }
+            _ if kind == Kind::Retry => self.retry(None, rejection.retry_after),
+            _ => {
+                let oldest = self.window.take_oldest();
+                self.fail_and_bump_epoch(oldest, &ProduceFailure::Client(reason));
+            }
+        }
+    }
+
+    /// Splits the oldest batch and resends it, if possible. The topic's size limit was lowered
+    /// after the batch was built.
+    fn split_oldest(&mut self) -> bool {
+        let split = self.window.split_oldest(self.core.config.codec());
+        if !matches!(split, Ok(true)) {
+            return false;
+        }
+        let (core, topic) = (Arc::clone(&self.core), self.name.topic.clone());
+        let mut tasks = locked(&self.core.tasks);
+        // Reap the refresh tasks of earlier splits.
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(async move { core.refresh_topic(&topic).await });
+        drop(tasks);
+        self.prepare(Duration::ZERO, None);
+        true
+    }
+
+    /// Resends all batches after a backoff.
+    fn retry(&mut self, stale: Option<Leader>, retry_after: Option<Duration>) {
+        let pause = self.pause();
+        self.probing = true;
+        self.prepare(pause.max(retry_after.unwrap_or_default()), stale);
+    }
+
+    /// Returns the backoff before the next attempt: zero at first, then doubling with every second
+    /// failure. A leadership transfer takes only tens of milliseconds, and doubling every time
+    /// would overshoot it.
+    fn pause(&mut self) -> Duration {
+        let doublings = (self.failures.saturating_sub(1) / 2).min(4);
+        let pause = Duration::from_millis(if self.failures == 0 { 0 } else { 10 << doublings });
+        self.failures += 1;
+        pause
+    }
+}
