@@ -96,6 +96,7 @@ pub mod admin;
 mod client;
 mod cluster;
 mod consumer;
+mod deprecated;
 mod environment;
 mod error;
 mod fetch;
@@ -109,9 +110,11 @@ mod trace;
 pub use admin::Admin;
 pub use client::{Client, ClientBuilder};
 pub use consumer::{
-    CommitError, ConsumeError, Consumer, ConsumerBuilder, ConsumerRecord, Listening, PartitionLag,
-    PartitionStream, PartitionStreams, RebalanceListener, StartPolicy,
+    CommitError, ConsumeError, Consumer, ConsumerBuilder, ConsumerRecord, ListenerFuture,
+    PartitionLag, PartitionStream, PartitionStreams, RebalanceListener, StartPolicy,
 };
+#[expect(deprecated, reason = "re-exports a former name")]
+pub use deprecated::Listening;
 pub use environment::{
     BoxedIo, Clock, Connector, Dial, Entropy, Environment, Io, SystemClock, TcpConnector,
 };

@@ -50,9 +50,9 @@ pub struct PlannedLoad {
 impl Admin {
     /// Starts moving all replicas off `broker`, and stops placing new ones on it. Returns the
     /// number of replicas to move. The drain continues in the background even if this client exits,
-    /// and [`BrokerFacts::replicas`] shows its progress.
+    /// and [`BrokerDescription::replicas`] shows its progress.
     ///
-    /// [`BrokerFacts::replicas`]: super::BrokerFacts::replicas
+    /// [`BrokerDescription::replicas`]: super::BrokerDescription::replicas
     ///
     /// # Errors
     /// If the broker does not exist, too few brokers would remain for a partition's replication

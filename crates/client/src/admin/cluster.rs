@@ -9,7 +9,7 @@ use crate::Error;
 /// A cluster and its brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct ClusterFacts {
+pub struct ClusterDescription {
     /// The cluster id.
     pub id: String,
     /// The broker that served this request.
@@ -26,13 +26,13 @@ pub struct ClusterFacts {
     /// The controller (the leader of the metadata Raft group), if there is one.
     pub controller: Option<BrokerId>,
     /// The brokers, ordered by id.
-    pub brokers: Vec<BrokerFacts>,
+    pub brokers: Vec<BrokerDescription>,
 }
 
 /// A broker in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct BrokerFacts {
+pub struct BrokerDescription {
     /// The broker id.
     pub id: BrokerId,
     /// A counter that increases each time the broker rejoins with an empty data directory.
@@ -47,7 +47,7 @@ pub struct BrokerFacts {
     /// whose Raft group may still need it.
     pub replicas: u32,
     /// The software that the broker ran when it last registered. Older versions don't report it.
-    pub software: Option<SoftwareFacts>,
+    pub software: Option<BrokerSoftware>,
     /// The address that clients connect to.
     pub address: String,
     /// All of the broker's listeners.
@@ -57,7 +57,7 @@ pub struct BrokerFacts {
 /// The software that a broker runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct SoftwareFacts {
+pub struct BrokerSoftware {
     /// The release version.
     pub version: String,
     /// The commit that it was built from, or `unknown`.
@@ -78,7 +78,7 @@ pub struct Listener {
     pub port: u16,
 }
 
-impl From<v1::DescribeClusterResponse> for ClusterFacts {
+impl From<v1::DescribeClusterResponse> for ClusterDescription {
     fn from(cluster: v1::DescribeClusterResponse) -> Self {
         Self {
             id: cluster.cluster_id,
@@ -87,12 +87,12 @@ impl From<v1::DescribeClusterResponse> for ClusterFacts {
             feature_level: level(cluster.feature_level),
             feature_level_common: level(cluster.feature_level_common),
             controller: cluster.controller_id.map(BrokerId),
-            brokers: cluster.brokers.into_iter().map(BrokerFacts::from).collect(),
+            brokers: cluster.brokers.into_iter().map(BrokerDescription::from).collect(),
         }
     }
 }
 
-impl From<v1::Broker> for BrokerFacts {
+impl From<v1::Broker> for BrokerDescription {
     fn from(broker: v1::Broker) -> Self {
         let listeners = broker.addresses.into_iter().map(|address| Listener {
             name: address.listener,
@@ -106,14 +106,14 @@ impl From<v1::Broker> for BrokerFacts {
             alive: broker.alive,
             draining: broker.draining,
             replicas: broker.replicas,
-            software: broker.software.map(SoftwareFacts::from),
+            software: broker.software.map(BrokerSoftware::from),
             address: broker.address,
             listeners: listeners.collect(),
         }
     }
 }
 
-impl From<v1::BrokerSoftware> for SoftwareFacts {
+impl From<v1::BrokerSoftware> for BrokerSoftware {
     fn from(software: v1::BrokerSoftware) -> Self {
         let (min, max) = (software.feature_level_min, software.feature_level_max);
         Self {
@@ -134,8 +134,8 @@ impl Admin {
     ///
     /// # Errors
     /// If no broker responds.
-    pub async fn cluster(&self) -> Result<ClusterFacts, Error> {
-        self.cluster.describe(self.cluster.request_timeout()).await.map(ClusterFacts::from)
+    pub async fn cluster(&self) -> Result<ClusterDescription, Error> {
+        self.cluster.describe(self.cluster.request_timeout()).await.map(ClusterDescription::from)
     }
 
     /// Returns the effective configuration of the broker at `address` as TOML, with secrets

@@ -16,13 +16,13 @@ pub struct Finalized {
     /// The feature level after the change.
     pub level: FeatureLevel,
     /// The features that the change enables, ordered by level.
-    pub features: Vec<FeatureFacts>,
+    pub features: Vec<FeatureDescription>,
 }
 
 /// A feature that a feature level enables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct FeatureFacts {
+pub struct FeatureDescription {
     /// The level that enables the feature.
     pub level: FeatureLevel,
     /// The feature's short name.
@@ -62,7 +62,7 @@ impl Admin {
             async move { client.finalize_upgrade(request).await }.boxed()
         });
         let response = response.await?;
-        let features = response.features.into_iter().map(|feature| FeatureFacts {
+        let features = response.features.into_iter().map(|feature| FeatureDescription {
             level: FeatureLevel(feature.level),
             name: feature.name,
             allows: feature.allows,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_types::{GroupName, Offset, PartitionId, TopicName, TopicPartition};
 
-use super::LeaderFacts;
+use super::LeaderInfo;
 use crate::Error;
 use crate::cluster::ANY_BROKER;
 use crate::group::{CommittedOffset, partition};
@@ -39,7 +39,7 @@ pub struct GroupSummary {
 /// A consumer group with its members, offsets and lag.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct GroupFacts {
+pub struct GroupDescription {
     /// The group id.
     pub group: GroupName,
     /// The group's state.
@@ -47,9 +47,9 @@ pub struct GroupFacts {
     /// The group epoch.
     pub epoch: u32,
     /// The group's coordinator, if known.
-    pub coordinator: Option<LeaderFacts>,
+    pub coordinator: Option<LeaderInfo>,
     /// The members, ordered by member id.
-    pub members: Vec<MemberFacts>,
+    pub members: Vec<MemberDescription>,
     /// The sorted partitions that have a committed offset or an owner, or that were added and
     /// received records while the group was empty.
     pub partitions: Vec<GroupPartition>,
@@ -58,7 +58,7 @@ pub struct GroupFacts {
 /// A member of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct MemberFacts {
+pub struct MemberDescription {
     /// The member id.
     pub id: String,
     /// The instance id of a static member.
@@ -72,7 +72,7 @@ pub struct MemberFacts {
     /// The regular expression that the member subscribes to, if any.
     pub topic_pattern: Option<String>,
     /// The partitions that the member owns.
-    pub holdings: Vec<HoldingFacts>,
+    pub holdings: Vec<OwnedPartition>,
     /// How long the member can go without a heartbeat before it loses its partitions.
     pub session_timeout: Duration,
 }
@@ -80,7 +80,7 @@ pub struct MemberFacts {
 /// A partition that a member owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct HoldingFacts {
+pub struct OwnedPartition {
     /// The partition.
     pub partition: TopicPartition,
     /// The epoch in which the partition was assigned to the member.
@@ -166,7 +166,7 @@ impl SeekTarget {
 /// The result of resetting a group's offset in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Sought {
+pub struct OffsetReset {
     /// The committed offset before the reset.
     pub before: Option<Offset>,
     /// The new committed offset. After a dry run, the offset that would be committed.
@@ -191,10 +191,10 @@ impl GroupSummary {
     }
 }
 
-impl GroupFacts {
+impl GroupDescription {
     pub(super) fn from_proto(group: v1::DescribeGroupResponse) -> Result<Self, Error> {
         let state = group.state().into();
-        let members = group.members.into_iter().map(MemberFacts::from_proto);
+        let members = group.members.into_iter().map(MemberDescription::from_proto);
         let members = members.collect::<Result<Vec<_>, _>>()?;
         let mut partitions = Vec::new();
         for offset in group.offsets {
@@ -221,17 +221,17 @@ impl GroupFacts {
             group: name(&group.group_id)?,
             state,
             epoch: group.epoch,
-            coordinator: group.coordinator.map(LeaderFacts::from),
+            coordinator: group.coordinator.map(LeaderInfo::from),
             members,
             partitions,
         })
     }
 }
 
-impl MemberFacts {
+impl MemberDescription {
     fn from_proto(member: v1::GroupMember) -> Result<Self, Error> {
         let holdings = member.holdings.into_iter().map(|holding| {
-            Ok::<_, Error>(HoldingFacts {
+            Ok::<_, Error>(OwnedPartition {
                 partition: partition(&holding.topic, holding.partition)?,
                 granted_epoch: holding.granted_epoch,
                 revoking: holding.revoking,

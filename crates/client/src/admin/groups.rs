@@ -9,8 +9,8 @@ use tidelog_proto::v1;
 use tidelog_types::{ErrorCode, Offset, TopicPartition};
 
 use super::{
-    Admin, GroupFacts, GroupLag, GroupPartition, GroupSummary, OffsetAt, PerItem, SeekTarget,
-    Sought,
+    Admin, GroupDescription, GroupLag, GroupPartition, GroupSummary, OffsetAt, OffsetReset,
+    PerItem, SeekTarget,
 };
 use crate::cluster::{ANY_BROKER, PreferredBroker, Timeouts};
 use crate::error::BrokerError;
@@ -53,14 +53,14 @@ impl Admin {
     ///
     /// # Errors
     /// If the group does not exist, or no broker responds in time.
-    pub async fn describe_group(&self, group: &str) -> Result<GroupFacts, Error> {
+    pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, Error> {
         let calls = self.group_calls(group)?;
         let call = |channel| async move {
             let request = v1::DescribeGroupRequest { group_id: group.to_owned() };
             client(channel).describe_group(request).await
         };
         let response = calls.request(self.cluster.request_timeout(), call).await?;
-        let mut description = GroupFacts::from_proto(response)?;
+        let mut description = GroupDescription::from_proto(response)?;
         self.fill_lag(&mut description.partitions).await;
         Ok(description)
     }
@@ -130,7 +130,7 @@ impl Admin {
         group: &str,
         targets: impl IntoIterator<Item = (T, Position)>,
         dry_run: bool,
-    ) -> Result<PerItem<TopicPartition, Sought>, Error> {
+    ) -> Result<PerItem<TopicPartition, OffsetReset>, Error> {
         let calls = self.group_calls(group)?;
         let mut wanted = Vec::new();
         for (target, position) in targets {
@@ -144,7 +144,7 @@ impl Admin {
             if let Ok(offset) = &offset {
                 moves.push((at, partition.clone(), *offset));
             }
-            results.push((partition, offset.map(|offset| Sought { before: None, offset })));
+            results.push((partition, offset.map(|offset| OffsetReset { before: None, offset })));
         }
         for moves in moves.chunks(ITEMS_MAX) {
             let before = match dry_run {
@@ -152,7 +152,7 @@ impl Admin {
                 false => self.seek(&calls, moves).await?,
             };
             for ((at, _, offset), before) in moves.iter().zip(before) {
-                results[*at].1 = before.map(|before| Sought { before, offset: *offset });
+                results[*at].1 = before.map(|before| OffsetReset { before, offset: *offset });
             }
         }
         Ok(results)

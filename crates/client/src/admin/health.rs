@@ -37,7 +37,7 @@ pub struct Health {
     /// The brokers that are down or unreachable.
     pub dead_brokers: Vec<BrokerId>,
     /// The state of each dead broker's replicas. Empty if an older broker served this request.
-    pub outages: Vec<OutageFacts>,
+    pub outages: Vec<BrokerOutage>,
     /// How long a broker can be down before its replicas are rebuilt on other brokers. Zero
     /// disables rebuilding. `None` if no broker is down, or the controller was unreachable.
     pub rebuild_after: Option<Duration>,
@@ -74,7 +74,7 @@ pub struct OneWayLink {
 /// set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct OutageFacts {
+pub struct BrokerOutage {
     /// The dead broker.
     pub broker: BrokerId,
     /// How long the controller has seen the broker as down. The outage may have started earlier.
@@ -119,7 +119,7 @@ impl Health {
             answered_by: BrokerId(health.broker_id),
             controller: health.controller_id.map(BrokerId),
             dead_brokers: brokers(health.dead_broker_ids),
-            outages: health.dead_brokers.into_iter().map(OutageFacts::from).collect(),
+            outages: health.dead_brokers.into_iter().map(BrokerOutage::from).collect(),
             rebuild_after: health.rebuild_after_ms.map(Duration::from_millis),
             low_on_space: brokers(health.low_on_space_broker_ids),
             clocks_off: brokers(health.clock_off_broker_ids),
@@ -140,7 +140,7 @@ impl From<v1::OneWayLink> for OneWayLink {
     }
 }
 
-impl From<v1::DeadBroker> for OutageFacts {
+impl From<v1::DeadBroker> for BrokerOutage {
     fn from(dead: v1::DeadBroker) -> Self {
         let onto = dead.rebuilt_on.into_iter().map(|on| (BrokerId(on.broker_id), on.replicas));
         Self {

@@ -39,22 +39,29 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 pub use brokers::{PlannedLoad, PlannedMove, Rebalance};
-pub use cluster::{BrokerFacts, ClusterFacts, Listener, SoftwareFacts};
-pub use features::{FeatureFacts, Finalized};
+pub use cluster::{BrokerDescription, BrokerSoftware, ClusterDescription, Listener};
+pub use features::{FeatureDescription, Finalized};
 pub use group_description::{
-    GroupFacts, GroupLag, GroupPartition, GroupState, GroupSummary, HoldingFacts, MemberFacts,
-    SeekTarget, Sought,
+    GroupDescription, GroupLag, GroupPartition, GroupState, GroupSummary, MemberDescription,
+    OffsetReset, OwnedPartition, SeekTarget,
 };
-pub use health::{Health, HealthStatus, OneWayLink, OutageFacts};
+pub use health::{BrokerOutage, Health, HealthStatus, OneWayLink};
 pub use moves::PartitionMove;
 pub use offsets::{ListedOffset, OffsetAt};
-pub use raft::{RaftFacts, ReplicaFacts};
+pub use raft::{RaftDescription, ReplicaDescription};
 pub use recover::{RecoveredGroup, UnsafeRecovery};
-pub use replicas::ScrubFacts;
+pub use replicas::ScrubReport;
 pub use stop::{CanStop, StopRisk};
 pub use topic_description::{
-    ConfigFacts, ConfigSource, CreatedTopic, LeaderFacts, NewTopic, PartitionFacts, TopicFacts,
-    TopicSummary,
+    ConfigEntry, ConfigSource, CreatedTopic, LeaderInfo, NewTopic, PartitionDescription,
+    TopicDescription, TopicSummary,
+};
+
+#[expect(deprecated, reason = "re-exports the former names")]
+pub use crate::deprecated::{
+    BrokerFacts, ClusterFacts, ConfigFacts, FeatureFacts, GroupFacts, HoldingFacts, LeaderFacts,
+    MemberFacts, OutageFacts, PartitionFacts, RaftFacts, ReplicaFacts, ScrubFacts, SoftwareFacts,
+    Sought, TopicFacts,
 };
 
 use crate::Error;

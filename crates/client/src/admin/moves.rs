@@ -19,9 +19,9 @@ pub struct PartitionMove {
 impl Admin {
     /// Reassigns partitions atomically, and returns the number whose assignment changed. The
     /// replicas move in the background while the partitions stay available: see
-    /// [`PartitionFacts::is_settled`]. A new reassignment replaces one that is in progress.
+    /// [`PartitionDescription::is_settled`]. A new reassignment replaces one that is in progress.
     ///
-    /// [`PartitionFacts::is_settled`]: super::PartitionFacts::is_settled
+    /// [`PartitionDescription::is_settled`]: super::PartitionDescription::is_settled
     ///
     /// # Errors
     /// If a partition or broker does not exist, a replica count is invalid, or no broker can serve

@@ -6,7 +6,7 @@ use tidelog_types::{BrokerId, LogIndex, Offset, Term, TopicPartition};
 use tonic::transport::Channel;
 
 use super::decode::offset;
-use super::{Admin, LeaderFacts, PerItem, ResultsFuture, admin};
+use super::{Admin, LeaderInfo, PerItem, ResultsFuture, admin};
 use crate::Error;
 use crate::error::BrokerError;
 
@@ -15,7 +15,7 @@ type DescribedRaft = Option<v1::describe_partition_raft_result::Result>;
 /// A partition's Raft group, as seen by one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct RaftFacts {
+pub struct RaftDescription {
     /// The broker that served this request.
     pub answered_by: BrokerId,
     /// Whether that broker is the leader.
@@ -37,7 +37,7 @@ pub struct RaftFacts {
     /// The high watermark.
     pub high_watermark: Offset,
     /// The members of the Raft group.
-    pub replicas: Vec<ReplicaFacts>,
+    pub replicas: Vec<ReplicaDescription>,
     /// Why the replica is quarantined, if it is.
     pub quarantined: Option<String>,
 }
@@ -45,10 +45,10 @@ pub struct RaftFacts {
 /// A member of a Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct ReplicaFacts {
+pub struct ReplicaDescription {
     /// The replica's broker.
     pub broker: BrokerId,
-    /// The broker's incarnation, see [`BrokerFacts::incarnation`].
+    /// The broker's incarnation, see [`BrokerDescription::incarnation`].
     pub incarnation: u32,
     /// Whether the replica is a voter rather than a learner.
     pub voter: bool,
@@ -61,7 +61,7 @@ pub struct ReplicaFacts {
     pub lag_entries: Option<u64>,
 }
 
-impl RaftFacts {
+impl RaftDescription {
     pub(super) fn from_proto(address: &str, raft: v1::PartitionRaft) -> Result<Self, Error> {
         Ok(Self {
             answered_by: BrokerId(raft.broker_id),
@@ -74,13 +74,13 @@ impl RaftFacts {
             purged: raft.purged_index.map(LogIndex),
             log_start: offset(address, raft.log_start)?,
             high_watermark: offset(address, raft.high_watermark)?,
-            replicas: raft.replicas.into_iter().map(ReplicaFacts::from).collect(),
+            replicas: raft.replicas.into_iter().map(ReplicaDescription::from).collect(),
             quarantined: Some(raft.quarantined).filter(|reason| !reason.is_empty()),
         })
     }
 }
 
-impl From<v1::ReplicaRaft> for ReplicaFacts {
+impl From<v1::ReplicaRaft> for ReplicaDescription {
     fn from(replica: v1::ReplicaRaft) -> Self {
         Self {
             broker: BrokerId(replica.broker_id),
@@ -99,7 +99,7 @@ impl Admin {
     pub async fn transfer_leaders(
         &self,
         items: impl IntoIterator<Item = (TopicPartition, Option<BrokerId>)>,
-    ) -> PerItem<TopicPartition, LeaderFacts> {
+    ) -> PerItem<TopicPartition, LeaderInfo> {
         use v1::transfer_leader_result::Result as Transferred;
         let (partitions, to): (Vec<_>, Vec<_>) = items.into_iter().unzip();
         let within = self.cluster.request_timeout();
@@ -127,7 +127,7 @@ impl Admin {
             if let Ok(hint) = &leader {
                 self.cluster.metadata().update_leader(&partition, v1::LeaderHint::clone(hint));
             }
-            (partition, leader.map(LeaderFacts::from))
+            (partition, leader.map(LeaderInfo::from))
         });
         results.collect()
     }
@@ -136,7 +136,7 @@ impl Admin {
     pub async fn describe_rafts(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
-    ) -> PerItem<TopicPartition, RaftFacts> {
+    ) -> PerItem<TopicPartition, RaftDescription> {
         let partitions = partitions.into_iter().collect::<Vec<_>>();
         let call = |channel, items: &[usize]| {
             let asked = items.iter().map(|item| v1::TopicPartition::from(&partitions[*item]));
@@ -156,7 +156,7 @@ impl Admin {
         &self,
         address: &str,
         partitions: impl IntoIterator<Item = TopicPartition>,
-    ) -> Result<PerItem<TopicPartition, RaftFacts>, Error> {
+    ) -> Result<PerItem<TopicPartition, RaftDescription>, Error> {
         let partitions = partitions.into_iter().collect::<Vec<_>>();
         let asked = partitions.iter().map(v1::TopicPartition::from).collect();
         let send = |channel| describe_rafts(channel, asked);
@@ -178,10 +178,10 @@ fn describe_rafts(
     call.boxed()
 }
 
-fn read_raft(address: &str, result: DescribedRaft) -> Result<RaftFacts, Error> {
+fn read_raft(address: &str, result: DescribedRaft) -> Result<RaftDescription, Error> {
     use v1::describe_partition_raft_result::Result as Described;
     match result {
-        Some(Described::Raft(raft)) => RaftFacts::from_proto(address, raft),
+        Some(Described::Raft(raft)) => RaftDescription::from_proto(address, raft),
         Some(Described::Error(error)) => Err(BrokerError::new(address, error).into()),
         None => Err(Error::protocol(address, "no result for an item")),
     }

@@ -11,7 +11,7 @@ use crate::Error;
 /// The result of scrubbing a replica. Each list has one line of text per finding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct ScrubFacts {
+pub struct ScrubReport {
     /// The number of bytes verified.
     pub bytes: u64,
     /// Corruption that was repaired immediately.
@@ -23,7 +23,7 @@ pub struct ScrubFacts {
     pub left: Vec<String>,
 }
 
-impl From<v1::ScrubPartitionResponse> for ScrubFacts {
+impl From<v1::ScrubPartitionResponse> for ScrubReport {
     fn from(response: v1::ScrubPartitionResponse) -> Self {
         let v1::ScrubPartitionResponse { bytes, mended, stepped_out, left } = response;
         Self { bytes, mended, stepped_out, left }
@@ -43,11 +43,11 @@ impl Admin {
         partition: &TopicPartition,
         bytes_per_second: u64,
         within: Duration,
-    ) -> Result<ScrubFacts, Error> {
+    ) -> Result<ScrubReport, Error> {
         let partition = Some(v1::TopicPartition::from(partition));
         let request = v1::ScrubPartitionRequest { partition, bytes_per_second };
         let send = |channel| async move { admin(channel).scrub_partition(request).await };
-        self.cluster.request(address, within, send).await.map(ScrubFacts::from)
+        self.cluster.request(address, within, send).await.map(ScrubReport::from)
     }
 
     /// Lists the replicas on the broker at `address` that are out of service because of a disk

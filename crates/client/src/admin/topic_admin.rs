@@ -11,16 +11,16 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::brokers::planned_move;
-use super::{Admin, ConfigFacts, PlannedMove};
+use super::{Admin, ConfigEntry, PlannedMove};
 use crate::Error;
 use crate::cluster::RESPONSE_BYTES_MAX;
 
 impl Admin {
     /// Adds or removes replicas so that every partition of `topic` has `factor` of them, and returns
     /// the partitions that change. The cluster picks the brokers by rack and load, and copies the data
-    /// in the background: see [`PartitionFacts::is_settled`].
+    /// in the background: see [`PartitionDescription::is_settled`].
     ///
-    /// [`PartitionFacts::is_settled`]: super::PartitionFacts::is_settled
+    /// [`PartitionDescription::is_settled`]: super::PartitionDescription::is_settled
     ///
     /// # Errors
     /// If the topic doesn't exist, too few brokers can take a replica, or no broker responds.
@@ -48,7 +48,7 @@ impl Admin {
     ///
     /// # Errors
     /// If no broker responds, or with `UNSUPPORTED` if all brokers are too old for this call.
-    pub async fn topic_defaults(&self) -> Result<Vec<ConfigFacts>, Error> {
+    pub async fn topic_defaults(&self) -> Result<Vec<ConfigEntry>, Error> {
         let old_brokers = OldBrokers::of(self);
         let call = |channel| {
             let request = v1::DescribeTopicDefaultsRequest {};
@@ -56,7 +56,7 @@ impl Admin {
             call.map_err(old_brokers.observer())
         };
         let response = self.cluster.request_any(self.cluster.request_timeout(), call).await?;
-        Ok(response.configs.into_iter().map(ConfigFacts::from).collect())
+        Ok(response.configs.into_iter().map(ConfigEntry::from).collect())
     }
 
     /// Changes cluster-wide topic defaults atomically, and returns all defaults. `None` restores the
@@ -67,7 +67,7 @@ impl Admin {
     pub async fn alter_topic_defaults(
         &self,
         changes: impl IntoIterator<Item = (String, Option<String>)>,
-    ) -> Result<Vec<ConfigFacts>, Error> {
+    ) -> Result<Vec<ConfigEntry>, Error> {
         self.request_topic_defaults(changes, false).await
     }
 
@@ -106,7 +106,7 @@ impl Admin {
         &self,
         changes: impl IntoIterator<Item = (String, Option<String>)>,
         validate_only: bool,
-    ) -> Result<Vec<ConfigFacts>, Error> {
+    ) -> Result<Vec<ConfigEntry>, Error> {
         let configs: Vec<_> =
             changes.into_iter().map(|(name, value)| v1::ConfigValue { name, value }).collect();
         let old_brokers = OldBrokers::of(self);
@@ -116,7 +116,7 @@ impl Admin {
             let call = async move { client(channel).alter_topic_defaults(request).await };
             call.map_err(old_brokers.observer()).boxed()
         });
-        Ok(response.await?.configs.into_iter().map(ConfigFacts::from).collect())
+        Ok(response.await?.configs.into_iter().map(ConfigEntry::from).collect())
     }
 }
 

@@ -80,7 +80,7 @@ pub struct TopicSummary {
 /// A topic with its partitions and configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct TopicFacts {
+pub struct TopicDescription {
     /// The topic's name.
     pub name: TopicName,
     /// The topic's unique id. It changes if the topic is deleted and re-created.
@@ -88,12 +88,12 @@ pub struct TopicFacts {
     /// When the topic was created.
     pub created: Timestamp,
     /// The partitions, ordered by number.
-    pub partitions: Vec<PartitionFacts>,
+    pub partitions: Vec<PartitionDescription>,
     /// The effective configs, ordered by name.
-    pub configs: Vec<ConfigFacts>,
+    pub configs: Vec<ConfigEntry>,
 }
 
-impl TopicFacts {
+impl TopicDescription {
     /// Returns the value of a config, or `None` if the cluster does not know the name.
     #[must_use]
     pub fn config(&self, name: &str) -> Option<&str> {
@@ -104,11 +104,11 @@ impl TopicFacts {
 /// The leader and replicas of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct PartitionFacts {
+pub struct PartitionDescription {
     /// The partition number.
     pub partition: PartitionId,
     /// The current leader, if known.
-    pub leader: Option<LeaderFacts>,
+    pub leader: Option<LeaderInfo>,
     /// The brokers that are assigned a replica. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
     /// The replicas whose brokers are alive.
@@ -119,7 +119,7 @@ pub struct PartitionFacts {
     pub joining_replicas: Vec<BrokerId>,
 }
 
-impl PartitionFacts {
+impl PartitionDescription {
     /// Returns whether the partition has no reassignment in progress.
     #[must_use]
     pub fn is_settled(&self) -> bool {
@@ -130,7 +130,7 @@ impl PartitionFacts {
 /// The leader of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct LeaderFacts {
+pub struct LeaderInfo {
     /// The leader's broker id.
     pub broker: BrokerId,
     /// The leader's address, if known.
@@ -142,7 +142,7 @@ pub struct LeaderFacts {
 /// The effective value of a topic config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct ConfigFacts {
+pub struct ConfigEntry {
     /// The config's name.
     pub name: String,
     /// The config's value.
@@ -165,8 +165,8 @@ pub enum ConfigSource {
     Topic,
 }
 
-impl From<TopicFacts> for CreatedTopic {
-    fn from(topic: TopicFacts) -> Self {
+impl From<TopicDescription> for CreatedTopic {
+    fn from(topic: TopicDescription) -> Self {
         let replicas = topic.partitions.first().map_or(0, |partition| partition.replicas.len());
         Self {
             id: Some(topic.id),
@@ -176,7 +176,7 @@ impl From<TopicFacts> for CreatedTopic {
     }
 }
 
-impl TopicFacts {
+impl TopicDescription {
     /// Returns the replication factor. If the partitions differ, returns the highest.
     #[must_use]
     pub fn replication_factor(&self) -> u32 {
@@ -190,17 +190,17 @@ impl TopicFacts {
             name: topic_name(address, &topic.name)?,
             id: topic_id(address, &topic.id)?,
             created: Timestamp(topic.create_time_ms),
-            partitions: topic.partitions.into_iter().map(PartitionFacts::from).collect(),
-            configs: topic.configs.into_iter().map(ConfigFacts::from).collect(),
+            partitions: topic.partitions.into_iter().map(PartitionDescription::from).collect(),
+            configs: topic.configs.into_iter().map(ConfigEntry::from).collect(),
         })
     }
 }
 
-impl From<v1::PartitionDescription> for PartitionFacts {
+impl From<v1::PartitionDescription> for PartitionDescription {
     fn from(partition: v1::PartitionDescription) -> Self {
         Self {
             partition: PartitionId(partition.partition),
-            leader: partition.leader.map(LeaderFacts::from),
+            leader: partition.leader.map(LeaderInfo::from),
             replicas: brokers(partition.replicas),
             alive_replicas: brokers(partition.alive_replicas),
             leaving_replicas: brokers(partition.leaving_replicas),
@@ -209,7 +209,7 @@ impl From<v1::PartitionDescription> for PartitionFacts {
     }
 }
 
-impl From<v1::LeaderHint> for LeaderFacts {
+impl From<v1::LeaderHint> for LeaderInfo {
     fn from(hint: v1::LeaderHint) -> Self {
         Self {
             broker: hint.broker(),
@@ -219,7 +219,7 @@ impl From<v1::LeaderHint> for LeaderFacts {
     }
 }
 
-impl From<v1::ConfigEntry> for ConfigFacts {
+impl From<v1::ConfigEntry> for ConfigEntry {
     fn from(config: v1::ConfigEntry) -> Self {
         let source = match config.source() {
             v1::ConfigSource::Unspecified => ConfigSource::Unknown,

@@ -11,7 +11,9 @@ use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 
 use super::decode::{topic_id, topic_name};
-use super::{Admin, CreatedTopic, ITEMS_MAX, NewTopic, PerItem, TopicFacts, TopicSummary, admin};
+use super::{
+    Admin, CreatedTopic, ITEMS_MAX, NewTopic, PerItem, TopicDescription, TopicSummary, admin,
+};
 use crate::Error;
 use crate::cluster::{ANY_BROKER, Backoff, RESPONSE_BYTES_MAX};
 use crate::error::BrokerError;
@@ -219,7 +221,7 @@ impl Admin {
     pub async fn describe_topics(
         &self,
         topics: impl IntoIterator<Item = TopicName>,
-    ) -> Result<PerItem<TopicName, TopicFacts>, Error> {
+    ) -> Result<PerItem<TopicName, TopicDescription>, Error> {
         let mut known = HashSet::new();
         let names = topics.into_iter().filter(|name| known.insert(name.clone()));
         let names = names.collect::<Vec<_>>();
@@ -245,7 +247,7 @@ impl Admin {
     ///
     /// # Errors
     /// If the topic does not exist, or no broker responds.
-    pub async fn describe_topic(&self, topic: &TopicName) -> Result<TopicFacts, Error> {
+    pub async fn describe_topic(&self, topic: &TopicName) -> Result<TopicDescription, Error> {
         // A lagging broker may not know a new topic yet. The refresh asks several brokers.
         self.cluster.refresh(topic, None).await?;
         let mut backoff = Backoff::long();
@@ -322,10 +324,10 @@ fn topic_to_proto(topic: NewTopic) -> v1::NewTopic {
 fn read_description(
     topic: &TopicName,
     result: Option<v1::describe_topics_result::Result>,
-) -> Result<TopicFacts, Error> {
+) -> Result<TopicDescription, Error> {
     use v1::describe_topics_result::Result as Described;
     match result {
-        Some(Described::Topic(topic)) => TopicFacts::from_proto(ANY_BROKER, topic),
+        Some(Described::Topic(topic)) => TopicDescription::from_proto(ANY_BROKER, topic),
         Some(Described::Error(error)) => {
             if is_unknown_topic(&error) {
                 return Err(Error::UnknownTopic { topic: topic.clone() });

@@ -189,6 +189,12 @@ impl ConsumerBuilder {
         self
     }
 
+    /// The former name of [`Self::decompressed_bytes_max`].
+    #[deprecated(note = "renamed to `decompressed_bytes_max`")]
+    pub fn inflate_bytes_max(self, bytes: usize) -> Self {
+        self.decompressed_bytes_max(bytes)
+    }
+
     /// Sets an option by its Kafka name: `group.id`, `group.instance.id`, `session.timeout.ms`,
     /// `rebalance.timeout.ms`, `enable.auto.commit`, `auto.commit.interval.ms`, `auto.offset.reset`
     /// (`earliest`, `latest`, `none`), `max.poll.interval.ms` (the processing deadline),

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use tidelog_types::TopicPartition;
 
 /// The future returned by a [`RebalanceListener`] callback.
-pub type Listening<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+pub type ListenerFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
 /// Receives callbacks when partitions are assigned, revoked or lost. The callbacks run one at a
 /// time, and heartbeats continue while they run.
@@ -24,7 +24,7 @@ pub type Listening<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 /// ```
 pub trait RebalanceListener: Send + Sync + 'static {
     /// Called when partitions are assigned, before any of their records is delivered.
-    fn assigned<'a>(&'a self, _partitions: &'a [TopicPartition]) -> Listening<'a> {
+    fn assigned<'a>(&'a self, _partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         Box::pin(ready(()))
     }
 
@@ -32,14 +32,14 @@ pub trait RebalanceListener: Send + Sync + 'static {
     /// records that were already delivered. When the callback returns, the consumer commits the
     /// marked records and releases the partitions. If it exceeds the rebalance timeout, the
     /// coordinator removes the member.
-    fn revoked<'a>(&'a self, _partitions: &'a [TopicPartition]) -> Listening<'a> {
+    fn revoked<'a>(&'a self, _partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         Box::pin(ready(()))
     }
 
     /// Called when partitions were already reassigned, or their offsets were reset. Records
     /// delivered from them can no longer be committed. If the membership has ended, a running
     /// [`RebalanceListener::revoked`] callback is dropped.
-    fn lost<'a>(&'a self, _partitions: &'a [TopicPartition]) -> Listening<'a> {
+    fn lost<'a>(&'a self, _partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         Box::pin(ready(()))
     }
 }

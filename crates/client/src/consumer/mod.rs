@@ -40,7 +40,7 @@ use tokio::time::timeout;
 
 pub use builder::ConsumerBuilder;
 pub use error::{CommitError, ConsumeError};
-pub use listener::{Listening, RebalanceListener};
+pub use listener::{ListenerFuture, RebalanceListener};
 pub use record::ConsumerRecord;
 pub use start::StartPolicy;
 pub use streams::{PartitionStream, PartitionStreams};

@@ -31,6 +31,13 @@ impl ConsumerRecord {
         self.cursor.is_owned()
     }
 
+    /// The former name of [`Self::is_owned`].
+    #[deprecated(note = "renamed to `is_owned`")]
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.is_owned()
+    }
+
     /// Returns the underlying record.
     #[must_use]
     pub fn into_record(self) -> ReadRecord {

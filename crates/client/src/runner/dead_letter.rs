@@ -11,7 +11,7 @@ use tracing::warn;
 
 use super::RunError;
 use super::attempts::Failure;
-use crate::admin::{NewTopic, TopicFacts};
+use crate::admin::{NewTopic, TopicDescription};
 use crate::cluster::locked;
 use crate::{Admin, Client, Error, ProduceError, ProduceFailure, Producer, ReadRecord, Record};
 
@@ -151,7 +151,7 @@ impl DeadLetters {
         &self,
         admin: &Admin,
         topic: &TopicName,
-        of: Option<&TopicFacts>,
+        of: Option<&TopicDescription>,
     ) -> Result<(), Error> {
         let mut new = NewTopic::new(topic.clone());
         (new.partitions, new.configs) = (self.partitions, self.configs.clone());

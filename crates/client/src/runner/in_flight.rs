@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::cluster::locked;
-use crate::{Listening, RebalanceListener};
+use crate::{ListenerFuture, RebalanceListener};
 
 /// Counts the running calls per partition, and blocks new calls for revoked partitions. Clones
 /// share the same state.
@@ -85,20 +85,20 @@ impl Drop for CallGuard {
 }
 
 impl RebalanceListener for InFlight {
-    fn assigned<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
+    fn assigned<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         let mut state = locked(&self.state);
         state.revoked.retain(|partition| !partitions.contains(partition));
         Box::pin(std::future::ready(()))
     }
 
-    fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
+    fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         locked(&self.state).revoked.extend(partitions.iter().cloned());
         Box::pin(self.wait_until(self.drain_timeout, |state| {
             partitions.iter().all(|partition| !state.running.contains_key(partition))
         }))
     }
 
-    fn lost<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
+    fn lost<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         locked(&self.state).revoked.extend(partitions.iter().cloned());
         Box::pin(std::future::ready(()))
     }

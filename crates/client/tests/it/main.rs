@@ -4,6 +4,7 @@
 mod admin;
 mod connect;
 mod consumer;
+mod deprecated;
 mod fake;
 mod groups;
 mod measure;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_client::{
-    CommitError, ErrorCode, Listening, Offset, OffsetCommit, RebalanceListener, StartPolicy,
+    CommitError, ErrorCode, ListenerFuture, Offset, OffsetCommit, RebalanceListener, StartPolicy,
     TopicPartition,
 };
 use tokio::sync::Notify;
@@ -197,7 +197,7 @@ async fn closing_commits_a_first_position_that_was_still_being_looked_up() {
 struct Gated(Arc<Notify>);
 
 impl RebalanceListener for Gated {
-    fn assigned<'a>(&'a self, _: &'a [TopicPartition]) -> Listening<'a> {
+    fn assigned<'a>(&'a self, _: &'a [TopicPartition]) -> ListenerFuture<'a> {
         Box::pin(self.0.notified())
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use tidelog_client::{
-    ConsumeError, Consumer, Error, Listening, Offset, Position, RebalanceListener, StartPolicy,
-    Timestamp, TopicPartition,
+    ConsumeError, Consumer, Error, ListenerFuture, Offset, Position, RebalanceListener,
+    StartPolicy, Timestamp, TopicPartition,
 };
 use tokio::time::{sleep, timeout};
 
@@ -349,7 +349,7 @@ async fn a_pattern_subscribes_to_what_it_matches() {
 struct Preparing(Arc<Busy>);
 
 impl RebalanceListener for Preparing {
-    fn assigned<'a>(&'a self, _: &'a [TopicPartition]) -> Listening<'a> {
+    fn assigned<'a>(&'a self, _: &'a [TopicPartition]) -> ListenerFuture<'a> {
         Box::pin(async {
             self.0.entered.notify_one();
             self.0.let_go.notified().await;

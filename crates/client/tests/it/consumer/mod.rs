@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tidelog_client::{
-    Client, Consumer, ConsumerBuilder, ConsumerRecord, Listening, PartitionId, RebalanceListener,
-    StartPolicy, TopicName, TopicPartition,
+    Client, Consumer, ConsumerBuilder, ConsumerRecord, ListenerFuture, PartitionId,
+    RebalanceListener, StartPolicy, TopicName, TopicPartition,
 };
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -114,7 +114,7 @@ impl RecordingListener {
         (Self { busy: Some(Arc::clone(&busy)), ..Self::default() }, busy)
     }
 
-    fn tell(&self, what: &str, partitions: &[TopicPartition]) -> Listening<'_> {
+    fn tell(&self, what: &str, partitions: &[TopicPartition]) -> ListenerFuture<'_> {
         let names = partitions.iter().map(|p| p.partition.to_string()).collect::<Vec<_>>();
         self.told.lock().unwrap().push(format!("{what} {}", names.join(" ")));
         Box::pin(std::future::ready(()))
@@ -126,11 +126,11 @@ impl RecordingListener {
 }
 
 impl RebalanceListener for RecordingListener {
-    fn assigned<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
+    fn assigned<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         self.tell("assigned", partitions)
     }
 
-    fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
+    fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         let told = self.tell("revoked", partitions);
         Box::pin(async move {
             told.await;
@@ -141,7 +141,7 @@ impl RebalanceListener for RecordingListener {
         })
     }
 
-    fn lost<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
+    fn lost<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         self.tell("lost", partitions)
     }
 }
