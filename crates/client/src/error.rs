@@ -44,8 +44,8 @@ pub enum Error {
         /// The topic's name.
         topic: TopicName,
     },
-    /// The topic was deleted, and a different topic now has its name. A producer writes its next record
-    /// to the new topic. A reader must be built again.
+    /// The topic was deleted, and a different topic now has its name. A producer writes its next
+    /// record to the new topic. A reader must be built again.
     #[error("topic {topic} was deleted and re-created while it was in use")]
     TopicRecreated {
         /// The topic's name.

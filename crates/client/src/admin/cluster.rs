@@ -20,8 +20,6 @@ pub struct ClusterDescription {
     pub feature_level: FeatureLevel,
     /// The highest feature level that all brokers support. [`Admin::finalize_upgrade`] can raise
     /// the cluster's level up to this one.
-    ///
-    /// [`Admin::finalize_upgrade`]: super::Admin::finalize_upgrade
     pub feature_level_common: FeatureLevel,
     /// The controller (the leader of the metadata Raft group), if there is one.
     pub controller: Option<BrokerId>,

@@ -48,7 +48,7 @@ pub struct RaftDescription {
 pub struct ReplicaDescription {
     /// The replica's broker.
     pub broker: BrokerId,
-    /// The broker's incarnation, see [`BrokerDescription::incarnation`].
+    /// The broker's incarnation, see [`super::BrokerDescription::incarnation`].
     pub incarnation: u32,
     /// Whether the replica is a voter rather than a learner.
     pub voter: bool,

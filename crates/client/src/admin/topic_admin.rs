@@ -16,9 +16,9 @@ use crate::Error;
 use crate::cluster::RESPONSE_BYTES_MAX;
 
 impl Admin {
-    /// Adds or removes replicas so that every partition of `topic` has `factor` of them, and returns
-    /// the partitions that change. The cluster picks the brokers by rack and load, and copies the data
-    /// in the background: see [`PartitionDescription::is_settled`].
+    /// Adds or removes replicas so that every partition of `topic` has `factor` of them, and
+    /// returns the partitions that change. The cluster picks the brokers by rack and load, and
+    /// copies the data in the background: see [`PartitionDescription::is_settled`].
     ///
     /// [`PartitionDescription::is_settled`]: super::PartitionDescription::is_settled
     ///
@@ -59,8 +59,8 @@ impl Admin {
         Ok(response.configs.into_iter().map(ConfigEntry::from).collect())
     }
 
-    /// Changes cluster-wide topic defaults atomically, and returns all defaults. `None` restores the
-    /// built-in default. The change also affects existing topics that don't set the config.
+    /// Changes cluster-wide topic defaults atomically, and returns all defaults. `None` restores
+    /// the built-in default. The change also affects existing topics that don't set the config.
     ///
     /// # Errors
     /// If a config is unknown, a value is invalid, or no broker responds.
@@ -126,8 +126,8 @@ fn client(channel: Channel) -> TopicAdminServiceClient<Channel> {
 
 /// Counts the `UNIMPLEMENTED` responses to one request.
 ///
-/// During a rolling upgrade only some brokers have this service, so the client tries the next broker.
-/// Once it has had as many of these responses as it knows brokers, the request fails with
+/// During a rolling upgrade only some brokers have this service, so the client tries the next
+/// broker. Once it has had as many of these responses as it knows brokers, the request fails with
 /// `UNSUPPORTED` instead of being retried until it times out.
 struct OldBrokers {
     seen: Arc<AtomicUsize>,

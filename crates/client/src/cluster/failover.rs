@@ -28,8 +28,8 @@ impl Cluster {
     /// Tries one broker at a time until a broker returns a response or a non-retriable error. The
     /// request may be executed more than once.
     ///
-    /// Unlike [`Cluster::request_any`], this never has two attempts in flight, so it suits writes and
-    /// long polls.
+    /// Unlike [`Cluster::request_any`], this never has two attempts in flight, so it suits writes
+    /// and long polls.
     pub(crate) async fn request_in_turn<T, F>(
         &self,
         preferred: &PreferredBroker,

@@ -1,8 +1,8 @@
 //! The client's connections to brokers, and its cache of cluster metadata.
 //!
-//! There are three ways to send a request. [`Cluster::request`] calls one broker. [`Cluster::request_any`]
-//! hedges a read across brokers. [`Cluster::request_in_turn`] fails over from one broker to the next,
-//! for requests that must not run concurrently.
+//! There are three ways to send a request. [`Cluster::request`] calls one broker.
+//! [`Cluster::request_any`] hedges a read across brokers. [`Cluster::request_in_turn`] fails over
+//! from one broker to the next, for requests that must not run concurrently.
 
 mod channel;
 mod failover;

@@ -198,8 +198,8 @@ impl ConsumerBuilder {
     /// Sets an option by its Kafka name: `group.id`, `group.instance.id`, `session.timeout.ms`,
     /// `rebalance.timeout.ms`, `enable.auto.commit`, `auto.commit.interval.ms`, `auto.offset.reset`
     /// (`earliest`, `latest`, `none`), `max.poll.interval.ms` (the processing deadline),
-    /// `fetch.max.bytes` (the buffer), `fetch.min.bytes`. The order of different keys does not matter.
-    /// [`ConsumerBuilder::build`] reports an unknown key or an invalid value.
+    /// `fetch.max.bytes` (the buffer), `fetch.min.bytes`. The order of different keys does not
+    /// matter. [`ConsumerBuilder::build`] reports an unknown key or an invalid value.
     pub fn set(mut self, key: &str, value: &str) -> Self {
         if key == "group.instance.id" {
             return self.instance_id(value);

@@ -186,7 +186,7 @@ impl<'a> Membership<'a> {
 
     async fn run(&mut self) -> End {
         let core = Arc::clone(&self.core);
-        let mut heartbeat = self.heartbeater.next(&core, None, HeartbeatMode::Now);
+        let mut heartbeat = self.next_heartbeat(HeartbeatMode::Now);
         let mut work: Option<BoxFuture<'static, Step>> = None;
         let mut commit: Option<BoxFuture<'static, ()>> = None;
         let mut commits = core.config.auto_commit_every().map(every);
@@ -204,7 +204,7 @@ impl<'a> Membership<'a> {
                     if let Some(end) = self.on_response(response) {
                         return end;
                     }
-                    heartbeat = self.heartbeater.next(&core, self.target.as_deref(), HeartbeatMode::Wait);
+                    heartbeat = self.next_heartbeat(HeartbeatMode::Wait);
                 }
                 step = maybe(&mut work) => {
                     work = None;
@@ -213,7 +213,7 @@ impl<'a> Membership<'a> {
                         Step::Released(revision) => {
                             self.heartbeater.acknowledge(revision);
                             if self.heartbeater.may_interrupt() {
-                                heartbeat = self.heartbeater.next(&core, self.target.as_deref(), HeartbeatMode::Now);
+                                heartbeat = self.next_heartbeat(HeartbeatMode::Now);
                             }
                         }
                         Step::Closed(outcome) => return End::Closed(outcome),
@@ -221,7 +221,7 @@ impl<'a> Membership<'a> {
                 }
                 () = core.heartbeat_now.notified() => {
                     if self.heartbeater.may_interrupt() {
-                        heartbeat = self.heartbeater.next(&core, self.target.as_deref(), HeartbeatMode::Now);
+                        heartbeat = self.next_heartbeat(HeartbeatMode::Now);
                     }
                 }
                 () = tick(&mut commits) => {
@@ -237,6 +237,13 @@ impl<'a> Membership<'a> {
                 }
             }
         }
+    }
+
+    fn next_heartbeat(
+        &mut self,
+        mode: HeartbeatMode,
+    ) -> BoxFuture<'static, Result<TargetAssignment, Error>> {
+        self.heartbeater.next(&self.core, self.target.as_deref(), mode)
     }
 
     /// Returns the next job to run: closing, or reconciling a new target assignment.

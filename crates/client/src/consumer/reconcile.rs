@@ -58,7 +58,8 @@ pub(super) async fn release_all(core: Arc<Core>) -> Step {
 /// Reports the partitions whose assignment epoch changed to the listener as lost.
 async fn lose(core: &Core, reassigned: &[TopicPartition]) {
     if !reassigned.is_empty() {
-        info!(group = %core.calls.group(), partitions = reassigned.len(), "partitions were reset or reassigned");
+        let (group, partitions) = (core.calls.group(), reassigned.len());
+        info!(%group, partitions, "partitions were reset or reassigned");
         core.listener.lost(reassigned).await;
     }
 }

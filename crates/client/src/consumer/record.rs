@@ -46,7 +46,7 @@ impl ConsumerRecord {
 }
 
 impl Deref for ConsumerRecord {
-    type TargetAssignment = ReadRecord;
+    type Target = ReadRecord;
 
     fn deref(&self) -> &ReadRecord {
         &self.record

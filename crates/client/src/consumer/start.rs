@@ -25,8 +25,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// There is no default, because `Latest` silently skips existing records and `Earliest` may replay
 /// years of them.
 ///
-/// The policy applies to partitions that exist when the group subscribes. A newer partition, whether it
-/// was added to a topic or belongs to a topic created later, always starts at its beginning.
+/// The policy applies to partitions that exist when the group subscribes. A newer partition,
+/// whether it was added to a topic or belongs to a topic created later, always starts at its
+/// beginning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StartPolicy {
@@ -98,8 +99,8 @@ impl Core {
         }
     }
 
-    /// Commits the first position of partitions that are closed before they began. Otherwise the next
-    /// member would apply the start policy again and skip the records that were written in between.
+    /// On close, commits the initial position of partitions that have not started. Otherwise, the
+    /// next member would apply the start policy again and skip the records written in between.
     pub(super) async fn commit_initial_positions(
         &self,
         cursors: &[Arc<Cursor>],
@@ -122,7 +123,7 @@ impl Core {
                 // The lookup that began when the partition was assigned may have finished first.
                 Ok(_) if cursor.committed().is_some() => {}
                 Ok(listed) => commits.push(Commit::new(Arc::clone(cursor), listed.offset.into())),
-                Err(err) => warn!(%group, %partition, %err, "first position was not committed"),
+                Err(err) => warn!(%group, %partition, %err, "cannot commit the initial position"),
             }
         }
         self.commit(commits, within).await

@@ -28,7 +28,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long to wait for a response beyond the request's `max_wait_ms`.
 const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 /// How many times the response timeout can double for a slow leader, which caps it at 48 s.
-const TIMEOUT_DOUBLINGS_MAX: u32 = 5;
+const DOUBLINGS_MAX: u32 = 5;
 /// How many consecutive refreshes may report the topic as deleted or re-created before the fetcher
 /// fails. The first reports may come from lagging brokers.
 const UNKNOWN_TOPIC_MAX: u32 = 10;
@@ -290,7 +290,7 @@ impl<O: Sink> Fetcher<O> {
                 }
                 () = consumed.changed() => self.grant(requests),
                 () = &mut late => {
-                    self.timeout_doublings = (self.timeout_doublings + 1).min(TIMEOUT_DOUBLINGS_MAX);
+                    self.timeout_doublings = (self.timeout_doublings + 1).min(DOUBLINGS_MAX);
                     return Err(timed_out(address, response_timeout));
                 }
             }

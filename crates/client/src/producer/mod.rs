@@ -290,7 +290,8 @@ impl Core {
         self.apply_metadata(name);
     }
 
-    /// Like [`Core::refresh_topic`], but retries until it finds a partition that may have just been added.
+    /// Like [`Core::refresh_topic`], but retries until it finds a partition that may have just been
+    /// added.
     async fn discover_partition(self: &Arc<Self>, partition: &TopicPartition) {
         if let Err(error) = self.cluster.topic_of(partition).await {
             // The caller's next append reports the error.

@@ -36,8 +36,8 @@ impl ReaderBuilder {
 
     /// Reads all partitions of `topic`, beginning at `start`.
     ///
-    /// A reader without [`ReaderBuilder::until`] also finds partitions that are added later, within a few
-    /// seconds, and reads them from their beginning.
+    /// A reader without [`ReaderBuilder::until`] also finds partitions that are added later, within
+    /// a few seconds, and reads them from their beginning.
     pub fn topic(mut self, topic: impl IntoTopicName, start: Position) -> Self {
         self.topics.push((topic.into_topic_name().map_err(Error::from), None, start));
         self

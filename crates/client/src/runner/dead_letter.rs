@@ -223,7 +223,7 @@ impl DeadLetterWriter {
                     return Ok(target);
                 }
                 Err(error) if error.is_retriable() => {
-                    warn!(%topic, err = %error, "cannot find or create the dead-letter topic, retrying");
+                    warn!(%topic, err = %error, "cannot set up the dead-letter topic, retrying");
                     sleep(PAUSE).await;
                 }
                 Err(error) => return Err(error.into()),
@@ -269,7 +269,7 @@ impl DeadLetterWriter {
                 // Drop the value instead of failing, because the next owner would fail in the same
                 // way. The headers still locate the original record.
                 Err(error) if is_too_large(&error) && letter.value.is_some() => {
-                    warn!(topic = %target, err = %error, "dead letter is too large, omitting its value");
+                    warn!(topic = %target, err = %error, "dead letter too large, omitting value");
                     letter.value = None;
                 }
                 Err(error) if error.is_retriable() => {

@@ -30,8 +30,8 @@ impl Record {
         self.without(TRACEPARENT).header(TRACEPARENT, context.to_string())
     }
 
-    /// Sets the W3C `tracestate` that accompanies [`Record::trace`], replacing any earlier one. An empty
-    /// state removes the header.
+    /// Sets the W3C `tracestate` that accompanies [`Record::trace`], replacing any earlier one. An
+    /// empty state removes the header.
     #[must_use]
     pub fn trace_state(self, state: impl Into<String>) -> Self {
         let (record, state) = (self.without(TRACESTATE), state.into());
@@ -58,8 +58,8 @@ impl ReadRecord {
         std::str::from_utf8(header.value.as_ref()?).ok()?.parse().ok()
     }
 
-    /// The record's W3C `tracestate`, with repeated headers joined by commas. `None` if it has none,
-    /// or no valid `traceparent` that the state could belong to.
+    /// The record's W3C `tracestate`, with repeated headers joined by commas. `None` if it has
+    /// none, or no valid `traceparent` that the state could belong to.
     #[must_use]
     pub fn trace_state(&self) -> Option<String> {
         self.trace()?;

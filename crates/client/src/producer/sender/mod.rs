@@ -119,7 +119,7 @@ impl Sender {
 
     async fn step(&mut self) -> Result<(), Ended> {
         self.expire();
-        self.expire_undeduplicable();
+        self.expire_unsafe_retries();
         self.encode();
         self.send();
         if self.window.is_empty() {

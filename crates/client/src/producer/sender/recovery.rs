@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_proto::v1::{self};
+use tidelog_proto::v1;
 use tidelog_types::{ErrorCode, Kind};
 use tokio::time::Instant;
 use tracing::{debug, info};
@@ -39,7 +39,7 @@ impl Sender {
 
     /// Fails a batch that the partition may no longer be able to deduplicate. This can happen after
     /// a system suspend, or with a long delivery timeout.
-    pub(super) fn expire_undeduplicable(&mut self) {
+    pub(super) fn expire_unsafe_retries(&mut self) {
         if self.window.is_past_deduplication(self.core.cluster.environment().clock.now()) {
             let last = locked(&self.last_error).clone();
             let reason = last.map_or_else(|| self.timed_out(), ProduceFailure::SequenceLost);

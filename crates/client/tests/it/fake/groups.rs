@@ -67,7 +67,7 @@ impl GroupService for Broker {
         self.world.thaw(self.id).await;
         self.world.change(|state| beat(state, &request))?;
         self.world.wait(|state| !state.groups[&request.group_id].mute).await;
-        let news = |state: &State| match response(state, &request) {
+        let news = |state: &State| match respond(state, &request) {
             Ok(response) => {
                 let outdated = &state.groups[&request.group_id].outdated;
                 response.revision != request.revision || !outdated.is_empty()
@@ -81,7 +81,7 @@ impl GroupService for Broker {
         if let Some(outdated) = self.world.change(outdated) {
             return Ok(Response::new(outdated));
         }
-        Ok(Response::new(response(&self.world.state(), &request)?))
+        Ok(Response::new(respond(&self.world.state(), &request)?))
     }
 
     async fn leave_group(
