@@ -36,7 +36,11 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NewerFormat { what, version, known } => {
-                write!(f, "{what} has format {version}, this build reads up to {known}")
+                write!(
+                    f,
+                    "{what} has format version {version}, but this build reads only up to {known}: \
+ upgrade Tidelog"
+                )
             }
             Self::Malformed { what } => write!(f, "malformed {what}"),
         }
@@ -118,7 +122,7 @@ impl Writer {
     }
 
     fn length(&mut self, length: usize) {
-        self.u32(u32::try_from(length).expect("machines bound their lists and texts below 4 Gi"));
+        self.u32(u32::try_from(length).expect("list and text lengths fit in a u32"));
     }
 }
 

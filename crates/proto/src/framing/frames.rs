@@ -77,7 +77,7 @@ impl Buf for Frames {
     }
 
     fn advance(&mut self, mut bytes: usize) {
-        self.bytes = self.bytes.checked_sub(bytes).expect("no more is skipped than is there");
+        self.bytes = self.bytes.checked_sub(bytes).expect("cannot advance past the end");
         while let Some(first) = self.closed.front_mut() {
             if bytes < first.rest.len() {
                 return first.rest.advance(bytes);
@@ -97,7 +97,7 @@ impl Buf for Frames {
             self.advance(bytes);
             return shared;
         }
-        assert!(bytes <= self.bytes, "no more is taken than is there");
+        assert!(bytes <= self.bytes, "cannot read past the end");
         let mut copy = Vec::with_capacity(bytes);
         copy.put(self.take(bytes));
         copy.into()

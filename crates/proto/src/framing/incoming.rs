@@ -52,7 +52,7 @@ impl<M: Message + Default> Incoming<M> {
                 }
                 Some(Err(status)) => return Poll::Ready(Err(status)),
                 None if self.expected.is_some() || self.frames.has_remaining() => {
-                    return Poll::Ready(Err(Status::internal("the stream ends within a message")));
+                    return Poll::Ready(Err(Status::internal("the stream ended mid-message")));
                 }
                 None => return Poll::Ready(Ok(None)),
             }
@@ -64,7 +64,7 @@ impl<M: Message + Default> Incoming<M> {
         if self.expected.is_none() && self.frames.remaining() >= HEAD_BYTES {
             let (compressed, bytes) = (self.frames.get_u8(), self.frames.get_u32() as usize);
             if compressed != 0 {
-                return Err(Status::internal("a message is compressed, and its call says not how"));
+                return Err(Status::internal("compressed message without a grpc-encoding header"));
             }
             if bytes > self.bytes_max {
                 return Err(too_large(bytes, self.bytes_max));

@@ -178,12 +178,12 @@ where
 /// specifies.
 fn refuse_compression<B>(request: &Request<B>) -> Option<Response<Body>> {
     request.headers().get("grpc-encoding").filter(|encoding| *encoding != "identity")?;
-    let message = "messages are not taken compressed, compress the batches instead";
+    let message = "gRPC compression is not supported: compress the record batches instead";
     let mut refusal = Status::unimplemented(message).into_http();
     refusal.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
     Some(refusal)
 }
 
 fn too_large(bytes: usize, bytes_max: usize) -> Status {
-    Status::out_of_range(format!("a message has {bytes} bytes, at most {bytes_max} are allowed"))
+    Status::out_of_range(format!("the message has {bytes} bytes, but the limit is {bytes_max}"))
 }

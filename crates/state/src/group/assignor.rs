@@ -238,9 +238,9 @@ impl Assignment {
         load.total -= 1;
         by_load.insert((load.total, member));
 
-        let partitions = load.partitions.get_mut(&topic).expect("the giver has some of the topic");
+        let partitions = load.partitions.get_mut(&topic).expect("the member has this topic");
         load.by_count.remove(&(partitions.len(), topic));
-        let partition = partitions.pop().expect("the giver has some of the topic");
+        let partition = partitions.pop().expect("the member has this topic");
         if !partitions.is_empty() {
             load.by_count.insert((partitions.len(), topic));
         }

@@ -50,7 +50,7 @@ impl Machine {
     pub fn pass(&mut self, position: LogPosition) {
         if let Some(applied) = self.applied {
             assert_eq!(position.index, applied.index.next(), "entries are applied in order");
-            assert!(position.term >= applied.term, "terms never go down");
+            assert!(position.term >= applied.term, "terms never decrease");
         }
         self.applied = Some(position);
     }
@@ -143,11 +143,13 @@ impl Machine {
         }
         match command {
             Command::Delete { .. } | Command::DeleteOffsets { .. } => {
-                let message = format!("there is no group {name}");
+                let message = format!("group {name} does not exist");
                 Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
             }
             _ if self.groups.len() >= GROUPS_MAX && command.makes_group() => {
-                let message = format!("the coordinator has {GROUPS_MAX} groups, the most allowed");
+                let message = format!(
+                    "the coordinator is at its limit of {GROUPS_MAX} groups: delete unused groups"
+                );
                 Err(Refusal::new(ErrorCode::ResourceExhausted, message))
             }
             _ => Ok(()),
@@ -173,7 +175,8 @@ impl Machine {
     fn delete(&mut self, name: &GroupName) -> Result<bool, Refusal> {
         let Some(group) = self.groups.get(name) else { return Ok(false) };
         if !group.members.is_empty() {
-            let message = format!("group {name} has {} members", group.members.len());
+            let count = group.members.len();
+            let message = format!("group {name} cannot be deleted: it still has {count} member(s)");
             return Err(Refusal::new(ErrorCode::NonEmptyGroup, message));
         }
         self.retired_epoch = self.retired_epoch.max(group.epoch());
@@ -263,7 +266,7 @@ mod tests {
         let group = apply(&mut machine, &seek("more", 0, 1));
         assert_eq!(refusal(&group), ErrorCode::ResourceExhausted);
         assert_eq!(machine.groups().len(), GROUPS_MAX);
-        assert!(apply(&mut machine, &seek("offsets", 9, 1)).changed, "what is there goes on");
+        assert!(apply(&mut machine, &seek("offsets", 9, 1)).changed, "existing groups still work");
     }
 
     #[test]
@@ -281,7 +284,7 @@ mod tests {
             &mut machine,
             &Command::Leave { group: name("g"), member: MemberId::new("n").unwrap() },
         );
-        assert!(!member(&machine).holdings[&(*topic, *partition)].revoking, "it stays");
+        assert!(!member(&machine).holdings[&(*topic, *partition)].revoking, "not revoked");
 
         let committer =
             Some(super::super::Committer { member: MemberId::new("m").unwrap(), epoch: told });

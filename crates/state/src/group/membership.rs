@@ -121,9 +121,10 @@ impl Group {
     pub(super) fn unknown_member(&self, id: &MemberId) -> Refusal {
         match self.successor(id.as_str()) {
             Some(_) => fenced_instance(id),
-            None => {
-                Refusal::new(ErrorCode::UnknownMemberId, format!("the group has no member {id}"))
-            }
+            None => Refusal::new(
+                ErrorCode::UnknownMemberId,
+                format!("{id} is not a member of the group"),
+            ),
         }
     }
 
@@ -147,7 +148,7 @@ impl Group {
             return Err(fenced_instance(&join.member));
         }
         if self.members.len() >= MEMBERS_MAX && !replaces {
-            let message = format!("the group has {MEMBERS_MAX} members, the most allowed");
+            let message = format!("the group is at its limit of {MEMBERS_MAX} members");
             return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
         }
         Ok(())
@@ -159,7 +160,7 @@ impl Group {
         if patterns.len() <= PATTERNS_MAX {
             return Ok(());
         }
-        let message = format!("the group has {PATTERNS_MAX} topic patterns, the most allowed");
+        let message = format!("the group is at its limit of {PATTERNS_MAX} topic patterns");
         Err(Refusal::new(ErrorCode::InvalidRequest, message))
     }
 
@@ -224,7 +225,7 @@ fn check(join: &Join) -> Result<(), Refusal> {
         if !allowed.contains(&timeout) {
             let (given, min, max) =
                 (timeout.as_millis(), TIMEOUT_MIN.as_millis(), TIMEOUT_MAX.as_millis());
-            let message = format!("{what} timeout of {given} ms: {min} to {max} are allowed");
+            let message = format!("{what} timeout must be {min} to {max} ms, not {given}");
             return Err(Refusal::new(code, message));
         }
     }
@@ -237,14 +238,14 @@ fn check(join: &Join) -> Result<(), Refusal> {
     match lengths.into_iter().find(|(_, _, length, most)| length > most) {
         None => Ok(()),
         Some((what, unit, length, most)) => {
-            let message = format!("{what} has {length} {unit}, at most {most} are allowed");
+            let message = format!("{what} has {length} {unit}, but the limit is {most}");
             Err(Refusal::new(ErrorCode::InvalidRequest, message))
         }
     }
 }
 
 fn fenced_instance(id: &MemberId) -> Refusal {
-    let message = format!("another member has taken the instance of member {id} over");
+    let message = format!("member {id} is fenced: another member joined with its instance id");
     Refusal::new(ErrorCode::FencedInstanceId, message)
 }
 

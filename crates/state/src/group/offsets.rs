@@ -96,7 +96,7 @@ impl Group {
         for key in partitions {
             if subscribed.contains(&key.0) || holders.contains_key(key) {
                 let topic = self.names.get(&key.0).map_or("the topic", |name| name.as_str());
-                let message = format!("a member of the group subscribes to {topic}");
+                let message = format!("cannot delete offsets while a member subscribes to {topic}");
                 return Err(Refusal::new(ErrorCode::GroupSubscribedToTopic, message));
             }
         }
@@ -115,20 +115,20 @@ impl Group {
             if self.members.is_empty() {
                 return Ok(());
             }
-            let message = "the group has members, so only they commit";
+            let message = "the group is active, so only its members can commit offsets";
             return Err(Refusal::new(ErrorCode::UnknownMemberId, message));
         };
         let Some(member) = self.members.get(id) else {
-            let message = format!("the group has no member {id}");
+            let message = format!("{id} is not a member of the group");
             return Err(Refusal::new(ErrorCode::UnknownMemberId, message));
         };
         if *epoch != member.epoch && !canary!(MemberEpochIgnored) {
-            let message = format!("member epoch {epoch} is not {}, which holds", member.epoch);
+            let message = format!("stale member epoch {epoch}: expected {}", member.epoch);
             return Err(Refusal::new(ErrorCode::StaleMemberEpoch, message));
         }
         let held = member.holdings.contains_key(&partition);
         if !held || self.is_fenced(partition.0, partition.1) {
-            let message = format!("member {id} does not hold the partition");
+            let message = format!("member {id} does not own the partition");
             return Err(Refusal::new(ErrorCode::FencedMemberEpoch, message));
         }
         Ok(())
@@ -141,7 +141,7 @@ impl Group {
             return Ok(());
         }
         let message =
-            format!("the group has offsets of {OFFSETS_MAX} partitions, the most allowed");
+            format!("the group would exceed its limit of {OFFSETS_MAX} committed offsets");
         Err(Refusal::new(ErrorCode::ResourceExhausted, message))
     }
 
@@ -177,7 +177,7 @@ impl OffsetChange {
         let bytes = self.metadata.len();
         if bytes > OFFSET_METADATA_BYTES_MAX {
             let message = format!(
-                "metadata has {bytes} bytes, at most {OFFSET_METADATA_BYTES_MAX} are allowed"
+                "offset metadata has {bytes} bytes, but the limit is {OFFSET_METADATA_BYTES_MAX}"
             );
             return Err(Refusal::new(ErrorCode::InvalidCommitOffsetSize, message));
         }

@@ -28,7 +28,7 @@ pub(super) struct Step<'a> {
 
 impl<'a> Step<'a> {
     pub(super) fn begin(group: &'a mut Group, now: Timestamp) -> Self {
-        let epoch = group.epoch.checked_add(1).expect("holdings change less often than 2^32 times");
+        let epoch = group.epoch.checked_add(1).expect("the group epoch fits in a u32");
         Self {
             group,
             now,
@@ -161,7 +161,7 @@ impl<'a> Step<'a> {
     fn mark(&mut self, holder: &MemberId, partition: Partition, revoking: bool) {
         let member = self.group.members.get_mut(holder);
         let holding = member.and_then(|member: &mut Member| member.holdings.get_mut(&partition));
-        holding.expect("whoever holds the partition is a member").revoking = revoking;
+        holding.expect("the member owns the partition").revoking = revoking;
         self.told.insert(holder.clone());
     }
 }

@@ -27,7 +27,8 @@ impl Topics {
         match counts.into_iter().find(|(_, count, most)| *count > *most as u64) {
             None => Ok(()),
             Some((what, count, most)) => {
-                let message = format!("{count} {what}: at most {most} are allowed");
+                let message =
+                    format!("the group subscribes to {count} {what}, but the limit is {most}");
                 Err(Refusal::new(ErrorCode::InvalidRequest, message))
             }
         }

@@ -78,13 +78,13 @@ impl BrokerSpec {
         if self.addresses.len() > LISTENERS_MAX {
             let listeners = self.addresses.len();
             return Some(format!(
-                "broker {id} has {listeners} listeners, at most {LISTENERS_MAX} are allowed"
+                "broker {id} has {listeners} listeners, but the limit is {LISTENERS_MAX}"
             ));
         }
         let rack_bytes = self.rack.as_ref().map_or(0, String::len);
         if rack_bytes > RACK_BYTES_MAX {
             return Some(format!(
-                "rack of broker {id} has {rack_bytes} bytes, at most {RACK_BYTES_MAX} are allowed"
+                "rack name of broker {id} has {rack_bytes} bytes, but the limit is {RACK_BYTES_MAX}"
             ));
         }
         self.addresses.iter().enumerate().find_map(|(n, address)| {
@@ -98,7 +98,7 @@ impl BrokerSpec {
                 ));
             }
             let twice = self.addresses[..n].iter().any(|other| other.listener == *listener);
-            twice.then(|| format!("broker {id} names listener {listener:?} twice"))
+            twice.then(|| format!("broker {id} has two listeners named {listener:?}"))
         })
     }
 }

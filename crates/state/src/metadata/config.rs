@@ -193,7 +193,7 @@ impl ConfigKey {
                 }
             }
             Rule::Ratio { .. } => "0 to 1, with up to three decimals".to_owned(),
-            Rule::Word([word]) => format!("only {word:?} in this version"),
+            Rule::Word([word]) => format!("{word:?}, the only supported value"),
             Rule::Word(words) => format!(
                 "one of {}",
                 words.iter().map(|word| format!("{word:?}")).collect::<Vec<_>>().join(", ")
@@ -243,7 +243,7 @@ impl ConfigKey {
                 min: 1,
                 max: i64::MAX,
                 unit: "ms",
-                minus_one: Some("for ever"),
+                minus_one: Some("no limit"),
             },
             Self::SegmentBytes => Rule::Number {
                 default: 64 * MIB,
@@ -417,12 +417,12 @@ impl fmt::Display for InvalidConfig {
         match self {
             Self::UnknownKey { key } => {
                 let known = CONFIG_KEYS.map(ConfigKey::name).join(", ");
-                write!(f, "unknown config {key:?}, known are {known}")
+                write!(f, "unknown config {key:?}: the supported configs are {known}")
             }
             Self::Value { key, value } => {
-                write!(f, "{key}={value:?} is not allowed: {}", key.allowed())
+                write!(f, "{key}={value:?} is not allowed: expected {}", key.allowed())
             }
-            Self::Twice { key } => write!(f, "{key} is given twice"),
+            Self::Twice { key } => write!(f, "{key} is specified more than once"),
         }
     }
 }
@@ -470,7 +470,7 @@ impl TopicConfig {
             Some("replicated") => Durability::Replicated,
             _ => Durability::Fsync,
         };
-        let bounded = "its rule has bounds and no -1";
+        let bounded = "this config is never negative";
         let batch_bytes_max = number(ConfigKey::MaxMessageBytes).expect(bounded);
         let compaction = CompactionPolicy {
             dirty_permille_min: number(ConfigKey::MinCleanableDirtyRatio)
@@ -546,7 +546,7 @@ mod tests {
         assert_eq!(topic.change(changes.into_iter()), Ok(true));
         let config = TopicConfig::resolve(&none, &topic);
         assert_eq!((config.retention, config.retention_bytes), (None, None));
-        let policy = config.compaction.expect("it is compacted");
+        let policy = config.compaction.expect("the topic is compacted");
         assert_eq!((policy.dirty_permille_min, policy.lag_max), (250, None));
         assert_eq!(policy.delete_retention, Duration::ZERO);
         let both = [("cleanup.policy", Some("delete,compact")), ("retention.ms", Some("9"))];

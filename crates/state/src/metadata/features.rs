@@ -22,8 +22,8 @@ impl Machine {
             return Ok(());
         }
         let message = format!(
-            "{what} needs feature level {needed}, the cluster is at {level}: once all brokers run a \
-             version that supports it, run `tidelog cluster finalize-upgrade`"
+            "{what} needs feature level {needed}, but the cluster is at level {level}: upgrade all \
+             brokers, then run `tidelog cluster finalize-upgrade`"
         );
         Err(Refusal::new(ErrorCode::Unsupported, message))
     }
@@ -80,7 +80,7 @@ impl Machine {
         let present = self.feature_level;
         if level < present {
             return Err(failed(format!(
-                "the cluster is at feature level {present}, which never goes back to {level}"
+                "the feature level cannot be lowered from {present} to {level}"
             )));
         }
         let lacks = |broker: &&Broker| level > present && !broker.levels().contains(level);
@@ -89,7 +89,7 @@ impl Machine {
             return Ok(());
         }
         Err(failed(format!(
-            "feature level {level} is not supported by {}: upgrade or remove what is named",
+            "feature level {level} is not supported by {}: upgrade or remove those brokers first",
             lacking.join(", ")
         )))
     }
@@ -120,8 +120,8 @@ pub fn check_levels(
     let what = match level > levels.max {
         true => "start it with a newer version of tidelog",
         false => {
-            "start it with the version before, and run `tidelog cluster finalize-upgrade` once all \
-             brokers run that"
+            "start it with the previous version, and run `tidelog cluster finalize-upgrade` once \
+             all brokers run that version"
         }
     };
     Err(format!(
@@ -136,7 +136,7 @@ fn failed(message: String) -> Refusal {
 fn show_levels(broker: &Broker) -> String {
     let (id, levels) = (broker.id, broker.levels());
     match &broker.software {
-        Some(software) => format!("broker {id} ({software}: {levels})"),
-        None => format!("broker {id} (does not say its version: {levels})"),
+        Some(software) => format!("broker {id} ({software}, supports {levels})"),
+        None => format!("broker {id} (unknown version, supports {levels})"),
     }
 }

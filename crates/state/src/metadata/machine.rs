@@ -64,7 +64,7 @@ impl Machine {
     pub fn pass(&mut self, position: LogPosition) {
         if let Some(applied) = self.applied {
             assert_eq!(position.index, applied.index.next(), "entries are applied in order");
-            assert!(position.term >= applied.term, "terms never go down");
+            assert!(position.term >= applied.term, "terms never decrease");
         }
         self.applied = Some(position);
     }
@@ -82,7 +82,7 @@ impl Machine {
         self.pass(position);
         let mut changes = Vec::new();
         let reply = self.dispatch(command, append_time, &mut changes);
-        assert!(reply.is_ok() || changes.is_empty(), "a refused command changes nothing");
+        assert!(reply.is_ok() || changes.is_empty(), "a rejected command changes nothing");
         Applied { reply, changes }
     }
 
@@ -247,7 +247,7 @@ impl Machine {
             return self.form(*cluster, *level, brokers, changes);
         }
         if self.cluster.is_none() {
-            let message = "the cluster has not formed yet";
+            let message = "the cluster is still bootstrapping";
             return Err(Refusal::new(ErrorCode::ClusterNotFormed, message));
         }
         self.permits(command)?;
@@ -361,7 +361,7 @@ impl Machine {
     fn allocate_producer_ids(&mut self) -> Reply {
         let first = self.producer_id_next;
         let Some(next) = first.checked_add(i64::from(PRODUCER_IDS_PER_BLOCK)) else {
-            let message = "all producer ids are handed out";
+            let message = "the cluster has run out of producer ids";
             return Err(Refusal::new(ErrorCode::ResourceExhausted, message));
         };
         self.producer_id_next = next;

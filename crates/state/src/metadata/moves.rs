@@ -37,7 +37,7 @@ impl Machine {
             self.check_move(one)?;
             if !seen.insert(one.group) {
                 let message =
-                    format!("partition {} is named twice", self.partition_name(one.group));
+                    format!("partition {} is listed twice", self.partition_name(one.group));
                 return Err(Refusal::new(ErrorCode::InvalidRequest, message));
             }
         }
@@ -125,7 +125,7 @@ impl Machine {
         let name = self.partition_name(*group);
         let Some(partition) = topic.partitions.get(group.partition.0 as usize) else {
             let (topic, count) = (&topic.name, topic.partitions.len());
-            let message = format!("topic {topic} has {count} partitions, there is no {name}");
+            let message = format!("{name} does not exist: topic {topic} has {count} partitions");
             return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
         };
         let refused =
@@ -133,12 +133,12 @@ impl Machine {
         if replicas.is_empty() || replicas.len() > REPLICATION_FACTOR_MAX as usize {
             let count = replicas.len();
             return refused(format!(
-                "{name} on {count} brokers: 1 to {REPLICATION_FACTOR_MAX} are allowed"
+                "{name} must have 1 to {REPLICATION_FACTOR_MAX} replicas, not {count}"
             ));
         }
         let mut seen = BTreeSet::new();
         if let Some(twice) = replicas.iter().find(|id| !seen.insert(**id)) {
-            return refused(format!("{name}: broker {twice} is named twice"));
+            return refused(format!("{name}: broker {twice} is listed twice"));
         }
         if let Some(unknown) = replicas.iter().find(|id| !self.brokers.contains_key(id)) {
             return refused(format!("{name}: the cluster has no broker {unknown}"));
@@ -146,17 +146,17 @@ impl Machine {
         let drains =
             |id: &&BrokerId| self.brokers[*id].is_draining && !partition.replicas.contains(*id);
         if let Some(draining) = replicas.iter().find(drains) {
-            return refused(format!("{name}: broker {draining} is being drained"));
+            return refused(format!("cannot move {name} to broker {draining}, which is draining"));
         }
         if partition.is_creating() {
-            let message = format!("{name} has had no leader yet: move it once it has one");
+            let message = format!("cannot move {name} until it has elected its first leader");
             return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
         }
         if let Some(busy) =
             self.nodes_of(replicas).into_iter().find(|node| partition.has_released(*node))
         {
             let message = format!(
-                "{name}: broker {} still deletes the replica that it had: try again",
+                "broker {} is still deleting its old replica of {name}: try again",
                 busy.broker
             );
             return Err(Refusal::new(ErrorCode::ReassignmentInProgress, message));

@@ -31,7 +31,7 @@ pub fn place<'a>(
     let (circle, racks) = seats(brokers);
     assert!(
         circle.len() >= replication_factor.max(1) as usize,
-        "each replica has a broker of its own"
+        "there is a broker for each replica"
     );
     let seats = circle.len() as u64;
     let lay = |partition: u32| {

@@ -22,7 +22,7 @@ impl Machine {
         match self.cluster {
             Some(formed) if formed == cluster => return Ok(Outcome::Formed { cluster }),
             Some(formed) => {
-                let message = format!("the cluster has formed as {formed}");
+                let message = format!("the cluster was already bootstrapped with id {formed}");
                 return Err(Refusal::new(ErrorCode::InconsistentClusterId, message));
             }
             None => {}
@@ -30,19 +30,17 @@ impl Machine {
         let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
         if brokers.is_empty() || brokers.len() > BROKERS_MAX {
             let count = brokers.len();
-            return invalid(format!("{count} brokers given, 1 to {BROKERS_MAX} are allowed"));
+            return invalid(format!("a cluster must have 1 to {BROKERS_MAX} brokers, not {count}"));
         }
         if level < FeatureLevel::FIRST {
-            return invalid(format!(
-                "a cluster begins at feature level 1 or above, not at {level}"
-            ));
+            return invalid(format!("the initial feature level must be at least 1, not {level}"));
         }
         if let Some(problem) = brokers.iter().find_map(BrokerSpec::problem) {
             return invalid(problem);
         }
         let mut seen = BTreeSet::new();
         if let Some(twice) = brokers.iter().find(|broker| !seen.insert(broker.id)) {
-            return invalid(format!("broker {} is given twice", twice.id));
+            return invalid(format!("broker {} is listed twice", twice.id));
         }
         self.cluster = Some(cluster);
         self.feature_level = level;
@@ -66,13 +64,14 @@ impl Machine {
                 return invalid(format!("broker {} was removed from the cluster", spec.id));
             }
             return invalid(format!(
-                "broker {} is not in the cluster: it has to ask for an incarnation first",
+                "broker {} cannot register, because it has not joined the cluster",
                 spec.id
             ));
         };
         if broker.incarnation != spec.incarnation {
             return invalid(format!(
-                "broker {} is in incarnation {}, but this data directory is of incarnation {}",
+                "wrong data directory for broker {}: the cluster expects incarnation {}, but the \
+                 directory is from incarnation {}",
                 spec.id, broker.incarnation, spec.incarnation
             ));
         }
@@ -107,7 +106,7 @@ impl Machine {
         let id = here.max(removed).unwrap_or(0).saturating_add(1);
         if id > BROKER_ID_MAX {
             let message =
-                format!("broker ids up to {BROKER_ID_MAX} are used up: give one that is free");
+                format!("cannot assign a broker id above {BROKER_ID_MAX}: set an unused broker_id");
             return Err(Refusal::new(ErrorCode::ResourceExhausted, message));
         }
         Ok(BrokerId(id))
@@ -117,7 +116,7 @@ impl Machine {
     pub(super) fn renew(&mut self, id: BrokerId, token: u128, changes: &mut Vec<Change>) -> Reply {
         // Zero is reserved for brokers that have never requested an incarnation.
         if token == 0 {
-            let message = "the token of a new incarnation is not zero";
+            let message = "the idempotency token of a join request must not be zero";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         let known = self.brokers.get(&id);
@@ -125,14 +124,14 @@ impl Machine {
             return Ok(Outcome::Incarnation { incarnation: broker.incarnation });
         }
         if known.is_none() && self.brokers.len() >= BROKERS_MAX {
-            let message = format!("the cluster has {BROKERS_MAX} brokers, the most allowed");
+            let message = format!("the cluster is at its limit of {BROKERS_MAX} brokers");
             return Err(Refusal::new(ErrorCode::ResourceExhausted, message));
         }
         let incarnation = known.map(|broker| broker.incarnation);
         let incarnation = incarnation.or_else(|| self.removed.get(&id).copied());
         let incarnation = incarnation.unwrap_or(Incarnation(0));
         let Some(incarnation) = incarnation.0.checked_add(1).map(Incarnation) else {
-            let message = format!("broker {id} has used up its incarnations");
+            let message = format!("broker {id} has run out of incarnation numbers: use another id");
             return Err(Refusal::new(ErrorCode::ResourceExhausted, message));
         };
         let empty =
@@ -165,7 +164,7 @@ impl Machine {
             self.check_drain(id)?;
         }
         let replicas = u32::try_from(self.hosted_by(id).count()).unwrap_or(u32::MAX);
-        let broker = self.brokers.get_mut(&id).expect("it was there above");
+        let broker = self.brokers.get_mut(&id).expect("the broker exists");
         if broker.is_draining != draining {
             broker.is_draining = draining;
             changes.push(Change::Broker(id));
@@ -179,13 +178,13 @@ impl Machine {
         let others = self.takers_without(id).count();
         let refused = |message| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
         if others == 0 {
-            return refused(format!("broker {id} is the last that takes replicas"));
+            return refused(format!("cannot drain broker {id}: no other broker can take replicas"));
         }
         match self.stuck_without(id).next() {
             None => Ok(()),
             Some((group, partition)) => refused(format!(
-                "{} has {} replicas, and without broker {id} {others} brokers take any: add a \
-                 broker, or move it to fewer",
+                "cannot drain broker {id}: {} has {} replicas, but only {others} brokers would \
+                 remain; add a broker or lower the replication factor",
                 self.partition_name(group),
                 partition.replicas.len()
             )),
@@ -216,7 +215,7 @@ impl Machine {
             return if gone { Ok(Outcome::BrokerRemoved) } else { Err(unknown_broker(id)) };
         };
         if !broker.is_draining {
-            let message = format!("broker {id} takes part in the cluster: drain it first");
+            let message = format!("cannot remove broker {id}: drain it first");
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         let incarnation = broker.incarnation;
@@ -224,8 +223,8 @@ impl Machine {
         let on: Vec<GroupId> = on.map(|(group, _)| group).collect();
         if let Some(first) = on.first().filter(|_| !canary!(RemovedWhileNeeded)) {
             let (first, more) = (self.partition_name(*first), on.len() - 1);
-            let more = if more > 0 { format!(" and of {more} more") } else { String::new() };
-            let message = format!("broker {id} still holds a replica of {first}{more}");
+            let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+            let message = format!("cannot remove broker {id} yet: it still hosts {first}{more}");
             return Err(Refusal::new(ErrorCode::ReassignmentInProgress, message));
         }
         self.brokers.remove(&id);

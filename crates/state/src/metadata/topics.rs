@@ -33,7 +33,7 @@ impl Machine {
             unreachable,
         } = command
         else {
-            unreachable!("the caller has looked at the command")
+            unreachable!("called only for CreateTopic")
         };
         let name = TopicName::new(name)
             .map_err(|invalid| Refusal::new(ErrorCode::InvalidTopic, invalid.to_string()))?;
@@ -84,7 +84,7 @@ impl Machine {
         let present = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         if wanted < present {
             let message = format!(
-                "topic {} has {present} partitions: {wanted} are fewer, and none is ever taken away",
+                "topic {} has {present} partitions, and the count cannot be reduced to {wanted}",
                 topic.name
             );
             return Err(Refusal::new(ErrorCode::InvalidPartitions, message));
@@ -100,7 +100,7 @@ impl Machine {
         let new: Vec<_> = placed.into_iter().map(|r| self.new_partition(r, unreachable)).collect();
         let group = |number| Change::Partition(GroupId::new(id, PartitionId(number)));
         changes.extend((present..wanted).map(group));
-        let topic = self.topics.get_mut(&id).expect("it was there above");
+        let topic = self.topics.get_mut(&id).expect("the topic exists");
         topic.partitions.extend(new);
         Ok(Outcome::PartitionsAdded { partitions: wanted })
     }
@@ -145,22 +145,22 @@ impl Machine {
         name: &TopicName,
     ) -> Result<Option<Outcome>, Refusal> {
         if let Some(other) = self.names.get(name).filter(|other| **other != id) {
-            let message = format!("topic {name} exists with id {other}");
+            let message = format!("topic {name} already exists with id {other}");
             return Err(Refusal::new(ErrorCode::TopicAlreadyExists, message));
         }
         let internal = id == TopicId::CONSUMER_GROUPS;
         if internal != (name.as_str() == CONSUMER_GROUPS_TOPIC) {
-            let message = format!("topic {name} with id {id}: one of them is the cluster's own");
+            let message = format!("cannot create topic {name}: its name or id {id} is reserved");
             return Err(Refusal::new(ErrorCode::InvalidTopic, message));
         }
         match self.topics.get(&id) {
             Some(topic) if topic.name == *name && topic.state == TopicState::Live => {
                 Ok(Some(creation_outcome(topic)))
             }
-            Some(_) => Err(invalid_id(id, "is taken")),
+            Some(_) => Err(invalid_id(id, "is already in use")),
             None if id.is_internal() && !internal => Err(invalid_id(id, "is reserved")),
             None if self.topics.len() >= TOPICS_MAX => {
-                let message = format!("the cluster has {TOPICS_MAX} topics, the most allowed");
+                let message = format!("the cluster is at its limit of {TOPICS_MAX} topics");
                 Err(Refusal::new(ErrorCode::ResourceExhausted, message))
             }
             None => Ok(None),
@@ -178,8 +178,9 @@ impl Machine {
         if (1..=PARTITIONS_PER_TOPIC_MAX).contains(&partitions) {
             return Ok(());
         }
-        let message =
-            format!("{partitions} partitions: 1 to {PARTITIONS_PER_TOPIC_MAX} are allowed");
+        let message = format!(
+            "a topic must have 1 to {PARTITIONS_PER_TOPIC_MAX} partitions, not {partitions}"
+        );
         Err(Refusal::new(ErrorCode::InvalidPartitions, message))
     }
 
@@ -188,7 +189,8 @@ impl Machine {
         let room = PARTITIONS_MAX.saturating_sub(present);
         if partitions as usize > room {
             let message = format!(
-                "{partitions} partitions: the cluster has {present}, {room} more are allowed"
+                "cannot add {partitions} partitions: the cluster has {present}, and the limit is \
+                 {PARTITIONS_MAX}"
             );
             return Err(Refusal::new(ErrorCode::InvalidPartitions, message));
         }
@@ -204,11 +206,11 @@ impl Machine {
         }
         let draining = match self.brokers.len() - brokers as usize {
             0 => String::new(),
-            draining => format!(" and {draining} that are being drained"),
+            draining => format!(", not counting {draining} draining or still joining"),
         };
         let message = format!(
-            "replication factor {factor}: 1 to {most} are allowed, the cluster has {brokers} \
-             brokers{draining}"
+            "replication factor {factor} is outside the range 1 to {most}: the cluster has \
+             {brokers} broker(s){draining}"
         );
         Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message))
     }
@@ -259,7 +261,7 @@ fn creation_outcome(topic: &Topic) -> Outcome {
 
 /// The error for an attempt to delete or change an internal topic.
 pub(super) fn internal_topic(id: TopicId) -> Refusal {
-    let message = format!("topic id {id} is the cluster's own, it cannot be changed");
+    let message = format!("topic id {id} belongs to an internal topic, which cannot be changed");
     Refusal::new(ErrorCode::InvalidTopic, message)
 }
 

@@ -175,7 +175,7 @@ mod tests {
         let eager = CompactionPolicy { dirty_permille_min: 0, ..POLICY };
         assert_eq!(due(20, eager), Some(Offset(30)));
         assert_eq!(due(30, eager), None);
-        assert_eq!(at(0).due(&POLICY, Timestamp(150), &closed), Some(Offset(30)), "by any clock");
+        assert_eq!(at(0).due(&POLICY, Timestamp(150), &closed), Some(Offset(30)), "no min lag");
         assert_eq!(at(0).due(&POLICY, Timestamp(10_000), &[]), None);
     }
 
@@ -195,9 +195,9 @@ mod tests {
         let end = Offset(100);
         state.apply(Goal { to: Offset(40), ..Goal::default() }, end, Timestamp(1));
         assert_eq!(state.to_mature(), Some(Offset(40)));
-        assert_eq!(state.tombstones_due(&POLICY, Timestamp(1 << 40)), None, "nobody said so");
+        assert_eq!(state.tombstones_due(&POLICY, Timestamp(1 << 40)), None, "not mature yet");
         state.apply(Goal { mature_to: Offset(40), ..Goal::default() }, end, Timestamp(50));
-        assert_eq!(state.to_mature(), None, "one after the other");
+        assert_eq!(state.to_mature(), None, "only one range waits at a time");
         // Raising the goal does not restart the retention of the waiting tombstones.
         state.apply(
             Goal { to: Offset(60), mature_to: Offset(60), ..Goal::default() },
@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(state.tombstones_due(&POLICY, Timestamp(1_050)), Some(Offset(40)));
         let early = Goal { tombstones_to: Offset(39), ..Goal::default() };
         state.apply(early, end, Timestamp(1_050));
-        assert_eq!(state.tombstones_to, Offset(0), "not what waited");
+        assert_eq!(state.tombstones_to, Offset(0), "39 is below the mature offset");
         state.apply(Goal { tombstones_to: Offset(40), ..Goal::default() }, end, Timestamp(1_051));
         assert_eq!((state.tombstones_to, state.mature), (Offset(40), None));
         assert_eq!(state.to_mature(), Some(Offset(60)));

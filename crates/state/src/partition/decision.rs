@@ -126,15 +126,18 @@ impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::OtherTerm { term, applied: Some(applied) } => {
-                write!(f, "sequencer of term {term} cannot start, last applied is {applied}")
+                write!(f, "cannot start the sequencer in term {term}: last applied is {applied}")
             }
             Self::OtherTerm { term, applied: None } => {
-                write!(f, "sequencer of term {term} cannot start, nothing is applied")
+                write!(f, "cannot start the sequencer in term {term}: no entry is applied yet")
             }
             Self::OtherOrdinal { expected, applied } => {
-                write!(f, "next ordinal is {expected} by answers and {applied} by the log")
+                write!(
+                    f,
+                    "the sequencer expects entry ordinal {expected}, but the log is at {applied}"
+                )
             }
-            Self::NotDrained => f.write_str("entries are still on their way"),
+            Self::NotDrained => f.write_str("the sequencer still has entries in flight"),
         }
     }
 }

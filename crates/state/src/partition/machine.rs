@@ -172,7 +172,7 @@ impl Machine {
     fn advance(&mut self, position: LogPosition) {
         if let Some(applied) = self.applied {
             assert_eq!(position.index, applied.index.next(), "entries are applied in order");
-            assert!(position.term >= applied.term, "terms never go down");
+            assert!(position.term >= applied.term, "terms never decrease");
         }
         if self.applied.is_none_or(|applied| applied.term < position.term) {
             self.ordinal_next = 0;

@@ -94,7 +94,7 @@ pub(super) struct Producer {
 
 impl Producer {
     fn last(&self) -> &Remembered {
-        self.batches.back().expect("a producer is known by its batches")
+        self.batches.back().expect("a producer has at least one batch")
     }
 
     pub(super) fn append_time(&self) -> Timestamp {
@@ -246,7 +246,7 @@ mod tests {
         assert!(!claim(1, 5, 2).lies_before(5));
         assert!(claim(1, 3, 2).lies_before(5));
         assert!(!claim(1, 9, 2).lies_before(5));
-        assert!(!claim(1, 20, 2).lies_before(i32::MAX - 5), "it comes behind the wrap");
+        assert!(!claim(1, 20, 2).lies_before(i32::MAX - 5), "it follows the wraparound");
     }
 
     #[test]

@@ -343,7 +343,7 @@ impl Sequencer {
             Some(Settlement::Applied(outcome)) => {
                 panic!("entry {ordinal} holds records and was applied as {outcome:?}")
             }
-            None => unreachable!("only settled entries are answered"),
+            None => unreachable!("only settled entries have results"),
         }
     }
 
@@ -358,7 +358,7 @@ impl Sequencer {
         assert_eq!(batches.len(), base_offsets.len(), "entry {ordinal} has one offset per batch");
         // After a lost entry, the number of applied entries is unknown, so skip the check.
         if self.state != State::Ended {
-            assert_eq!(ordinal, self.ordinals_applied, "entry took effect out of turn");
+            assert_eq!(ordinal, self.ordinals_applied, "entries take effect in ordinal order");
         }
         self.ordinals_applied = ordinal + 1;
         self.append_time = self.append_time.max(append_time);

@@ -22,7 +22,7 @@ pub struct ClockJump {
 impl fmt::Display for ClockJump {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ahead_ms } = self;
-        write!(f, "clock is {ahead_ms} ms ahead, at most {CLOCK_STEP_MS_MAX} ms are believed")
+        write!(f, "the clock jumped {ahead_ms} ms forward; the limit is {CLOCK_STEP_MS_MAX} ms")
     }
 }
 

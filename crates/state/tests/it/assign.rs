@@ -104,7 +104,7 @@ fn check(seed: u64, equal: bool) -> usize {
         let kept = |key: &&Partition| assignment.contains_key(key);
         let held_of = |id| held.iter().filter(|(key, holder)| kept(key) && *holder == id).count();
         let held: Vec<_> = members.keys().map(held_of).collect();
-        assert_eq!(moves, moves_needed(&held, assignment.len()), "as few moves as can be");
+        assert_eq!(moves, moves_needed(&held, assignment.len()), "the moves are minimal");
     }
     moves
 }

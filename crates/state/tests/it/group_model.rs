@@ -278,7 +278,7 @@ impl World {
         }
         let Some(group) = self.group() else { return };
         assert_ne!(group.state(), State::Reconciling);
-        assert_eq!(holders(group), target, "everything is where it should be");
+        assert_eq!(holders(group), target, "the group is stable");
     }
 
     fn snapshot(&mut self) {
@@ -309,7 +309,7 @@ impl World {
         assert_eq!(self.replica.apply(position, &command, now), applied);
         before.pass(position);
         assert_eq!(applied.changed, self.machine != before, "says whether it changed anything");
-        assert!(applied.reply.is_ok() || !applied.changed, "a refused command changes nothing");
+        assert!(applied.reply.is_ok() || !applied.changed, "a rejected command changes nothing");
 
         let empty = Group::default();
         let old = before.group("g").map_or(&empty, AsRef::as_ref);
@@ -372,7 +372,7 @@ fn groups_keep_their_promises() {
     ];
     println!("{counts:?}");
     if env::var("SEED").is_err() {
-        assert!(counts.iter().all(|(_, count)| *count > 30), "too tame: {counts:?}");
+        assert!(counts.iter().all(|(_, count)| *count > 30), "too little coverage: {counts:?}");
     }
 }
 

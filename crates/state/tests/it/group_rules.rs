@@ -68,7 +68,7 @@ impl Rules {
         let mut held = BTreeSet::new();
         for (id, member) in new.members() {
             for (key, holding) in &member.holdings {
-                assert!(held.insert(*key), "{key:?} is held twice");
+                assert!(held.insert(*key), "{key:?} has two owners");
                 assert!(holding.granted <= member.epoch && member.epoch <= new.epoch());
                 let earlier = old.member(id.as_str()).and_then(|member| member.holdings.get(key));
                 if earlier.is_none_or(|earlier| earlier.granted != holding.granted) {
@@ -78,7 +78,7 @@ impl Rules {
                     assert_eq!(holding.granted, new.epoch());
                 }
                 let owner = self.owners.entry((*key, member.epoch)).or_insert_with(|| id.clone());
-                assert_eq!(owner, id, "{key:?} has two holders in epoch {}", member.epoch);
+                assert_eq!(owner, id, "{key:?} has two owners in epoch {}", member.epoch);
             }
         }
         for (key, holder) in holders(old) {
@@ -86,7 +86,7 @@ impl Rules {
             let there = new.member(holder.as_str());
             let taken = there.is_some_and(|member| !member.holdings.contains_key(&key));
             let exists = new.topics().known.values().any(|(id, _)| *id == key.0);
-            assert!(!taken || revoking || !exists, "{key:?} was taken without being asked back");
+            assert!(!taken || revoking || !exists, "{key:?} moved without a revocation");
         }
     }
 
@@ -112,7 +112,7 @@ impl Rules {
             .map(|(id, _)| held.values().filter(|holder| *holder == id).count())
             .collect();
         let moved = moved.count();
-        assert_eq!(moved, moves_needed(&counts, target.len()), "no more moves than must be");
+        assert_eq!(moved, moves_needed(&counts, target.len()), "the moves are minimal");
         self.seen.bounds += 1;
         self.seen.moves += moved;
     }
@@ -145,7 +145,7 @@ impl Rules {
                         }
                         None => drop(expected.insert(key, committed(change, time))),
                     }
-                    assert_eq!(&expected[&key], holds, "the answer says what holds");
+                    assert_eq!(&expected[&key], holds, "the response has the stored offset");
                 }
             }
             (Command::Seek { offsets, .. }, Ok(Outcome::Sought(before))) if applied.changed => {
@@ -303,7 +303,7 @@ fn check_epochs(old: &Group, new: &Group) {
         assert!(!regranted || member.epoch == new.epoch(), "it is the group's epoch");
         let told = earlier.holdings != member.holdings;
         let rise = member.revision - earlier.revision;
-        assert!(rise <= 1 && (rise == 1 || !told), "hears of every change once");
+        assert!(rise <= 1 && (rise == 1 || !told), "one revision per change");
         assert!(told || earlier.revoking_since == member.revoking_since);
     }
 }
@@ -331,7 +331,7 @@ pub(crate) fn target(group: &Group) -> Held {
     for (id, member) in group.members() {
         for (key, holding) in &member.holdings {
             let next = if holding.revoking { group.next_holder(key.0, key.1) } else { Some(id) };
-            assert!(!holding.revoking || next != Some(id), "asked back for nothing");
+            assert!(!holding.revoking || next != Some(id), "revoked unnecessarily");
             target.extend(next.map(|next| (*key, next.clone())));
         }
     }

@@ -68,7 +68,7 @@ impl World {
         before.pass(position);
         let changed = self.machine != before;
         assert_eq!(applied.changed, changed, "says whether it changed anything");
-        assert!(!changed || applied.reply.is_ok(), "a refused command changes nothing");
+        assert!(!changed || applied.reply.is_ok(), "a rejected command changes nothing");
 
         let mut text = match &applied.reply {
             Err(refusal) => refusal.to_string(),

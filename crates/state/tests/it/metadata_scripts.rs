@@ -71,7 +71,7 @@ fn run(machine: &mut Machine, words: &[&str]) -> String {
             if applied.reply.is_err() {
                 let mut passed = before;
                 passed.pass(position);
-                assert_eq!(machine, &passed, "a refused command changes nothing");
+                assert_eq!(machine, &passed, "a rejected command changes nothing");
             }
             let mut text = show_reply(&applied.reply);
             for change in &applied.changes {

@@ -207,7 +207,7 @@ impl World {
             // This happens only to a request that was delayed until later batches were
             // acknowledged.
             Decision::Reject(ErrorCode::DuplicateSequence) => {
-                assert!(self.written(name), "{name:?} is taken for written");
+                assert!(self.written(name), "{name:?} is reported as written");
             }
             Decision::Reject(code) => panic!("{name:?} is rejected: {code}"),
         }
@@ -330,7 +330,7 @@ impl World {
             assert_eq!(sequencer.state(), State::Ended);
             self.take(&answers);
         }
-        assert!(self.tickets.is_empty(), "the end answers everything");
+        assert!(self.tickets.is_empty(), "ending settles every batch");
         (self.open, self.again) = Default::default();
         let (term, append_time) = (self.term, self.now);
         self.log.push(Entry { term, ordinal: None, append_time, batches: Vec::new() });
@@ -384,7 +384,7 @@ impl World {
             let numbers: Vec<_> = found.iter().map(|((_, n), _)| *n).collect();
             assert_eq!(numbers, (0..BATCHES).collect::<Vec<_>>(), "each batch once, in order");
             for ((_, n), offset) in found {
-                assert_eq!(producer.answered[n], *offset, "the answer names the place");
+                assert_eq!(producer.answered[n], *offset, "the response has the batch's offset");
             }
         }
         assert_eq!(self.machines[0], self.machines[1], "the replicas agree");

@@ -209,7 +209,7 @@ fn a_topic_gets_more_replicas_where_there_are_brokers_for_them() {
     for one in &widened {
         let before = &machine.partition(one.group).unwrap().replicas;
         assert_eq!((one.group.topic, &one.replicas[..3]), (topic, &before[..]));
-        assert!(one.replicas[3].0 > 3, "those that hold nothing: {one:?}");
+        assert!(one.replicas[3].0 > 3, "members without partitions: {one:?}");
     }
     assert_eq!(widen(&machine, topic, 3, grounds).moves, []);
     // A partition is skipped if it cannot reach the full count, or has a replica that must move.
