@@ -30,14 +30,14 @@ pub struct Pieces {
     open: BytesMut,
     /// The capacity to reserve at a message's first small batch. Growing the buffer gradually would
     /// copy the earlier batches again.
-    room: usize,
+    capacity: usize,
 }
 
 impl Pieces {
     /// Appends the gRPC message prefix, followed by a message whose encoded length is `bytes`.
     pub(super) fn push(&mut self, message: impl Carrier, bytes: u32) {
         const UNCOMPRESSED: u8 = 0;
-        self.room = bytes as usize;
+        self.capacity = bytes as usize;
         self.open.put_u8(UNCOMPRESSED);
         self.open.put_u32(bytes);
         message.scatter(self);
@@ -65,7 +65,7 @@ impl Pieces {
     fn batch(&mut self, field: u32, batch: Bytes) {
         self.begin(field, batch.len());
         if batch.len() < LARGE_BYTES {
-            self.open.reserve(take(&mut self.room));
+            self.open.reserve(take(&mut self.capacity));
             return self.open.extend_from_slice(&batch);
         }
         self.closed.extend([self.open.split().freeze(), batch]);

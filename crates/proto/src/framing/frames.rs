@@ -24,13 +24,13 @@ struct Piece {
     /// The unread bytes. Never empty.
     rest: Bytes,
     /// The size of the buffer that `rest` keeps alive.
-    room: usize,
+    capacity: usize,
 }
 
 impl Piece {
     /// Returns the next `bytes` bytes as a slice, if they are large enough to share the buffer.
     fn share(&self, bytes: usize) -> Option<Bytes> {
-        let least = LARGE_BYTES.max(self.room - self.room / 64);
+        let least = LARGE_BYTES.max(self.capacity - self.capacity / 64);
         (least..=self.rest.len()).contains(&bytes).then(|| self.rest.slice(..bytes))
     }
 }
@@ -55,14 +55,14 @@ impl Frames {
             Caller::Anybody => Bytes::copy_from_slice(&frame),
             Caller::Broker => frame,
         };
-        self.closed.push_back(Piece { room: rest.len(), rest });
+        self.closed.push_back(Piece { capacity: rest.len(), rest });
     }
 
     fn close(&mut self) {
         if !self.open.is_empty() {
             let mut rest = Vec::from(std::mem::take(&mut self.open));
             rest.shrink_to_fit();
-            self.closed.push_back(Piece { room: rest.len(), rest: rest.into() });
+            self.closed.push_back(Piece { capacity: rest.len(), rest: rest.into() });
         }
     }
 }

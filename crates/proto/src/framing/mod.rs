@@ -158,15 +158,15 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        if let Some(refusal) = refuse_compression(&request) {
-            return Box::pin(std::future::ready(Ok(refusal)));
+        if let Some(rejection) = reject_compression(&request) {
+            return Box::pin(std::future::ready(Ok(rejection)));
         }
         let (body, bytes_max) = (Body::new(request.into_body()), self.bytes_max);
-        let answers = (self.handler)(Incoming::new(body, self.caller, bytes_max));
+        let responses = (self.handler)(Incoming::new(body, self.caller, bytes_max));
         Box::pin(async move {
-            Ok(answers.await.map_or_else(Status::into_http, |answers| {
-                let answers = Outgoing::new(answers, Side::Server, bytes_max);
-                let mut response = Response::new(Body::new(answers));
+            Ok(responses.await.map_or_else(Status::into_http, |responses| {
+                let responses = Outgoing::new(responses, Side::Server, bytes_max);
+                let mut response = Response::new(Body::new(responses));
                 response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
                 response
             }))
@@ -176,12 +176,12 @@ where
 
 /// Returns an error response if the call uses gRPC compression, as gRPC's `compression.md`
 /// specifies.
-fn refuse_compression<B>(request: &Request<B>) -> Option<Response<Body>> {
+fn reject_compression<B>(request: &Request<B>) -> Option<Response<Body>> {
     request.headers().get("grpc-encoding").filter(|encoding| *encoding != "identity")?;
     let message = "gRPC compression is not supported: compress the record batches instead";
-    let mut refusal = Status::unimplemented(message).into_http();
-    refusal.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
-    Some(refusal)
+    let mut rejection = Status::unimplemented(message).into_http();
+    rejection.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
+    Some(rejection)
 }
 
 fn too_large(bytes: usize, bytes_max: usize) -> Status {

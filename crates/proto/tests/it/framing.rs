@@ -104,7 +104,7 @@ fn batches_of_every_size_arrive_as_they_were_sent() {
 
 /// Otherwise a batch in the broker's cache could pin far more memory than the budget counts.
 #[test]
-fn a_batch_of_a_client_keeps_nothing_of_what_it_came_with() {
+fn a_client_batch_does_not_pin_its_receive_buffer() {
     for (bytes, padding) in [(100, 1 << 20), (LARGE, 0), (LARGE, 1 << 20)] {
         let padded = ProduceRequest { topic_id: "x".repeat(padding), ..request(bytes) };
         let frame = Bytes::from(framed(&padded));
@@ -117,7 +117,7 @@ fn a_batch_of_a_client_keeps_nothing_of_what_it_came_with() {
 
 #[cfg(feature = "raft")]
 #[test]
-fn entries_keep_their_order_and_large_parts_stay_where_they_lie() {
+fn entries_keep_their_order_and_large_parts_are_not_copied() {
     use tidelog_proto::framing::EXCHANGE;
     use tidelog_proto::v1::raft_request::Body as Ask;
     use tidelog_proto::v1::{self, AppendRequest, ExchangeRequest, RaftEntry, RaftRequest};
@@ -151,7 +151,7 @@ fn entries_keep_their_order_and_large_parts_stay_where_they_lie() {
 }
 
 #[test]
-fn answers_are_read_by_tonic_and_an_error_comes_after_them() {
+fn tonic_reads_the_responses_and_then_the_error() {
     let batches = SIZES.map(batch).to_vec();
     let answer = FetchResponse { batches, next_offset: 4, ..FetchResponse::default() };
     let answers = [Ok(answer.clone()), Ok(<_>::default()), Err(Status::aborted("no more"))];
@@ -165,7 +165,7 @@ fn answers_are_read_by_tonic_and_an_error_comes_after_them() {
 }
 
 #[test]
-fn a_call_that_is_refused_or_would_be_answered_at_too_great_a_length_fails() {
+fn a_rejected_call_or_an_oversized_response_fails() {
     let refuses = |_| ready(Err::<tokio_stream::Empty<_>, _>(Status::not_found("no such topic")));
     let call = FETCH.call(FETCH.served_by(10, refuses), tokio_stream::empty(), 10);
     assert_eq!(now(call).unwrap_err().code(), Code::NotFound);
@@ -178,7 +178,7 @@ fn a_call_that_is_refused_or_would_be_answered_at_too_great_a_length_fails() {
 }
 
 #[test]
-fn what_breaks_the_framing_ends_the_requests() {
+fn invalid_framing_ends_the_requests() {
     let good = framed(&request(5));
     let too_long = [&[0][..], &(BYTES_MAX as u32 + 1).to_be_bytes()].concat();
     let cases: [(&str, &[u8], Code); 5] = [
@@ -198,7 +198,7 @@ fn what_breaks_the_framing_ends_the_requests() {
 }
 
 #[test]
-fn who_would_compress_messages_is_told_not_to() {
+fn grpc_compression_is_rejected() {
     let silent = |_| ready(Ok(tokio_stream::empty::<Result<ProduceResponse, Status>>()));
     let mut server = PRODUCE.served_by(BYTES_MAX, silent);
     let mut call = |encoding| {

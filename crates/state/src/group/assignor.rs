@@ -40,7 +40,7 @@ pub fn assign(
 ) -> BTreeMap<Partition, MemberId> {
     let mut assignment = Assignment::new(members, partitions);
     let free = assignment.keep(members, partitions, held);
-    assignment.give_out(free);
+    assignment.assign_unowned(free);
     assignment.balance();
     assignment.finish(members)
 }
@@ -127,10 +127,10 @@ impl Assignment {
                 continue;
             }
             for partition in 0..*count {
-                let holder = held.get(&(self.topics[topic].id, PartitionId(partition)));
-                match holder.and_then(|holder| numbers.get(holder)) {
-                    Some(holder) if self.subscribes(*holder, topic) => {
-                        self.give(*holder, topic, partition);
+                let owner = held.get(&(self.topics[topic].id, PartitionId(partition)));
+                match owner.and_then(|owner| numbers.get(owner)) {
+                    Some(owner) if self.subscribes(*owner, topic) => {
+                        self.give(*owner, topic, partition);
                     }
                     _ => free.push((topic, partition)),
                 }
@@ -140,7 +140,7 @@ impl Assignment {
     }
 
     /// Step 2: gives each unowned partition to its least loaded subscriber.
-    fn give_out(&mut self, mut free: Vec<(usize, u32)>) {
+    fn assign_unowned(&mut self, mut free: Vec<(usize, u32)>) {
         free.sort_by_key(|(topic, partition)| {
             (self.topics[*topic].subscribers, *topic, *partition)
         });

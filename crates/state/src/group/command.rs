@@ -196,7 +196,7 @@ impl Command {
     }
 
     /// Whether the command creates the group if it doesn't exist.
-    pub(super) const fn makes_group(&self) -> bool {
+    pub(super) const fn creates_group(&self) -> bool {
         matches!(self, Self::Join { .. } | Self::Commit { committer: None, .. } | Self::Seek { .. })
     }
 

@@ -147,7 +147,7 @@ impl Group {
     }
 
     /// Whether the group has neither members nor offsets, and can therefore be dropped.
-    pub(super) fn is_void(&self) -> bool {
+    pub(super) fn is_unused(&self) -> bool {
         self.members.is_empty() && self.offsets.is_empty()
     }
 
@@ -159,7 +159,7 @@ impl Group {
     }
 
     /// The owner of each owned partition.
-    pub(super) fn holders(&self) -> BTreeMap<Partition, MemberId> {
+    pub(super) fn owners(&self) -> BTreeMap<Partition, MemberId> {
         let held = |(id, member): (&MemberId, &Member)| {
             let id = id.clone();
             member.holdings.keys().map(|key| (*key, id.clone())).collect::<Vec<_>>()

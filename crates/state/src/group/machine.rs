@@ -146,7 +146,7 @@ impl Machine {
                 let message = format!("group {name} does not exist");
                 Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
             }
-            _ if self.groups.len() >= GROUPS_MAX && command.makes_group() => {
+            _ if self.groups.len() >= GROUPS_MAX && command.creates_group() => {
                 let message = format!(
                     "the coordinator is at its limit of {GROUPS_MAX} groups: delete unused groups"
                 );
@@ -164,7 +164,7 @@ impl Machine {
             .remove_entry(name)
             .unwrap_or_else(|| (name.clone(), Arc::new(Group::at(self.retired_epoch))));
         let result = change(Arc::make_mut(&mut group));
-        if group.is_void() {
+        if group.is_unused() {
             self.retired_epoch = self.retired_epoch.max(group.epoch());
         } else {
             self.groups.insert(name, group);
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_bounded() {
+    fn limits_are_enforced() {
         let mut machine = Machine::new();
         for n in 0..MEMBERS_MAX {
             assert!(apply(&mut machine, &join("g", &n.to_string(), Topics::default())).changed);
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seek_of_a_partition_that_stays_after_all_is_not_undone_by_its_holder() {
+    fn a_commit_cannot_undo_a_seek_after_a_cancelled_revocation() {
         let mut machine = Machine::new();
         apply(&mut machine, &join("g", "m", orders(2)));
         apply(&mut machine, &join("g", "n", orders(2)));
@@ -279,7 +279,7 @@ mod tests {
         let ((topic, partition), _) =
             before.holdings.iter().find(|(_, holding)| holding.revoking).unwrap();
         assert!(apply(&mut machine, &seek("g", partition.0, 1)).changed);
-        let told = member(&machine).epoch;
+        let epoch = member(&machine).epoch;
         apply(
             &mut machine,
             &Command::Leave { group: name("g"), member: MemberId::new("n").unwrap() },
@@ -287,7 +287,7 @@ mod tests {
         assert!(!member(&machine).holdings[&(*topic, *partition)].revoking, "not revoked");
 
         let committer =
-            Some(super::super::Committer { member: MemberId::new("m").unwrap(), epoch: told });
+            Some(super::super::Committer { member: MemberId::new("m").unwrap(), epoch });
         let done = OffsetChange {
             topic: *topic,
             name: TopicName::new("orders").unwrap(),
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_keep_the_group_that_they_took() {
+    fn readers_keep_an_unchanged_copy_of_the_group() {
         let mut machine = Machine::new();
         apply(&mut machine, &join("g", "a", orders(2)));
         let taken = Arc::clone(machine.group("g").unwrap());

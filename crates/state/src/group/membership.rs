@@ -37,10 +37,10 @@ impl Group {
     ) -> Result<bool, Refusal> {
         check(join)?;
         topics.check()?;
-        let rival = self.rival(join);
+        let same_instance = self.same_instance(join);
         let known = self.members.contains_key(&join.member);
         if !known {
-            self.check_new_member(join, rival.is_some())?;
+            self.check_new_member(join, same_instance.is_some())?;
         }
         self.check_patterns(join)?;
         let mut merged = self.topics.clone();
@@ -48,14 +48,15 @@ impl Group {
         merged.check()?;
 
         let mut step = Step::begin(self, now);
-        if step.group.note_member(join) {
-            step.tell(&join.member);
+        if step.group.upsert_member(join) {
+            step.notify(&join.member);
         }
-        let replaced = rival.as_ref().map(|rival| step.group.line_of(rival));
-        if let Some(rival) = &rival {
+        let replaced =
+            same_instance.as_ref().map(|same_instance| step.group.instance_history(same_instance));
+        if let Some(same_instance) = &same_instance {
             // Only a new member inherits the partitions. An existing member already has its own,
             // and would have to release them in exchange.
-            step.remove(rival, (!known).then_some(&join.member));
+            step.remove(same_instance, (!known).then_some(&join.member));
         }
         let resolved = step.replace_topics(merged);
         if let (Some(member), Some(replaced)) = (step.group.members.get_mut(&join.member), replaced)
@@ -77,17 +78,17 @@ impl Group {
     ) -> Result<bool, Refusal> {
         let Some(member) = self.members.get(id) else { return Err(self.unknown_member(id)) };
         let revoking = member.holdings.iter().filter(|(_, holding)| holding.revoking);
-        let given_up = revoking.map(|(partition, _)| *partition);
-        let given_up: Vec<_> = given_up.filter(|key| !holdings.contains(key)).collect();
+        let released = revoking.map(|(partition, _)| *partition);
+        let released: Vec<_> = released.filter(|key| !holdings.contains(key)).collect();
         // The subscriptions haven't changed, so the target assignment is still valid. Grant each
         // partition to its recorded next owner without running the assignor again.
         let mut step = Step::begin(self, now);
-        for partition in given_up {
+        for partition in released {
             if let Some(next) = step.release(id, partition) {
                 step.grant(&next, partition);
             }
         }
-        step.group.forget_names();
+        step.group.prune_names();
         Ok(step.finish())
     }
 
@@ -98,7 +99,7 @@ impl Group {
         }
         let mut step = Step::begin(self, now);
         step.remove(id, None);
-        step.forget_topics();
+        step.prune_topics();
         step.reconcile();
         step.finish();
         true
@@ -129,7 +130,7 @@ impl Group {
     }
 
     /// Finds another member that has the joining member's instance id.
-    fn rival(&self, join: &Join) -> Option<MemberId> {
+    fn same_instance(&self, join: &Join) -> Option<MemberId> {
         let instance = join.instance.as_ref()?;
         let mut others = self.members.iter().filter(|(id, _)| **id != join.member);
         others
@@ -138,7 +139,7 @@ impl Group {
     }
 
     /// The member `id` followed by the earlier members with its instance id, newest first.
-    fn line_of(&self, id: &MemberId) -> Vec<MemberId> {
+    fn instance_history(&self, id: &MemberId) -> Vec<MemberId> {
         let before = self.members.get(id).into_iter().flat_map(|member| &member.replaced);
         [id].into_iter().chain(before).take(REPLACED_MAX).cloned().collect()
     }
@@ -165,7 +166,7 @@ impl Group {
     }
 
     /// Stores the member's settings, adding the member if it is new. Returns whether they changed.
-    fn note_member(&mut self, join: &Join) -> bool {
+    fn upsert_member(&mut self, join: &Join) -> bool {
         let before = self.members.get(&join.member).cloned();
         let epoch = self.epoch;
         let member = self.members.entry(join.member.clone()).or_insert_with(|| Member {
@@ -197,19 +198,19 @@ impl Step<'_> {
         let known: BTreeSet<_> = self.group.topics.known.values().map(|(id, _)| *id).collect();
         let gone: BTreeSet<_> = old.known.values().map(|(id, _)| *id).collect();
         let gone: BTreeSet<_> = gone.difference(&known).collect();
-        for (partition, holder) in self.group.holders() {
+        for (partition, owner) in self.group.owners() {
             if gone.contains(&partition.0) {
-                self.release(&holder, partition);
+                self.release(&owner, partition);
             }
         }
         let names = self.group.topics.known.iter().map(|(name, (id, _))| (*id, name.clone()));
         self.group.names.extend(names);
-        self.forget_topics();
+        self.prune_topics();
         self.group.topics != old
     }
 
     /// Drops the topics and patterns that no member subscribes to.
-    fn forget_topics(&mut self) {
+    fn prune_topics(&mut self) {
         let subscriptions = self.group.members.values().map(|member| &member.subscription);
         self.group.topics.retain_subscribed(subscriptions);
     }
@@ -235,10 +236,10 @@ fn check(join: &Join) -> Result<(), Refusal> {
         ("subscription", "topics", join.subscription.topics.len(), SUBSCRIBED_TOPICS_MAX),
         ("topic pattern", "bytes", pattern.map_or(0, String::len), PATTERN_BYTES_MAX),
     ];
-    match lengths.into_iter().find(|(_, _, length, most)| length > most) {
+    match lengths.into_iter().find(|(_, _, length, max)| length > max) {
         None => Ok(()),
-        Some((what, unit, length, most)) => {
-            let message = format!("{what} has {length} {unit}, but the limit is {most}");
+        Some((what, unit, length, max)) => {
+            let message = format!("{what} has {length} {unit}, but the limit is {max}");
             Err(Refusal::new(ErrorCode::InvalidRequest, message))
         }
     }

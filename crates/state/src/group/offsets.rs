@@ -39,17 +39,17 @@ impl Group {
         let commit = |change: &OffsetChange| {
             self.check_committer(committer, change.key())?;
             change.check()?;
-            self.check_room(&[change.key()])?;
+            self.check_offset_limit(&[change.key()])?;
             if let Some(higher) = self.higher(change).filter(|_| !canary!(CommitGoesBack)) {
                 return Ok(higher.clone());
             }
             let before = self.offsets.get(&change.key()).cloned();
-            let holds = self.store(change, now);
+            let stored = self.store(change, now);
             if committer.is_some() && canary!(CommitSkipsOne) {
-                self.offsets.entry(change.key()).and_modify(|holds| holds.offset.0 += 1);
+                self.offsets.entry(change.key()).and_modify(|stored| stored.offset.0 += 1);
             }
-            changed |= before.as_ref() != Some(&holds);
-            Ok(holds)
+            changed |= before.as_ref() != Some(&stored);
+            Ok(stored)
         };
         let results = offsets.iter().map(commit).collect();
         (results, changed)
@@ -70,15 +70,15 @@ impl Group {
             return Ok((Vec::new(), false));
         }
         offsets.iter().try_for_each(OffsetChange::check)?;
-        self.check_room(&offsets.iter().map(OffsetChange::key).collect::<Vec<_>>())?;
-        let holders = self.holders();
+        self.check_offset_limit(&offsets.iter().map(OffsetChange::key).collect::<Vec<_>>())?;
+        let owners = self.owners();
         let mut before = Vec::with_capacity(offsets.len());
         let mut step = Step::begin(self, now);
         for change in offsets {
             before.push(step.group.offsets.get(&change.key()).cloned());
             step.group.store(change, now);
-            if let Some(holder) = holders.get(&change.key()) {
-                step.grant(holder, change.key());
+            if let Some(owner) = owners.get(&change.key()) {
+                step.grant(owner, change.key());
             }
         }
         step.finish();
@@ -92,9 +92,9 @@ impl Group {
         partitions: &BTreeSet<Partition>,
     ) -> Result<bool, Refusal> {
         let subscribed: BTreeSet<_> = self.subscribed_topics().into_values().flatten().collect();
-        let holders = self.holders();
+        let owners = self.owners();
         for key in partitions {
-            if subscribed.contains(&key.0) || holders.contains_key(key) {
+            if subscribed.contains(&key.0) || owners.contains_key(key) {
                 let topic = self.names.get(&key.0).map_or("the topic", |name| name.as_str());
                 let message = format!("cannot delete offsets while a member subscribes to {topic}");
                 return Err(Refusal::new(ErrorCode::GroupSubscribedToTopic, message));
@@ -102,7 +102,7 @@ impl Group {
         }
         let before = self.offsets.len();
         self.offsets.retain(|key, _| !partitions.contains(key));
-        self.forget_names();
+        self.prune_names();
         Ok(self.offsets.len() < before)
     }
 
@@ -134,7 +134,7 @@ impl Group {
         Ok(())
     }
 
-    fn check_room(&self, partitions: &[Partition]) -> Result<(), Refusal> {
+    fn check_offset_limit(&self, partitions: &[Partition]) -> Result<(), Refusal> {
         let new: BTreeSet<_> =
             partitions.iter().filter(|key| !self.offsets.contains_key(key)).collect();
         if self.offsets.len() + new.len() <= OFFSETS_MAX {
@@ -147,7 +147,7 @@ impl Group {
 
     /// The partition's committed offset, if it is higher than the one in `change`.
     fn higher(&self, change: &OffsetChange) -> Option<&Committed> {
-        self.offsets.get(&change.key()).filter(|holds| holds.offset > change.offset)
+        self.offsets.get(&change.key()).filter(|stored| stored.offset > change.offset)
     }
 
     fn store(&mut self, change: &OffsetChange, time: Timestamp) -> Committed {

@@ -17,11 +17,11 @@ pub(super) struct Step<'a> {
     /// The epoch of the grants in this step.
     epoch: u32,
     /// Whether any partition was granted or released.
-    regrouped: bool,
+    ownership_changed: bool,
     /// Members that gained or released a partition, and so get a new member epoch.
-    regranted: BTreeSet<MemberId>,
+    reassigned: BTreeSet<MemberId>,
     /// Members that get a new revision even if their epoch stays the same.
-    told: BTreeSet<MemberId>,
+    notified: BTreeSet<MemberId>,
     /// The partitions of removed members, each with its preferred next owner.
     freed: BTreeMap<Partition, MemberId>,
 }
@@ -33,30 +33,30 @@ impl<'a> Step<'a> {
             group,
             now,
             epoch,
-            regrouped: false,
-            regranted: BTreeSet::new(),
-            told: BTreeSet::new(),
+            ownership_changed: false,
+            reassigned: BTreeSet::new(),
+            notified: BTreeSet::new(),
             freed: BTreeMap::new(),
         }
     }
 
     /// Marks the member for a new revision, which completes its waiting heartbeat.
-    pub(super) fn tell(&mut self, member: &MemberId) {
-        self.told.insert(member.clone());
+    pub(super) fn notify(&mut self, member: &MemberId) {
+        self.notified.insert(member.clone());
     }
 
-    /// Removes a member and frees its partitions. If a static member is being replaced, `heir` is
+    /// Removes a member and frees its partitions. If a static member is being replaced, `successor` is
     /// the preferred next owner of those that were not already moving to another member.
-    pub(super) fn remove(&mut self, id: &MemberId, heir: Option<&MemberId>) {
+    pub(super) fn remove(&mut self, id: &MemberId, successor: Option<&MemberId>) {
         let Some(member) = self.group.members.remove(id) else { return };
-        if let Some(heir) = heir {
-            let coming = self.group.revocations.values_mut().filter_map(|r| r.to.as_mut());
-            coming.filter(|to| *to == id).for_each(|to| *to = heir.clone());
+        if let Some(successor) = successor {
+            let incoming = self.group.revocations.values_mut().filter_map(|r| r.to.as_mut());
+            incoming.filter(|to| *to == id).for_each(|to| *to = successor.clone());
         }
-        self.regrouped |= !member.holdings.is_empty();
+        self.ownership_changed |= !member.holdings.is_empty();
         for partition in member.holdings.into_keys() {
             let next = self.group.revocations.remove(&partition).and_then(|r| r.to);
-            if let Some(next) = next.as_ref().or(heir) {
+            if let Some(next) = next.as_ref().or(successor) {
                 self.freed.insert(partition, next.clone());
             }
         }
@@ -64,22 +64,22 @@ impl<'a> Step<'a> {
 
     /// Takes a partition from its owner. Returns the next owner, if the partition was being
     /// revoked.
-    pub(super) fn release(&mut self, holder: &MemberId, partition: Partition) -> Option<MemberId> {
-        let member = self.group.members.get_mut(holder)?;
+    pub(super) fn release(&mut self, owner: &MemberId, partition: Partition) -> Option<MemberId> {
+        let member = self.group.members.get_mut(owner)?;
         member.holdings.remove(&partition)?;
-        self.regranted.insert(holder.clone());
-        self.regrouped = true;
+        self.reassigned.insert(owner.clone());
+        self.ownership_changed = true;
         self.group.revocations.remove(&partition)?.to
     }
 
     /// Grants a partition to a member. If the member already owns it, only the grant epoch changes.
     pub(super) fn grant(&mut self, member: &MemberId, partition: Partition) {
         let granted = self.epoch;
-        let Some(holder) = self.group.members.get_mut(member) else { return };
+        let Some(owner) = self.group.members.get_mut(member) else { return };
         let new = Holding { granted, revoking: false };
-        holder.holdings.entry(partition).and_modify(|held| held.granted = granted).or_insert(new);
-        self.regranted.insert(member.clone());
-        self.regrouped = true;
+        owner.holdings.entry(partition).and_modify(|held| held.granted = granted).or_insert(new);
+        self.reassigned.insert(member.clone());
+        self.ownership_changed = true;
         if let Some(revocation) = self.group.revocations.get_mut(&partition) {
             // A seek hit a revoked partition. Its owner cannot see the new offset, so fence it.
             revocation.fenced = true;
@@ -93,61 +93,61 @@ impl<'a> Step<'a> {
     pub(super) fn reconcile(&mut self) {
         let subscribed = self.group.subscribed_topics();
         let partitions = self.group.topics.known.values().copied().collect();
-        let holders = self.group.holders();
-        let mut sticky = holders.clone();
-        let coming =
+        let owners = self.group.owners();
+        let mut sticky = owners.clone();
+        let incoming =
             self.group.revocations.iter().filter_map(|(key, r)| Some((*key, r.to.as_ref()?)));
-        let coming = coming.chain(self.freed.iter().map(|(key, to)| (*key, to)));
-        for (partition, to) in coming {
+        let incoming = incoming.chain(self.freed.iter().map(|(key, to)| (*key, to)));
+        for (partition, to) in incoming {
             if subscribed.get(to).is_some_and(|topics| topics.contains(&partition.0)) {
                 sticky.insert(partition, to.clone());
             }
         }
         let target = assign(&subscribed, &partitions, &sticky);
-        for (partition, holder) in &holders {
+        for (partition, owner) in &owners {
             match target.get(partition) {
-                Some(to) if to == holder => self.keep(holder, *partition),
-                to => self.ask_back(holder, *partition, to),
+                Some(to) if to == owner => self.keep(owner, *partition),
+                to => self.revoke(owner, *partition, to),
             }
         }
-        for (partition, to) in target.iter().filter(|(key, _)| !holders.contains_key(key)) {
+        for (partition, to) in target.iter().filter(|(key, _)| !owners.contains_key(key)) {
             self.grant(to, *partition);
         }
-        self.group.forget_names();
+        self.group.prune_names();
     }
 
     /// Updates the epochs and revisions of the group and the affected members. Returns whether
     /// anything changed.
     pub(super) fn finish(self) -> bool {
         let group = self.group;
-        if self.regrouped {
+        if self.ownership_changed {
             group.epoch = self.epoch;
         }
-        for id in &self.regranted {
+        for id in &self.reassigned {
             let Some(member) = group.members.get_mut(id) else { continue };
             member.epoch = self.epoch;
         }
-        for id in self.told.union(&self.regranted) {
+        for id in self.notified.union(&self.reassigned) {
             let Some(member) = group.members.get_mut(id) else { continue };
             member.revision += 1;
             let since = |key| group.revocations.get(key).map(|revocation| revocation.since);
             member.revoking_since = member.holdings.keys().filter_map(since).min();
         }
-        self.regrouped || !self.told.is_empty()
+        self.ownership_changed || !self.notified.is_empty()
     }
 
     /// Leaves a partition with its owner, and cancels its revocation if there is one.
-    fn keep(&mut self, holder: &MemberId, partition: Partition) {
+    fn keep(&mut self, owner: &MemberId, partition: Partition) {
         let Some(revocation) = self.group.revocations.remove(&partition) else { return };
-        self.mark(holder, partition, false);
+        self.set_revoking(owner, partition, false);
         if revocation.fenced {
             // A seek reset the offset during the revocation. Start a new epoch, so that a commit of
             // the owner's earlier progress cannot undo the seek.
-            self.grant(holder, partition);
+            self.grant(owner, partition);
         }
     }
 
-    fn ask_back(&mut self, holder: &MemberId, partition: Partition, to: Option<&MemberId>) {
+    fn revoke(&mut self, owner: &MemberId, partition: Partition, to: Option<&MemberId>) {
         let to = to.cloned();
         if let Some(revocation) = self.group.revocations.get_mut(&partition) {
             revocation.to = to;
@@ -155,20 +155,20 @@ impl<'a> Step<'a> {
         }
         let revocation = Revocation { to, since: self.now, fenced: false };
         self.group.revocations.insert(partition, revocation);
-        self.mark(holder, partition, true);
+        self.set_revoking(owner, partition, true);
     }
 
-    fn mark(&mut self, holder: &MemberId, partition: Partition, revoking: bool) {
-        let member = self.group.members.get_mut(holder);
+    fn set_revoking(&mut self, owner: &MemberId, partition: Partition, revoking: bool) {
+        let member = self.group.members.get_mut(owner);
         let holding = member.and_then(|member: &mut Member| member.holdings.get_mut(&partition));
         holding.expect("the member owns the partition").revoking = revoking;
-        self.told.insert(holder.clone());
+        self.notified.insert(owner.clone());
     }
 }
 
 impl Group {
     /// Drops the names of topics that are no longer in use.
-    pub(super) fn forget_names(&mut self) {
+    pub(super) fn prune_names(&mut self) {
         let used = self.used_topics();
         self.names.retain(|topic, _| used.contains(topic));
     }

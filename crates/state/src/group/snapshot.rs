@@ -63,34 +63,34 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         reader.ascending_by_key(|reader| Ok((reader.parse()?, Arc::new(read_group(reader)?))))?;
     let malformed = reader.malformed();
     reader.finish()?;
-    if groups.len() > GROUPS_MAX || !groups.values().all(|group| is_sound(group)) {
+    if groups.len() > GROUPS_MAX || !groups.values().all(|group| is_consistent(group)) {
         return Err(malformed);
     }
     Ok(Machine { applied, groups, retired_epoch })
 }
 
 /// Whether a decoded group satisfies the invariants that `apply` relies on.
-fn is_sound(group: &Group) -> bool {
-    let holders = group.holders();
+fn is_consistent(group: &Group) -> bool {
+    let owners = group.owners();
     let members = || group.members.values();
     let held = members().map(|member| member.holdings.len()).sum::<usize>();
     let instances: Vec<_> = members().filter_map(|member| member.instance.as_ref()).collect();
     let unique: BTreeSet<_> = instances.iter().collect();
-    let goes_on = |(key, revocation): (&Partition, &Revocation)| match &revocation.to {
-        Some(to) => group.members.contains_key(to) && holders.get(key) != Some(to),
+    let has_valid_successor = |(key, revocation): (&Partition, &Revocation)| match &revocation.to {
+        Some(to) => group.members.contains_key(to) && owners.get(key) != Some(to),
         None => true,
     };
     let epochs_ascend = |member: &Member| {
         let granted = member.holdings.values().all(|holding| holding.granted <= member.epoch);
         granted && member.epoch <= group.epoch && member.revision > 0
     };
-    !group.is_void()
+    !group.is_unused()
         && group.members.len() <= MEMBERS_MAX
         && group.topics.check().is_ok()
-        && held == holders.len()
+        && held == owners.len()
         && unique.len() == instances.len()
         && members().all(epochs_ascend)
-        && group.revocations.iter().all(goes_on)
+        && group.revocations.iter().all(has_valid_successor)
         && group.used_topics().iter().eq(group.names.keys())
 }
 

@@ -24,11 +24,11 @@ impl Topics {
             ("topics", self.known.len() as u64, TOPICS_MAX),
             ("partitions", partitions, PARTITIONS_MAX),
         ];
-        match counts.into_iter().find(|(_, count, most)| *count > *most as u64) {
+        match counts.into_iter().find(|(_, count, max)| *count > *max as u64) {
             None => Ok(()),
-            Some((what, count, most)) => {
+            Some((what, count, max)) => {
                 let message =
-                    format!("the group subscribes to {count} {what}, but the limit is {most}");
+                    format!("the group subscribes to {count} {what}, but the limit is {max}");
                 Err(Refusal::new(ErrorCode::InvalidRequest, message))
             }
         }

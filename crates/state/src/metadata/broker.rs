@@ -141,7 +141,7 @@ impl Broker {
 
     /// Whether the broker has joined but never registered. It may have crashed before it stored its
     /// identity. If the cluster assigned its id, no broker will then ever use that id.
-    pub(super) fn is_on_its_way(&self) -> bool {
+    pub(super) fn is_joining(&self) -> bool {
         self.incarnation_token != 0 && self.addresses.is_empty()
     }
 

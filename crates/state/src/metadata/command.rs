@@ -446,13 +446,13 @@ fn read_report(reader: &mut Reader<'_>) -> Result<LeaderReport, DecodeError> {
 fn write_broker(writer: &mut Writer, broker: &BrokerSpec) {
     writer.u32(broker.id.0);
     writer.u32(broker.incarnation.0);
-    write_place(writer, broker.rack.as_deref(), &broker.addresses, broker.software.as_ref());
+    write_registration(writer, broker.rack.as_deref(), &broker.addresses, broker.software.as_ref());
 }
 
 fn read_broker(reader: &mut Reader<'_>) -> Result<BrokerSpec, DecodeError> {
     let id = BrokerId(reader.u32()?);
     let incarnation = Incarnation(reader.u32()?);
-    let (rack, addresses, software) = read_place(reader)?;
+    let (rack, addresses, software) = read_registration(reader)?;
     Ok(BrokerSpec { id, incarnation, rack, addresses, software })
 }
 
@@ -463,7 +463,7 @@ pub(super) fn read_raised_level(reader: &mut Reader<'_>) -> Result<FeatureLevel,
     if level == FeatureLevel::FIRST { Err(reader.malformed()) } else { Ok(level) }
 }
 
-pub(super) fn write_place(
+pub(super) fn write_registration(
     writer: &mut Writer,
     rack: Option<&str>,
     addresses: &[Address],
@@ -480,9 +480,9 @@ pub(super) fn write_place(
 }
 
 /// A broker's rack, addresses and software.
-type Place = (Option<String>, Vec<Address>, Option<Software>);
+type Registration = (Option<String>, Vec<Address>, Option<Software>);
 
-pub(super) fn read_place(reader: &mut Reader<'_>) -> Result<Place, DecodeError> {
+pub(super) fn read_registration(reader: &mut Reader<'_>) -> Result<Registration, DecodeError> {
     let rack = reader.option(Reader::text)?;
     let mut addresses = reader.list(|reader| {
         let (listener, host) = (reader.text()?, reader.text()?);
@@ -492,9 +492,9 @@ pub(super) fn read_place(reader: &mut Reader<'_>) -> Result<Place, DecodeError> 
     // If the last address doesn't parse as software, keep it as an address, as older builds do.
     let software = match addresses.last().and_then(Software::from_address) {
         None => None,
-        said => {
+        software => {
             addresses.pop();
-            said
+            software
         }
     };
     Ok((rack, addresses, software))

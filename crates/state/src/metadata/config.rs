@@ -118,7 +118,7 @@ impl ConfigKey {
     /// If no config has this name.
     pub fn from_name(name: &str) -> Result<Self, InvalidConfig> {
         let found = CONFIG_KEYS.into_iter().find(|key| key.name() == name);
-        found.ok_or_else(|| InvalidConfig::UnknownKey { key: quotable(name) })
+        found.ok_or_else(|| InvalidConfig::UnknownKey { key: truncate(name) })
     }
 
     /// The feature level required to set this key. An older broker would reject the key while newer
@@ -177,7 +177,7 @@ impl ConfigKey {
                 words.iter().find(|word| **word == text).map(|word| ConfigValue::Word(word))
             }
         };
-        value.ok_or_else(|| InvalidConfig::Value { key: self, value: quotable(text) })
+        value.ok_or_else(|| InvalidConfig::Value { key: self, value: truncate(text) })
     }
 
     /// Describes the valid values, for error messages.
@@ -493,7 +493,7 @@ impl TopicConfig {
 }
 
 /// Truncates user input so that an error message that quotes it stays short.
-fn quotable(text: &str) -> String {
+fn truncate(text: &str) -> String {
     const CHARACTERS_MAX: usize = 60;
     match text.char_indices().nth(CHARACTERS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compacted_topic_has_its_policy_and_keeps_all_that_is_not_superseded() {
+    fn retention_applies_to_a_compacted_topic_only_with_delete() {
         let mut topic = ConfigOverrides::default();
         let none = ConfigOverrides::default();
         let changes = [

@@ -123,9 +123,9 @@ impl Machine {
     /// The brokers that can receive new replicas, sorted by id. Excludes draining brokers, and
     /// brokers that have joined but not yet registered.
     pub fn takers(&self) -> impl Iterator<Item = &Broker> {
-        let newcomers_wait = self.feature_level >= FeatureLevel::IDS;
+        let skips_joining = self.feature_level >= FeatureLevel::IDS;
         self.brokers.values().filter(move |broker| {
-            let waits = newcomers_wait && broker.is_on_its_way();
+            let waits = skips_joining && broker.is_joining();
             !broker.is_draining && !waits
         })
     }

@@ -72,18 +72,18 @@ impl Machine {
             let Some(known) = self.partition(*group) else { continue };
             let target: BTreeSet<NodeId> = self.target_nodes(known).into_iter().collect();
             let Some(partition) = self.live_partition_mut(*group) else { continue };
-            let is_news = partition.voters_at.is_none_or(|known| known < *at);
+            let is_newer = partition.voters_at.is_none_or(|known| known < *at);
             // A repeated report still matters if the target has since changed to match the voters.
             let is_same = partition.voters_at == Some(*at);
-            let is_there = partition.revision == *revision
+            let matches_target = partition.revision == *revision
                 && voters.iter().copied().collect::<BTreeSet<_>>() == target;
-            let frees = is_there && partition.leaving.iter().any(|leaving| !leaving.released);
-            if !(is_news || is_same && frees) {
+            let frees = matches_target && partition.leaving.iter().any(|leaving| !leaving.released);
+            if !(is_newer || is_same && frees) {
                 continue;
             }
             partition.voters.clone_from(voters);
             partition.voters_at = Some(*at);
-            if is_there {
+            if matches_target {
                 partition.leaving.iter_mut().for_each(|leaving| leaving.released = true);
             }
             changes.push(Change::Partition(*group));
@@ -128,25 +128,25 @@ impl Machine {
             let message = format!("{name} does not exist: topic {topic} has {count} partitions");
             return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
         };
-        let refused =
+        let rejected =
             |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
         if replicas.is_empty() || replicas.len() > REPLICATION_FACTOR_MAX as usize {
             let count = replicas.len();
-            return refused(format!(
+            return rejected(format!(
                 "{name} must have 1 to {REPLICATION_FACTOR_MAX} replicas, not {count}"
             ));
         }
         let mut seen = BTreeSet::new();
         if let Some(twice) = replicas.iter().find(|id| !seen.insert(**id)) {
-            return refused(format!("{name}: broker {twice} is listed twice"));
+            return rejected(format!("{name}: broker {twice} is listed twice"));
         }
         if let Some(unknown) = replicas.iter().find(|id| !self.brokers.contains_key(id)) {
-            return refused(format!("{name}: the cluster has no broker {unknown}"));
+            return rejected(format!("{name}: the cluster has no broker {unknown}"));
         }
         let drains =
             |id: &&BrokerId| self.brokers[*id].is_draining && !partition.replicas.contains(*id);
         if let Some(draining) = replicas.iter().find(drains) {
-            return refused(format!("cannot move {name} to broker {draining}, which is draining"));
+            return rejected(format!("cannot move {name} to broker {draining}, which is draining"));
         }
         if partition.is_creating() {
             let message = format!("cannot move {name} until it has elected its first leader");

@@ -6,7 +6,7 @@ use tidelog_types::BrokerId;
 
 /// A broker and the index of its rack, as one position in the placement ring.
 #[derive(Clone, Copy, Debug)]
-struct Seat {
+struct Slot {
     broker: BrokerId,
     rack: usize,
 }
@@ -28,62 +28,61 @@ pub fn place<'a>(
     replication_factor: u32,
     rotation: u32,
 ) -> Vec<Vec<BrokerId>> {
-    let (circle, racks) = seats(brokers);
-    assert!(
-        circle.len() >= replication_factor.max(1) as usize,
-        "there is a broker for each replica"
-    );
-    let seats = circle.len() as u64;
-    let lay = |partition: u32| {
-        let leader = (u64::from(rotation) + u64::from(partition)) % seats;
+    let (ring, racks) = build_ring(brokers);
+    assert!(ring.len() >= replication_factor.max(1) as usize, "there is a broker for each replica");
+    let slots = ring.len() as u64;
+    let place_one = |partition: u32| {
+        let leader = (u64::from(rotation) + u64::from(partition)) % slots;
         // Count laps from partition 0, so that each full lap is balanced for any rotation.
-        let lap = u64::from(partition) / seats + u64::from(rotation) / seats;
-        replicas(&circle, racks, leader as usize, lap, replication_factor as usize)
+        let lap = u64::from(partition) / slots + u64::from(rotation) / slots;
+        replicas(&ring, racks, leader as usize, lap, replication_factor as usize)
     };
-    (0..partitions).map(lay).collect()
+    (0..partitions).map(place_one).collect()
 }
 
 /// Arranges the brokers in a ring that alternates between racks as far as possible. Also returns
 /// the number of racks.
-fn seats<'a>(brokers: impl Iterator<Item = (BrokerId, Option<&'a str>)>) -> (Vec<Seat>, usize) {
+fn build_ring<'a>(
+    brokers: impl Iterator<Item = (BrokerId, Option<&'a str>)>,
+) -> (Vec<Slot>, usize) {
     let mut by_rack: BTreeMap<(Option<&str>, Option<BrokerId>), Vec<BrokerId>> = BTreeMap::new();
     for (broker, rack) in brokers {
         let alone = if rack.is_none() { Some(broker) } else { None };
         by_rack.entry((rack, alone)).or_default().push(broker);
     }
     by_rack.values_mut().for_each(|brokers| brokers.sort_unstable());
-    let tallest = by_rack.values().map(Vec::len).max().unwrap_or(0);
+    let largest_rack = by_rack.values().map(Vec::len).max().unwrap_or(0);
     let row = |n: usize| {
         by_rack.values().enumerate().filter_map(move |(rack, brokers)| {
-            brokers.get(n).map(|broker| Seat { broker: *broker, rack })
+            brokers.get(n).map(|broker| Slot { broker: *broker, rack })
         })
     };
-    ((0..tallest).flat_map(row).collect(), by_rack.len())
+    ((0..largest_rack).flat_map(row).collect(), by_rack.len())
 }
 
 fn replicas(
-    circle: &[Seat],
+    ring: &[Slot],
     racks: usize,
     leader: usize,
     lap: u64,
     replicas: usize,
 ) -> Vec<BrokerId> {
     // The candidates follow the leader in the ring, shifted by one more position on each lap.
-    let others = circle.len() - 1;
+    let others = ring.len() - 1;
     let shift = if others == 0 { 0 } else { (lap % others as u64) as usize };
-    let seat = |n: usize| circle[(leader + 1 + (shift + n) % others) % circle.len()];
+    let slot = |n: usize| ring[(leader + 1 + (shift + n) % others) % ring.len()];
 
     let mut in_rack = vec![0u32; racks];
     let mut taken = vec![false; others];
-    let mut chosen = vec![circle[leader].broker];
-    in_rack[circle[leader].rack] += 1;
+    let mut chosen = vec![ring[leader].broker];
+    in_rack[ring[leader].rack] += 1;
     while chosen.len() < replicas {
         let free = (0..others).filter(|n| !taken[*n]);
-        let next = free.min_by_key(|n| (in_rack[seat(*n).rack], *n));
+        let next = free.min_by_key(|n| (in_rack[slot(*n).rack], *n));
         let next = next.expect("there are as many brokers as replicas");
         taken[next] = true;
-        in_rack[seat(next).rack] += 1;
-        chosen.push(seat(next).broker);
+        in_rack[slot(next).rack] += 1;
+        chosen.push(slot(next).broker);
     }
     chosen
 }

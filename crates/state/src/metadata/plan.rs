@@ -56,20 +56,24 @@ pub struct Load {
 /// Skips replicas that no broker can take, and partitions that have never had a leader.
 #[must_use]
 pub fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, grounds: Grounds<'_>) -> Plan {
-    let mut board = Board::new(machine, grounds);
-    for at in 0..board.places.len() {
-        if !board.has_room(1) {
+    let mut planner = Planner::new(machine, grounds);
+    for at in 0..planner.placements.len() {
+        if !planner.can_move(1) {
             break;
         }
-        let leaving: Vec<_> =
-            board.places[at].replicas.iter().copied().filter(|id| from.contains(id)).collect();
+        let leaving: Vec<_> = planner.placements[at]
+            .replicas
+            .iter()
+            .copied()
+            .filter(|id| from.contains(id))
+            .collect();
         for old in leaving {
-            if let Some(new) = board.best_for(at, Some(old)) {
-                board.put(at, old, new);
+            if let Some(new) = planner.best_for(at, Some(old)) {
+                planner.relocate(at, old, new);
             }
         }
     }
-    board.plan()
+    planner.plan()
 }
 
 /// Plans adding replicas until each partition of `topic` has `replicas` of them.
@@ -79,51 +83,51 @@ pub fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, grounds: Grounds<'
 /// `grounds.takers`.
 #[must_use]
 pub fn widen(machine: &Machine, topic: TopicId, replicas: usize, grounds: Grounds<'_>) -> Plan {
-    let mut board = Board::new(machine, grounds);
-    for at in 0..board.places.len() {
-        let place = &board.places[at];
-        let stays = place.replicas.iter().all(|id| grounds.takers.contains(id));
-        let free = grounds.takers.iter().filter(|id| board.may_take(at, **id)).count();
-        let is_enough = place.replicas.len() + free >= replicas;
-        if place.group.topic != topic || !stays || !is_enough || !board.has_room(1) {
+    let mut planner = Planner::new(machine, grounds);
+    for at in 0..planner.placements.len() {
+        let placement = &planner.placements[at];
+        let stays = placement.replicas.iter().all(|id| grounds.takers.contains(id));
+        let free = grounds.takers.iter().filter(|id| planner.can_host(at, **id)).count();
+        let is_enough = placement.replicas.len() + free >= replicas;
+        if placement.group.topic != topic || !stays || !is_enough || !planner.can_move(1) {
             continue;
         }
-        while board.places[at].replicas.len() < replicas
-            && let Some(new) = board.best_for(at, None)
+        while planner.placements[at].replicas.len() < replicas
+            && let Some(new) = planner.best_for(at, None)
         {
-            board.add(at, new);
+            planner.add(at, new);
         }
     }
-    board.plan()
+    planner.plan()
 }
 
 /// Plans balancing the cluster. It spreads each partition across racks, and then evens out the
 /// brokers' replica counts (as far as racks allow), bytes and preferred leaders, in that order.
 #[must_use]
 pub fn rebalance(machine: &Machine, grounds: Grounds<'_>) -> Plan {
-    let mut board = Board::new(machine, grounds);
-    board.spread_over_racks();
-    board.even_counts();
-    board.even_bytes();
-    board.even_leaders();
-    board.plan()
+    let mut planner = Planner::new(machine, grounds);
+    planner.spread_over_racks();
+    planner.even_counts();
+    planner.even_bytes();
+    planner.even_leaders();
+    planner.plan()
 }
 
 /// A partition with its current and planned replicas.
 #[derive(Debug)]
-struct Place {
+struct Placement {
     group: GroupId,
     before: Vec<BrokerId>,
     replicas: Vec<BrokerId>,
     bytes: u64,
     /// Brokers that cannot take a replica because they are still deleting their old one.
-    barred: Vec<BrokerId>,
+    deleting: Vec<BrokerId>,
 }
 
 /// A plan in progress: all movable partitions, and the broker loads that result.
 #[derive(Debug)]
-struct Board<'a> {
-    places: Vec<Place>,
+struct Planner<'a> {
+    placements: Vec<Placement>,
     loads: BTreeMap<BrokerId, Load>,
     loads_before: BTreeMap<BrokerId, Load>,
     /// Each broker's rack. A broker without a rack counts as its own rack.
@@ -133,84 +137,87 @@ struct Board<'a> {
     moved: usize,
 }
 
-impl<'a> Board<'a> {
+impl<'a> Planner<'a> {
     fn new(machine: &'a Machine, grounds: Grounds<'_>) -> Self {
         let rack = |broker: &'a Broker| {
             let rack = broker.rack.as_deref();
             (broker.id, (rack, rack.is_none().then_some(broker.id)))
         };
         let deletes = |node: NodeId| machine.broker(node.broker).map(Broker::node) == Some(node);
-        let places = machine.live_partitions().filter(|(_, partition)| !partition.is_creating());
-        let places = places.map(|(group, partition)| Place {
+        let placements =
+            machine.live_partitions().filter(|(_, partition)| !partition.is_creating());
+        let placements = placements.map(|(group, partition)| Placement {
             group,
             before: partition.replicas.clone(),
             replicas: partition.replicas.clone(),
             bytes: grounds.bytes.get(&group).copied().unwrap_or_default(),
-            barred: partition
+            deleting: partition
                 .leaving
                 .iter()
                 .filter(|leaving| leaving.released && deletes(leaving.node))
                 .map(|leaving| leaving.node.broker)
                 .collect(),
         });
-        let mut board = Self {
-            places: places.collect(),
+        let mut planner = Self {
+            placements: placements.collect(),
             loads: grounds.takers.iter().map(|id| (*id, Load::default())).collect(),
             loads_before: BTreeMap::new(),
             racks: machine.brokers().map(rack).collect(),
             moves_max: grounds.moves_max,
             moved: 0,
         };
-        for place in &board.places {
-            for (n, id) in place.replicas.iter().enumerate() {
-                if let Some(load) = board.loads.get_mut(id) {
+        for placement in &planner.placements {
+            for (n, id) in placement.replicas.iter().enumerate() {
+                if let Some(load) = planner.loads.get_mut(id) {
                     load.replicas += 1;
-                    load.bytes += place.bytes;
+                    load.bytes += placement.bytes;
                     load.leaders += u64::from(n == 0);
                 }
             }
         }
-        board.loads_before = board.loads.clone();
-        board
+        planner.loads_before = planner.loads.clone();
+        planner
     }
 
     /// Returns the plan, with a move for each partition whose replicas changed.
     fn plan(self) -> Plan {
-        let moved = self.places.into_iter().filter(|place| place.replicas != place.before);
-        let moves = moved.map(|Place { group, replicas, .. }| PartitionMove { group, replicas });
+        let moved =
+            self.placements.into_iter().filter(|placement| placement.replicas != placement.before);
+        let moves =
+            moved.map(|Placement { group, replicas, .. }| PartitionMove { group, replicas });
         let both =
             self.loads_before.into_iter().map(|(id, before)| (id, (before, self.loads[&id])));
         Plan { moves: moves.collect(), loads: both.collect() }
     }
 
     /// Whether `more` further partitions can move without exceeding `moves_max`.
-    fn has_room(&self, more: usize) -> bool {
+    fn can_move(&self, more: usize) -> bool {
         self.moved + more <= self.moves_max
     }
 
     /// Changes a partition's planned replicas, and updates the count of moved partitions.
     fn change(&mut self, at: usize, change: impl FnOnce(&mut Vec<BrokerId>)) {
-        let place = &mut self.places[at];
-        let moved = place.replicas != place.before;
-        change(&mut place.replicas);
-        self.moved += usize::from(place.replicas != place.before);
+        let placement = &mut self.placements[at];
+        let moved = placement.replicas != placement.before;
+        change(&mut placement.replicas);
+        self.moved += usize::from(placement.replicas != placement.before);
         self.moved -= usize::from(moved);
     }
 
     /// Counts the partition's replicas in the rack of `broker`, ignoring the replica on `without`.
     fn in_rack_of(&self, at: usize, broker: BrokerId, without: Option<BrokerId>) -> usize {
-        let others = self.places[at].replicas.iter().filter(|id| Some(**id) != without);
+        let others = self.placements[at].replicas.iter().filter(|id| Some(**id) != without);
         others.filter(|id| self.racks.get(id) == self.racks.get(&broker)).count()
     }
 
-    fn may_take(&self, at: usize, broker: BrokerId) -> bool {
-        let place = &self.places[at];
-        !place.replicas.contains(&broker) && !place.barred.contains(&broker)
+    fn can_host(&self, at: usize, broker: BrokerId) -> bool {
+        let placement = &self.placements[at];
+        !placement.replicas.contains(&broker) && !placement.deleting.contains(&broker)
     }
 
     /// Picks the best broker for a new replica, which replaces `old` if that is given.
     fn best_for(&self, at: usize, old: Option<BrokerId>) -> Option<BrokerId> {
-        let free = self.loads.iter().filter(|(id, _)| self.may_take(at, **id));
+        let free = self.loads.iter().filter(|(id, _)| self.can_host(at, **id));
         let key = |(id, load): &(&BrokerId, &Load)| {
             (self.in_rack_of(at, **id, old), load.replicas, load.bytes, **id)
         };
@@ -220,7 +227,7 @@ impl<'a> Board<'a> {
     /// Adds a replica at the end of the partition's list.
     fn add(&mut self, at: usize, new: BrokerId) {
         self.change(at, |replicas| replicas.push(new));
-        let bytes = self.places[at].bytes;
+        let bytes = self.placements[at].bytes;
         if let Some(load) = self.loads.get_mut(&new) {
             load.replicas += 1;
             load.bytes += bytes;
@@ -228,10 +235,10 @@ impl<'a> Board<'a> {
     }
 
     /// Moves a replica from `old` to `new`, keeping its position in the list.
-    fn put(&mut self, at: usize, old: BrokerId, new: BrokerId) {
-        let place = &self.places[at];
-        let n = place.replicas.iter().position(|id| *id == old).expect("it holds a replica");
-        let (bytes, leads) = (place.bytes, u64::from(n == 0));
+    fn relocate(&mut self, at: usize, old: BrokerId, new: BrokerId) {
+        let placement = &self.placements[at];
+        let n = placement.replicas.iter().position(|id| *id == old).expect("it holds a replica");
+        let (bytes, leads) = (placement.bytes, u64::from(n == 0));
         self.change(at, |replicas| replicas[n] = new);
         if let Some(load) = self.loads.get_mut(&old) {
             load.replicas -= 1;
@@ -247,17 +254,17 @@ impl<'a> Board<'a> {
 
     /// Moves replicas from racks with several replicas of a partition to racks with fewer.
     fn spread_over_racks(&mut self) {
-        for at in 0..self.places.len() {
-            if !self.has_room(1) {
+        for at in 0..self.placements.len() {
+            if !self.can_move(1) {
                 return;
             }
-            for old in self.places[at].replicas.clone() {
-                let crowd = self.in_rack_of(at, old, Some(old));
-                let Some(new) = self.best_for(at, Some(old)).filter(|_| crowd > 0) else {
+            for old in self.placements[at].replicas.clone() {
+                let in_rack = self.in_rack_of(at, old, Some(old));
+                let Some(new) = self.best_for(at, Some(old)).filter(|_| in_rack > 0) else {
                     continue;
                 };
-                if self.in_rack_of(at, new, Some(old)) < crowd {
-                    self.put(at, old, new);
+                if self.in_rack_of(at, new, Some(old)) < in_rack {
+                    self.relocate(at, old, new);
                 }
             }
         }
@@ -266,7 +273,7 @@ impl<'a> Board<'a> {
     /// The brokers that can receive replicas, sorted by `key` in ascending order.
     fn by_load(&self, key: impl Fn(&Load) -> u64) -> Vec<(BrokerId, u64)> {
         let mut all: Vec<_> = self.loads.iter().map(|(id, load)| (*id, key(load))).collect();
-        all.sort_by_key(|(id, carried)| (*carried, *id));
+        all.sort_by_key(|(id, load)| (*load, *id));
         all
     }
 
@@ -286,25 +293,25 @@ impl<'a> Board<'a> {
     /// The partitions whose replica can move from `from` to `to` without worsening their rack
     /// spread.
     fn movable(&self, from: BrokerId, to: BrokerId) -> impl Iterator<Item = usize> {
-        (0..self.places.len()).filter(move |at| {
-            self.places[*at].replicas.contains(&from)
-                && self.may_take(*at, to)
+        (0..self.placements.len()).filter(move |at| {
+            self.placements[*at].replicas.contains(&from)
+                && self.can_host(*at, to)
                 && self.in_rack_of(*at, to, Some(from)) <= self.in_rack_of(*at, from, Some(from))
         })
     }
 
     fn even_counts(&mut self) {
         // This terminates because each pass moves a replica to a broker with at least two fewer.
-        while self.has_room(1) {
+        while self.can_move(1) {
             let pairs = self.pairs(|load| load.replicas, 2);
             let step = pairs.into_iter().find_map(|(high, low)| {
                 // Pick the partition that best evens out the two brokers' bytes.
                 let gap = self.loads[&high].bytes as i128 - self.loads[&low].bytes as i128;
-                let off = |at: &usize| (gap - 2 * i128::from(self.places[*at].bytes)).abs();
+                let off = |at: &usize| (gap - 2 * i128::from(self.placements[*at].bytes)).abs();
                 Some((self.movable(high, low).min_by_key(off)?, high, low))
             });
             let Some((at, high, low)) = step else { return };
-            self.put(at, high, low);
+            self.relocate(at, high, low);
         }
     }
 
@@ -314,8 +321,8 @@ impl<'a> Board<'a> {
         let average = all / self.loads.len().max(1) as u64;
         let apart = (average / 100 * BYTES_APART_PERCENT).max(1);
         // Each pass narrows the gap between two brokers. The partition count bounds the work.
-        for _ in 0..self.places.len() {
-            if !self.has_room(2) {
+        for _ in 0..self.placements.len() {
+            if !self.can_move(2) {
                 return;
             }
             let pairs = self.pairs(|load| load.bytes, apart);
@@ -323,8 +330,8 @@ impl<'a> Board<'a> {
                 .into_iter()
                 .find_map(|(high, low)| Some((self.swap(high, low, apart)?, high, low)));
             let Some(((large, small), high, low)) = step else { return };
-            self.put(large, high, low);
-            self.put(small, low, high);
+            self.relocate(large, high, low);
+            self.relocate(small, low, high);
         }
     }
 
@@ -333,15 +340,15 @@ impl<'a> Board<'a> {
     fn swap(&self, high: BrokerId, low: BrokerId, by_at_least: u64) -> Option<(usize, usize)> {
         let gap = self.loads[&high].bytes - self.loads[&low].bytes;
         let mut back: Vec<_> = self.movable(low, high).collect();
-        back.sort_by_key(|at| (self.places[*at].bytes, *at));
+        back.sort_by_key(|at| (self.placements[*at].bytes, *at));
         let best = self.movable(high, low).filter_map(|large| {
             // The ideal partner is smaller than the large partition by half of the gap.
-            let bytes = self.places[large].bytes;
+            let bytes = self.placements[large].bytes;
             let ideal = bytes.saturating_sub(gap / 2);
-            let n = back.partition_point(|at| self.places[*at].bytes < ideal);
+            let n = back.partition_point(|at| self.placements[*at].bytes < ideal);
             let near = back[n.saturating_sub(1)..].iter().take(2);
             let moved = near.filter_map(|small| {
-                let by = bytes.checked_sub(self.places[*small].bytes)?;
+                let by = bytes.checked_sub(self.placements[*small].bytes)?;
                 let left = gap.abs_diff(2 * by);
                 (left + by_at_least <= gap).then_some((left, large, *small))
             });
@@ -357,9 +364,9 @@ impl<'a> Board<'a> {
         loop {
             let by_leaders = self.by_load(|load| load.leaders);
             let path = by_leaders.iter().rev().find_map(|(id, leads)| self.path(*id, *leads));
-            let Some(path) = path.filter(|path| self.has_room(path.len())) else { return };
+            let Some(path) = path.filter(|path| self.can_move(path.len())) else { return };
             for (at, to) in path {
-                let replicas = &self.places[at].replicas;
+                let replicas = &self.placements[at].replicas;
                 let n = replicas.iter().position(|id| *id == to).expect("it holds a replica");
                 let from = replicas[0];
                 self.change(at, |replicas| replicas.swap(0, n));
@@ -373,23 +380,23 @@ impl<'a> Board<'a> {
     /// fewer preferred leaderships, by breadth-first search.
     fn path(&self, from: BrokerId, leads: u64) -> Option<Vec<(usize, BrokerId)>> {
         let mut led: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
-        for (at, place) in self.places.iter().enumerate() {
-            led.entry(place.replicas[0]).or_default().push(at);
+        for (at, placement) in self.placements.iter().enumerate() {
+            led.entry(placement.replicas[0]).or_default().push(at);
         }
-        let mut came_by: BTreeMap<BrokerId, (usize, BrokerId)> = BTreeMap::new();
+        let mut predecessors: BTreeMap<BrokerId, (usize, BrokerId)> = BTreeMap::new();
         let mut queue = VecDeque::from([from]);
         while let Some(here) = queue.pop_front() {
             for at in led.get(&here).into_iter().flatten() {
-                for next in &self.places[*at].replicas[1..] {
+                for next in &self.placements[*at].replicas[1..] {
                     let Some(load) = self.loads.get(next).filter(|_| *next != from) else {
                         continue;
                     };
-                    if came_by.contains_key(next) {
+                    if predecessors.contains_key(next) {
                         continue;
                     }
-                    came_by.insert(*next, (*at, here));
+                    predecessors.insert(*next, (*at, here));
                     if load.leaders + 2 <= leads {
-                        return Some(way_back(&came_by, from, *next));
+                        return Some(trace_path(&predecessors, from, *next));
                     }
                     queue.push_back(*next);
                 }
@@ -400,14 +407,14 @@ impl<'a> Board<'a> {
 }
 
 /// Reconstructs the chain from `from` to `to` as (partition, new leader) steps, last step first.
-fn way_back(
-    came_by: &BTreeMap<BrokerId, (usize, BrokerId)>,
+fn trace_path(
+    predecessors: &BTreeMap<BrokerId, (usize, BrokerId)>,
     from: BrokerId,
     to: BrokerId,
 ) -> Vec<(usize, BrokerId)> {
     let (mut steps, mut at) = (Vec::new(), to);
     while at != from {
-        let (partition, before) = came_by[&at];
+        let (partition, before) = predecessors[&at];
         steps.push((partition, at));
         at = before;
     }

@@ -176,13 +176,15 @@ impl Machine {
     /// move.
     fn check_drain(&self, id: BrokerId) -> Result<(), Refusal> {
         let others = self.takers_without(id).count();
-        let refused = |message| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+        let rejected = |message| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
         if others == 0 {
-            return refused(format!("cannot drain broker {id}: no other broker can take replicas"));
+            return rejected(format!(
+                "cannot drain broker {id}: no other broker can take replicas"
+            ));
         }
         match self.stuck_without(id).next() {
             None => Ok(()),
-            Some((group, partition)) => refused(format!(
+            Some((group, partition)) => rejected(format!(
                 "cannot drain broker {id}: {} has {} replicas, but only {others} brokers would \
                  remain; add a broker or lower the replication factor",
                 self.partition_name(group),

@@ -33,7 +33,7 @@ use tidelog_types::{
     TopicName,
 };
 
-use super::command::{read_place, read_raised_level, write_place};
+use super::command::{read_raised_level, read_registration, write_registration};
 use super::{
     Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, Partition, PartitionState, Topic,
     TopicState,
@@ -157,7 +157,7 @@ fn write_broker(writer: &mut Writer, broker: &Broker) {
     writer.u32(broker.id.0);
     writer.u32(broker.incarnation.0);
     writer.u128(broker.incarnation_token);
-    write_place(writer, broker.rack.as_deref(), &broker.addresses, broker.software.as_ref());
+    write_registration(writer, broker.rack.as_deref(), &broker.addresses, broker.software.as_ref());
     writer.flag(broker.is_draining);
 }
 
@@ -165,7 +165,7 @@ fn read_broker(reader: &mut Reader<'_>) -> Result<Broker, DecodeError> {
     let id = BrokerId(reader.u32()?);
     let incarnation = Incarnation(reader.u32()?);
     let incarnation_token = reader.u128()?;
-    let (rack, addresses, software) = read_place(reader)?;
+    let (rack, addresses, software) = read_registration(reader)?;
     let is_draining = reader.version() >= 3 && reader.flag()?;
     Ok(Broker { id, incarnation, rack, addresses, software, is_draining, incarnation_token })
 }

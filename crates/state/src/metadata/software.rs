@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_leads_back_to_the_software_and_nothing_else_does() {
+    fn only_a_canonical_address_decodes_as_software() {
         let levels = FeatureLevels { min: FeatureLevel(1), max: FeatureLevel(2) };
         let software = Software::new("0.1.0", "4f2a\n b", levels);
         let address = software.to_address();
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_that_cannot_stand_in_a_word_is_cut_or_unknown() {
+    fn an_invalid_version_is_truncated_or_unknown() {
         let software = Software::new(" ", &"c".repeat(100), FeatureLevels::UNSAID);
         assert_eq!((software.version(), software.commit().len()), ("unknown", 64));
     }

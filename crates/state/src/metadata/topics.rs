@@ -47,8 +47,8 @@ impl Machine {
         self.require_for_configs(pairs.clone())?;
         configs.change(pairs)?;
 
-        let homes = self.homes(replication_factor, unreachable);
-        let placed = place(homes, partitions, replication_factor, *rotation);
+        let candidates = self.candidates(replication_factor, unreachable);
+        let placed = place(candidates, partitions, replication_factor, *rotation);
         let partitions = placed.into_iter().map(|r| self.new_partition(r, unreachable)).collect();
         let topic = Topic {
             id: *id,
@@ -91,12 +91,12 @@ impl Machine {
         }
         let added = wanted - present;
         if added > 0 {
-            Self::check_most(wanted)?;
-            self.check_room(added)?;
+            Self::check_partition_count(wanted)?;
+            self.check_cluster_limit(added)?;
         }
         let replicas = topic.partitions.first().map_or(0, |partition| partition.replicas.len());
         let factor = self.check_replication_factor(u32::try_from(replicas).ok())?;
-        let placed = place(self.homes(factor, unreachable), added, factor, rotation);
+        let placed = place(self.candidates(factor, unreachable), added, factor, rotation);
         let new: Vec<_> = placed.into_iter().map(|r| self.new_partition(r, unreachable)).collect();
         let group = |number| Change::Partition(GroupId::new(id, PartitionId(number)));
         changes.extend((present..wanted).map(group));
@@ -169,12 +169,12 @@ impl Machine {
 
     fn check_partitions(&self, wanted: Option<u32>) -> Result<u32, Refusal> {
         let partitions = wanted.unwrap_or(PARTITIONS_PER_TOPIC_DEFAULT);
-        Self::check_most(partitions)?;
-        self.check_room(partitions)?;
+        Self::check_partition_count(partitions)?;
+        self.check_cluster_limit(partitions)?;
         Ok(partitions)
     }
 
-    fn check_most(partitions: u32) -> Result<(), Refusal> {
+    fn check_partition_count(partitions: u32) -> Result<(), Refusal> {
         if (1..=PARTITIONS_PER_TOPIC_MAX).contains(&partitions) {
             return Ok(());
         }
@@ -184,10 +184,10 @@ impl Machine {
         Err(Refusal::new(ErrorCode::InvalidPartitions, message))
     }
 
-    fn check_room(&self, partitions: u32) -> Result<(), Refusal> {
+    fn check_cluster_limit(&self, partitions: u32) -> Result<(), Refusal> {
         let present: usize = self.topics.values().map(|topic| topic.partitions.len()).sum();
-        let room = PARTITIONS_MAX.saturating_sub(present);
-        if partitions as usize > room {
+        let available = PARTITIONS_MAX.saturating_sub(present);
+        if partitions as usize > available {
             let message = format!(
                 "cannot add {partitions} partitions: the cluster has {present}, and the limit is \
                  {PARTITIONS_MAX}"
@@ -199,9 +199,9 @@ impl Machine {
 
     fn check_replication_factor(&self, wanted: Option<u32>) -> Result<u32, Refusal> {
         let brokers = u32::try_from(self.takers().count()).unwrap_or(u32::MAX);
-        let most = brokers.min(REPLICATION_FACTOR_MAX);
-        let factor = wanted.unwrap_or(most.min(REPLICATION_FACTOR_DEFAULT_MAX));
-        if (1..=most).contains(&factor) {
+        let max = brokers.min(REPLICATION_FACTOR_MAX);
+        let factor = wanted.unwrap_or(max.min(REPLICATION_FACTOR_DEFAULT_MAX));
+        if (1..=max).contains(&factor) {
             return Ok(factor);
         }
         let draining = match self.brokers.len() - brokers as usize {
@@ -209,7 +209,7 @@ impl Machine {
             draining => format!(", not counting {draining} draining or still joining"),
         };
         let message = format!(
-            "replication factor {factor} is outside the range 1 to {most}: the cluster has \
+            "replication factor {factor} is outside the range 1 to {max}: the cluster has \
              {brokers} broker(s){draining}"
         );
         Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message))
@@ -217,18 +217,18 @@ impl Machine {
 
     /// The brokers to place new replicas on, with their racks. From [`FeatureLevel::PLACEMENT`] on,
     /// unreachable brokers are included only if there are too few reachable ones.
-    fn homes(
+    fn candidates(
         &self,
         replication_factor: u32,
         unreachable: &[BrokerId],
     ) -> impl Iterator<Item = (BrokerId, Option<&str>)> {
-        let mut homes: Vec<&Broker> = self.takers().collect();
+        let mut candidates: Vec<&Broker> = self.takers().collect();
         if self.feature_level() >= FeatureLevel::PLACEMENT {
-            homes.sort_by_key(|broker| unreachable.contains(&broker.id));
-            let live = homes.iter().filter(|broker| !unreachable.contains(&broker.id)).count();
-            homes.truncate(live.max(replication_factor as usize));
+            candidates.sort_by_key(|broker| unreachable.contains(&broker.id));
+            let live = candidates.iter().filter(|broker| !unreachable.contains(&broker.id)).count();
+            candidates.truncate(live.max(replication_factor as usize));
         }
-        homes.into_iter().map(|broker| (broker.id, broker.rack.as_deref()))
+        candidates.into_iter().map(|broker| (broker.id, broker.rack.as_deref()))
     }
 
     fn new_partition(&self, replicas: Vec<BrokerId>, unreachable: &[BrokerId]) -> Partition {

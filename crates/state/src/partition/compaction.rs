@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn young_records_are_left_alone_and_old_ones_are_not() {
+    fn the_min_and_max_compaction_lags_are_honoured() {
         let closed = segments(&[(10, 600, 100), (20, 500, 200), (30, 100, 300)]);
         let patient = CompactionPolicy { lag_min: Duration::from_millis(50), ..POLICY };
         assert_eq!(at(0).due(&patient, Timestamp(260), &closed), Some(Offset(20)));

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 use tidelog_types::{LogPosition, Offset, Term, Timestamp, batch};
 
 use super::epochs::Epochs;
-use super::producers::{Claim, Limits, ProducerTable};
+use super::producers::{BatchId, Limits, ProducerTable};
 use super::{Command, Compaction, Event, Outcome};
 use crate::DecodeError;
 
@@ -69,9 +69,9 @@ impl Machine {
                     "entry {position} starts at offset {base_offset}, expected {}",
                     self.high_watermark
                 );
-                let in_turn = ordinal == self.ordinal_next;
+                let in_order = ordinal == self.ordinal_next;
                 assert_eq!(
-                    in_turn, !void,
+                    in_order, !void,
                     "entry {position} has ordinal {ordinal}, expected {}, but void is {void}",
                     self.ordinal_next
                 );
@@ -189,8 +189,8 @@ impl Machine {
         let mut base_offsets = SmallVec::with_capacity(batches.len());
         for batch in batches {
             let base_offset = self.high_watermark;
-            if let Some(claim) = Claim::of(batch) {
-                self.producers.append(claim, base_offset, append_time);
+            if let Some(batch_id) = BatchId::of(batch) {
+                self.producers.append(batch_id, base_offset, append_time);
             }
             self.high_watermark = base_offset.plus(u64::from(batch.count));
             base_offsets.push(base_offset);

@@ -54,11 +54,11 @@ mod compaction;
 mod decision;
 mod epochs;
 mod event;
+#[cfg(test)]
+mod eviction_tests;
 mod machine;
 mod overlay;
 mod producers;
-#[cfg(test)]
-mod room_tests;
 mod sequencer;
 mod snapshot;
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use tidelog_types::{ProducerEpoch, ProducerId};
 
 use super::Ticket;
-use super::producers::{Claim, sequence_after};
+use super::producers::{BatchId, sequence_after};
 
 /// One producer's batches in flight, oldest first. Never empty.
-type Waiting = VecDeque<(Ticket, Claim)>;
+type Waiting = VecDeque<(Ticket, BatchId)>;
 
 /// The batches in flight for each producer. They take precedence over the applied producer table.
 #[derive(Clone, Debug, Default)]
@@ -25,9 +25,9 @@ impl Overlay {
     }
 
     /// If the batch is a retry of one in flight, the ticket of the original.
-    pub(super) fn find(&self, claim: &Claim) -> Option<Ticket> {
-        let waiting = self.producers.get(&claim.producer)?;
-        waiting.iter().find(|(_, known)| known == claim).map(|(ticket, _)| *ticket)
+    pub(super) fn find(&self, batch_id: &BatchId) -> Option<Ticket> {
+        let waiting = self.producers.get(&batch_id.producer)?;
+        waiting.iter().find(|(_, known)| known == batch_id).map(|(ticket, _)| *ticket)
     }
 
     pub(super) fn contains(&self, id: ProducerId) -> bool {
@@ -38,16 +38,16 @@ impl Overlay {
         self.producers.keys().copied()
     }
 
-    pub(super) fn push(&mut self, ticket: Ticket, claim: Claim) {
-        self.producers.entry(claim.producer).or_default().push_back((ticket, claim));
+    pub(super) fn push(&mut self, ticket: Ticket, batch_id: BatchId) {
+        self.producers.entry(batch_id.producer).or_default().push_back((ticket, batch_id));
     }
 
     /// Drops the producer's oldest batch, which has been applied.
-    pub(super) fn settle(&mut self, claim: &Claim) {
-        let Some(waiting) = self.producers.get_mut(&claim.producer) else { return };
+    pub(super) fn settle(&mut self, batch_id: &BatchId) {
+        let Some(waiting) = self.producers.get_mut(&batch_id.producer) else { return };
         waiting.pop_front();
         if waiting.is_empty() {
-            self.producers.remove(&claim.producer);
+            self.producers.remove(&batch_id.producer);
         }
     }
 

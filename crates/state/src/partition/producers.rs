@@ -42,14 +42,14 @@ pub(super) const fn sequence_after(base: i32, count: u32) -> i32 {
 
 /// The header fields that identify an idempotent batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Claim {
+pub(super) struct BatchId {
     pub(super) producer: ProducerId,
     pub(super) epoch: ProducerEpoch,
     pub(super) base_sequence: i32,
     pub(super) count: u32,
 }
 
-impl Claim {
+impl BatchId {
     /// Reads the fields from a batch header. `None` if the batch has no producer id.
     pub(super) fn of(batch: &batch::Info) -> Option<Self> {
         (batch.producer_id.0 >= 0).then_some(Self {
@@ -69,16 +69,16 @@ impl Claim {
     ///
     /// Sequence numbers wrap, so this returns false across a wrap and for distances of half the
     /// range or more. A wrong `true` would tell the producer that an unwritten batch was written.
-    pub(super) fn lies_before(&self, sequence: i32) -> bool {
-        const HALF_A_LAP: i64 = 1 << 30;
+    pub(super) fn precedes(&self, sequence: i32) -> bool {
+        const HALF_RANGE: i64 = 1 << 30;
         let end = i64::from(self.base_sequence) + i64::from(self.count);
-        (0..HALF_A_LAP).contains(&(i64::from(sequence) - end))
+        (0..HALF_RANGE).contains(&(i64::from(sequence) - end))
     }
 }
 
 /// A committed batch, remembered so that a retry gets the original offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Remembered {
+pub(super) struct BatchMetadata {
     pub(super) base_sequence: i32,
     pub(super) count: u32,
     pub(super) base_offset: Offset,
@@ -89,11 +89,11 @@ pub(super) struct Remembered {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Producer {
     pub(super) epoch: ProducerEpoch,
-    pub(super) batches: VecDeque<Remembered>,
+    pub(super) batches: VecDeque<BatchMetadata>,
 }
 
 impl Producer {
-    fn last(&self) -> &Remembered {
+    fn last(&self) -> &BatchMetadata {
         self.batches.back().expect("a producer has at least one batch")
     }
 
@@ -105,8 +105,8 @@ impl Producer {
         sequence_after(self.last().base_sequence, self.last().count)
     }
 
-    pub(super) fn find(&self, claim: &Claim) -> Option<&Remembered> {
-        self.batches.iter().find(|b| claim.same_batch(b.base_sequence, b.count))
+    pub(super) fn find(&self, batch_id: &BatchId) -> Option<&BatchMetadata> {
+        self.batches.iter().find(|b| batch_id.same_batch(b.base_sequence, b.count))
     }
 }
 
@@ -153,9 +153,14 @@ impl ProducerTable {
 
     /// Records an appended batch. Also drops expired producers, and the oldest ones if the table is
     /// full.
-    pub(super) fn append(&mut self, claim: Claim, base_offset: Offset, append_time: Timestamp) {
+    pub(super) fn append(
+        &mut self,
+        batch_id: BatchId,
+        base_offset: Offset,
+        append_time: Timestamp,
+    ) {
         self.expire(append_time);
-        let Claim { producer: id, epoch, base_sequence, count } = claim;
+        let BatchId { producer: id, epoch, base_sequence, count } = batch_id;
         let mut producer = self
             .remove(id)
             .filter(|known| known.epoch == epoch)
@@ -163,7 +168,12 @@ impl ProducerTable {
         if producer.batches.len() == BATCHES_REMEMBERED {
             producer.batches.pop_front();
         }
-        producer.batches.push_back(Remembered { base_sequence, count, base_offset, append_time });
+        producer.batches.push_back(BatchMetadata {
+            base_sequence,
+            count,
+            base_offset,
+            append_time,
+        });
         self.insert(id, producer);
         while self.producers.len() > self.limits.producers_max as usize {
             self.forget_oldest();
@@ -198,34 +208,37 @@ impl ProducerTable {
 
 /// The result of checking a batch's epoch and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum SequenceCheck {
     /// The batch is the next in sequence and can be appended.
-    Follows,
+    InSequence,
     /// The epoch matches but the sequence doesn't. The batch is either a retry or out of order.
-    Known,
+    NotNext,
     /// The batch must be rejected with this error.
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
 }
 
 /// Applies Kafka's sequence rules. `newest` is the producer's latest epoch and next expected
 /// sequence number, or `None` for an unknown producer.
-pub(super) fn judge(claim: &Claim, newest: Option<(ProducerEpoch, i32)>) -> Verdict {
-    let first = claim.base_sequence == 0;
+pub(super) fn check_sequence(
+    batch_id: &BatchId,
+    newest: Option<(ProducerEpoch, i32)>,
+) -> SequenceCheck {
+    let first = batch_id.base_sequence == 0;
     match newest {
-        None if first => Verdict::Follows,
-        None => Verdict::Refused(ErrorCode::UnknownProducerId),
-        Some((epoch, _)) if claim.epoch < epoch => {
-            Verdict::Refused(ErrorCode::InvalidProducerEpoch)
+        None if first => SequenceCheck::InSequence,
+        None => SequenceCheck::Rejected(ErrorCode::UnknownProducerId),
+        Some((epoch, _)) if batch_id.epoch < epoch => {
+            SequenceCheck::Rejected(ErrorCode::InvalidProducerEpoch)
         }
-        Some((epoch, _)) if claim.epoch > epoch => {
+        Some((epoch, _)) if batch_id.epoch > epoch => {
             if first {
-                Verdict::Follows
+                SequenceCheck::InSequence
             } else {
-                Verdict::Refused(ErrorCode::OutOfOrderSequence)
+                SequenceCheck::Rejected(ErrorCode::OutOfOrderSequence)
             }
         }
-        Some((_, next)) if claim.base_sequence == next => Verdict::Follows,
-        Some(_) => Verdict::Known,
+        Some((_, next)) if batch_id.base_sequence == next => SequenceCheck::InSequence,
+        Some(_) => SequenceCheck::NotNext,
     }
 }
 
@@ -233,32 +246,32 @@ pub(super) fn judge(claim: &Claim, newest: Option<(ProducerEpoch, i32)>) -> Verd
 mod tests {
     use super::*;
 
-    fn claim(producer: i64, base_sequence: i32, count: u32) -> Claim {
+    fn batch_id(producer: i64, base_sequence: i32, count: u32) -> BatchId {
         let (producer, epoch) = (ProducerId(producer), ProducerEpoch(0));
-        Claim { producer, epoch, base_sequence, count }
+        BatchId { producer, epoch, base_sequence, count }
     }
 
     #[test]
     fn sequences_wrap_after_the_largest() {
         assert_eq!(sequence_after(i32::MAX, 1), 0);
         assert_eq!(sequence_after(i32::MAX - 1, 4), 2);
-        assert!(!claim(1, i32::MAX - 1, 2).lies_before(0));
-        assert!(!claim(1, 5, 2).lies_before(5));
-        assert!(claim(1, 3, 2).lies_before(5));
-        assert!(!claim(1, 9, 2).lies_before(5));
-        assert!(!claim(1, 20, 2).lies_before(i32::MAX - 5), "it follows the wraparound");
+        assert!(!batch_id(1, i32::MAX - 1, 2).precedes(0));
+        assert!(!batch_id(1, 5, 2).precedes(5));
+        assert!(batch_id(1, 3, 2).precedes(5));
+        assert!(!batch_id(1, 9, 2).precedes(5));
+        assert!(!batch_id(1, 20, 2).precedes(i32::MAX - 5), "it follows the wraparound");
     }
 
     #[test]
-    fn the_longest_silent_producer_goes_first_then_the_lowest_id() {
+    fn the_oldest_producer_is_evicted_first_then_the_lowest_id() {
         let limits = Limits { producers_max: 2, expiry_ms: 1_000 };
         let mut table = ProducerTable::new(limits);
         for (id, time) in [(7, 10), (3, 10), (5, 20)] {
-            table.append(claim(id, 0, 1), Offset(0), Timestamp(time));
+            table.append(batch_id(id, 0, 1), Offset(0), Timestamp(time));
         }
         let ids: Vec<_> = table.iter().map(|(id, _)| id.0).collect();
         assert_eq!(ids, [5, 7]);
-        table.append(claim(9, 0, 1), Offset(0), Timestamp(1_011));
+        table.append(batch_id(9, 0, 1), Offset(0), Timestamp(1_011));
         let ids: Vec<_> = table.iter().map(|(id, _)| id.0).collect();
         assert_eq!(ids, [5, 9], "7 has expired");
     }
@@ -266,9 +279,9 @@ mod tests {
     #[test]
     fn a_new_epoch_forgets_the_batches_of_the_old_one() {
         let mut table = ProducerTable::default();
-        (0..7).for_each(|n| table.append(claim(1, n, 1), Offset(n as u64), Timestamp(0)));
+        (0..7).for_each(|n| table.append(batch_id(1, n, 1), Offset(n as u64), Timestamp(0)));
         assert_eq!(table.find(ProducerId(1)).unwrap().batches.len(), BATCHES_REMEMBERED);
-        let renewed = Claim { epoch: ProducerEpoch(1), ..claim(1, 0, 1) };
+        let renewed = BatchId { epoch: ProducerEpoch(1), ..batch_id(1, 0, 1) };
         table.append(renewed, Offset(7), Timestamp(0));
         assert_eq!(table.find(ProducerId(1)).unwrap().batches.len(), 1);
     }

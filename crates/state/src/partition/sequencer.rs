@@ -20,7 +20,9 @@ use smallvec::SmallVec;
 use tidelog_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Term, Timestamp, batch, canary};
 
 use super::overlay::Overlay;
-use super::producers::{Claim, PRODUCER_KEPT_MS_MIN, ProducerTable, Remembered, Verdict, judge};
+use super::producers::{
+    BatchId, BatchMetadata, PRODUCER_KEPT_MS_MIN, ProducerTable, SequenceCheck, check_sequence,
+};
 use super::time_guard::TimeGuard;
 use super::{
     Answer, BatchAnswer, ClockJump, Decision, Machine, Outcome, Sealed, Settlement, StartError,
@@ -31,7 +33,7 @@ use super::{
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     ticket: Ticket,
-    claim: Option<Claim>,
+    batch_id: Option<BatchId>,
 }
 
 /// An entry in flight. If it settles before an earlier entry, its settlement waits here.
@@ -126,9 +128,9 @@ impl Sequencer {
         if self.state != State::Running {
             return Decision::Hold;
         }
-        let claim = Claim::of(batch);
-        match claim.map_or(Ok(()), |claim| self.check(&claim, now)) {
-            Ok(()) => Decision::Append { ticket: self.let_in(claim) },
+        let batch_id = BatchId::of(batch);
+        match batch_id.map_or(Ok(()), |batch_id| self.check(&batch_id, now)) {
+            Ok(()) => Decision::Append { ticket: self.accept(batch_id) },
             Err(decision) => decision,
         }
     }
@@ -175,14 +177,14 @@ impl Sequencer {
             Settlement::Applied(_) | Settlement::Refused => self.drain(),
             Settlement::Lost => self.state = State::Ended,
         }
-        self.answer_due()
+        self.take_results()
     }
 
     /// Stops accepting batches, for example before a leadership transfer. Sealed entries settle as
     /// usual, and unsealed batches get [`Answer::Again`].
     pub fn halt(&mut self) -> Vec<BatchAnswer> {
         self.drain();
-        self.answer_due()
+        self.take_results()
     }
 
     /// Ends the sequencer immediately. The batches of unsettled entries get [`Answer::Unknown`].
@@ -191,7 +193,7 @@ impl Sequencer {
         for entry in self.in_flight.values_mut() {
             entry.settlement.get_or_insert(Settlement::Lost);
         }
-        self.answer_due()
+        self.take_results()
     }
 
     /// Restarts a drained sequencer from the applied state.
@@ -229,31 +231,33 @@ impl Sequencer {
     }
 
     /// Checks a batch's sequence against the applied state and the batches in flight.
-    fn check(&self, claim: &Claim, now: Timestamp) -> Result<(), Decision> {
-        let applied = self.producers.find(claim.producer);
-        let newest = self.expected(claim.producer);
+    fn check(&self, batch_id: &BatchId, now: Timestamp) -> Result<(), Decision> {
+        let applied = self.producers.find(batch_id.producer);
+        let newest = self.expected(batch_id.producer);
         // An idle producer may be evicted before this batch is applied, so it needs a free slot in
         // the table just like a new producer.
-        let is_kept = self.overlay.contains(claim.producer)
+        let is_kept = self.overlay.contains(batch_id.producer)
             || applied.is_some_and(|it| now.0 - it.append_time().0 < PRODUCER_KEPT_MS_MIN);
-        match judge(claim, newest) {
-            Verdict::Follows if !is_kept && !self.has_room(claim.producer, now) => {
+        match check_sequence(batch_id, newest) {
+            SequenceCheck::InSequence
+                if !is_kept && !self.has_capacity_for(batch_id.producer, now) =>
+            {
                 Err(Decision::Reject(ErrorCode::ResourceExhausted))
             }
-            Verdict::Follows => Ok(()),
-            Verdict::Refused(code) => Err(Decision::Reject(code)),
-            Verdict::Known => Err(self.find_first_send(claim)),
+            SequenceCheck::InSequence => Ok(()),
+            SequenceCheck::Rejected(code) => Err(Decision::Reject(code)),
+            SequenceCheck::NotNext => Err(self.find_original(batch_id)),
         }
     }
 
-    fn find_first_send(&self, claim: &Claim) -> Decision {
-        if let Some(ticket) = self.overlay.find(claim) {
+    fn find_original(&self, batch_id: &BatchId) -> Decision {
+        if let Some(ticket) = self.overlay.find(batch_id) {
             return Decision::InFlight { ticket };
         }
         let applied =
-            self.producers.find(claim.producer).filter(|known| known.epoch == claim.epoch);
-        if let Some(&Remembered { base_offset, append_time, .. }) =
-            applied.and_then(|producer| producer.find(claim))
+            self.producers.find(batch_id.producer).filter(|known| known.epoch == batch_id.epoch);
+        if let Some(&BatchMetadata { base_offset, append_time, .. }) =
+            applied.and_then(|producer| producer.find(batch_id))
         {
             return Decision::Duplicate { base_offset, append_time };
         }
@@ -262,13 +266,13 @@ impl Sequencer {
         // may contain unwritten records.
         let oldest = applied.and_then(|producer| producer.batches.front());
         Decision::Reject(match oldest {
-            Some(oldest) if claim.lies_before(oldest.base_sequence) => ErrorCode::DuplicateSequence,
+            Some(oldest) if batch_id.precedes(oldest.base_sequence) => ErrorCode::DuplicateSequence,
             _ => ErrorCode::OutOfOrderSequence,
         })
     }
 
     /// Whether `producer` fits in the table without evicting a producer that may still retry.
-    fn has_room(&self, producer: ProducerId, now: Timestamp) -> bool {
+    fn has_capacity_for(&self, producer: ProducerId, now: Timestamp) -> bool {
         let max = self.producers.limits().producers_max as usize;
         let unknown = |id: &_| self.producers.find(*id).is_none();
         let arriving = self.overlay.producers().chain([producer]).filter(unknown).count();
@@ -278,17 +282,17 @@ impl Sequencer {
         // Producers with batches in flight are about to become the newest, so they won't be
         // evicted.
         let arrives = |id| id == producer || self.overlay.contains(id);
-        let mut silent = self.producers.by_age().filter(|(_, id)| !arrives(*id));
-        silent.nth(excess).is_some_and(|(last, _)| now.0 - last.0 >= PRODUCER_KEPT_MS_MIN)
+        let mut idle = self.producers.by_age().filter(|(_, id)| !arrives(*id));
+        idle.nth(excess).is_some_and(|(last, _)| now.0 - last.0 >= PRODUCER_KEPT_MS_MIN)
     }
 
-    fn let_in(&mut self, claim: Option<Claim>) -> Ticket {
+    fn accept(&mut self, batch_id: Option<BatchId>) -> Ticket {
         let ticket = Ticket(self.ticket_next);
         self.ticket_next += 1;
-        if let Some(claim) = claim {
-            self.overlay.push(ticket, claim);
+        if let Some(batch_id) = batch_id {
+            self.overlay.push(ticket, batch_id);
         }
-        self.open.push(Pending { ticket, claim });
+        self.open.push(Pending { ticket, batch_id });
         ticket
     }
 
@@ -300,14 +304,14 @@ impl Sequencer {
 
     /// Returns the results of the leading settled entries. If the sequencer has stopped and nothing
     /// is in flight, also returns the unsealed batches for a retry.
-    fn answer_due(&mut self) -> Vec<BatchAnswer> {
+    fn take_results(&mut self) -> Vec<BatchAnswer> {
         let mut answers = Vec::new();
         while let Some(first) = self.in_flight.first_entry() {
             if first.get().settlement.is_none() {
                 break;
             }
             let (ordinal, entry) = first.remove_entry();
-            self.answer_entry(ordinal, entry, &mut answers);
+            self.finish_entry(ordinal, entry, &mut answers);
         }
         if self.state != State::Running && self.in_flight.is_empty() {
             answers.extend(self.open.drain(..).map(|batch| again(&batch)));
@@ -318,10 +322,10 @@ impl Sequencer {
         answers
     }
 
-    fn answer_entry(&mut self, ordinal: u64, entry: Entry, answers: &mut Vec<BatchAnswer>) {
+    fn finish_entry(&mut self, ordinal: u64, entry: Entry, answers: &mut Vec<BatchAnswer>) {
         match entry.settlement {
             Some(Settlement::Applied(Outcome::Appended { base_offsets, append_time })) => {
-                self.fold(ordinal, &entry.batches, &base_offsets, append_time);
+                self.record_applied(ordinal, &entry.batches, &base_offsets, append_time);
                 answers.extend(entry.batches.iter().zip(base_offsets).map(
                     |(batch, base_offset)| {
                         let answer = Answer::Appended { base_offset, append_time };
@@ -348,7 +352,7 @@ impl Sequencer {
     }
 
     /// Moves the batches of an applied entry from the overlay to the producer table.
-    fn fold(
+    fn record_applied(
         &mut self,
         ordinal: u64,
         batches: &[Pending],
@@ -363,9 +367,9 @@ impl Sequencer {
         self.ordinals_applied = ordinal + 1;
         self.append_time = self.append_time.max(append_time);
         for (batch, base_offset) in batches.iter().zip(base_offsets) {
-            if let Some(claim) = batch.claim {
-                self.producers.append(claim, *base_offset, append_time);
-                self.overlay.settle(&claim);
+            if let Some(batch_id) = batch.batch_id {
+                self.producers.append(batch_id, *base_offset, append_time);
+                self.overlay.settle(&batch_id);
             }
         }
     }

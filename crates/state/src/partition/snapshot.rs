@@ -18,7 +18,7 @@ use tidelog_types::canary;
 use tidelog_types::{LogIndex, LogPosition, Offset, ProducerEpoch, ProducerId, Term, Timestamp};
 
 use super::epochs::Epochs;
-use super::producers::{BATCHES_REMEMBERED, Limits, Producer, ProducerTable, Remembered};
+use super::producers::{BATCHES_REMEMBERED, BatchMetadata, Limits, Producer, ProducerTable};
 use super::{Compaction, Machine, Mature};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
@@ -129,7 +129,7 @@ fn read_producer(reader: &mut Reader<'_>) -> Result<(ProducerId, Producer), Deco
     let id = ProducerId(reader.i64()?);
     let epoch = ProducerEpoch(reader.i16()?);
     let batches = reader.list(|reader| {
-        Ok(Remembered {
+        Ok(BatchMetadata {
             base_sequence: reader.i32()?,
             count: reader.u32()?,
             base_offset: Offset(reader.u64()?),

@@ -68,16 +68,16 @@ mod tests {
     }
 
     #[test]
-    fn a_leap_is_refused_and_a_gap_closes_step_by_step() {
+    fn a_jump_is_rejected_and_the_gap_closes_step_by_step() {
         let mut guard = TimeGuard::since(Timestamp(1));
         let mut admit = |at: i64| guard.admit(Timestamp(at), Timestamp(1));
         assert_eq!(admit(CLOCK_STEP_MS_MAX), Ok(()));
-        let leap = CLOCK_STEP_MS_MAX * 4 + 1;
+        let jump = CLOCK_STEP_MS_MAX * 4 + 1;
         let ahead = |steps: i64| Err(ClockJump { ahead_ms: CLOCK_STEP_MS_MAX * steps + 1 });
-        assert_eq!(admit(leap), ahead(3));
-        assert_eq!(admit(leap), ahead(2));
-        assert_eq!(admit(leap), ahead(1));
-        assert_eq!(admit(leap), Ok(()));
+        assert_eq!(admit(jump), ahead(3));
+        assert_eq!(admit(jump), ahead(2));
+        assert_eq!(admit(jump), ahead(1));
+        assert_eq!(admit(jump), Ok(()));
     }
 
     /// This happens if a machine boots at the Unix epoch and NTP sets its clock later.
@@ -85,8 +85,8 @@ mod tests {
     fn a_gap_of_decades_closes_within_a_day() {
         let today = CLOCK_STEP_MS_MAX * 24 * 365 * 56;
         let mut guard = TimeGuard::since(Timestamp(1));
-        let looks = (0..).take_while(|_| guard.admit(Timestamp(today), Timestamp(1)).is_err());
-        assert!(looks.count() < 24 * 60 * 6);
+        let checks = (0..).take_while(|_| guard.admit(Timestamp(today), Timestamp(1)).is_err());
+        assert!(checks.count() < 24 * 60 * 6);
     }
 
     #[test]

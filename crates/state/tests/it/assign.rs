@@ -122,7 +122,7 @@ fn random_assignments_are_complete_balanced_and_sticky() {
 }
 
 #[test]
-fn few_moves_are_counted_rightly() {
+fn the_minimum_number_of_moves_is_computed_correctly() {
     assert_eq!(moves_needed(&[4, 0], 4), 2);
     assert_eq!(moves_needed(&[3, 2, 0], 5), 1);
     assert_eq!(moves_needed(&[2, 2, 1], 5), 0);

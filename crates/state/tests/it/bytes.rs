@@ -26,13 +26,13 @@ fn partition_command() {
     let command = partition::Command::Trim { to: Offset(0x0102_0304) };
     assert_eq!(partition::Command::decode(&command.encode()), Ok(command));
     check("bytes/partition_command_v1.hex", &hex(&command.encode()));
-    refuses_other_bytes(&command.encode(), partition::Command::decode);
+    survives_corruption(&command.encode(), partition::Command::decode);
     let goal =
         partition::Goal { to: Offset(0x0102), mature_to: Offset(0x0304), tombstones_to: Offset(5) };
     let command = partition::Command::Compact(goal);
     assert_eq!(partition::Command::decode(&command.encode()), Ok(command));
     check("bytes/partition_command_compact_v1.hex", &hex(&command.encode()));
-    refuses_other_bytes(&command.encode(), partition::Command::decode);
+    survives_corruption(&command.encode(), partition::Command::decode);
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn partition_snapshot() {
     let bytes = machine.encode();
     assert_eq!(partition::Machine::decode(&bytes), Ok(machine));
     check("bytes/partition_snapshot_v2.hex", &hex(&bytes));
-    refuses_other_bytes(&bytes, partition::Machine::decode);
+    survives_corruption(&bytes, partition::Machine::decode);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn metadata_commands() {
     for command in commands() {
         let bytes = command.encode();
         assert_eq!(metadata::Command::decode(&bytes).as_ref(), Ok(&command));
-        refuses_other_bytes(&bytes, metadata::Command::decode);
+        survives_corruption(&bytes, metadata::Command::decode);
         let debug = format!("{command:?}");
         let name = debug.split(' ').next().unwrap();
         writeln!(text, "{name}\n{}", hex(&bytes)).unwrap();
@@ -100,7 +100,7 @@ fn metadata_replies() {
     for reply in replies {
         let bytes = metadata::encode_reply(&reply);
         assert_eq!(metadata::decode_reply(&bytes), Ok(reply));
-        refuses_other_bytes(&bytes, metadata::decode_reply);
+        survives_corruption(&bytes, metadata::decode_reply);
         writeln!(text, "{}", hex(&bytes)).unwrap();
     }
     check("bytes/metadata_replies_v1.hex", &text);
@@ -119,7 +119,7 @@ fn metadata_snapshot() {
     let bytes = machine.encode();
     assert_eq!(metadata::Machine::decode(&bytes), Ok(machine));
     check("bytes/metadata_snapshot_v3.hex", &hex(&bytes));
-    refuses_other_bytes(&bytes, metadata::Machine::decode);
+    survives_corruption(&bytes, metadata::Machine::decode);
 }
 
 /// The commands added with feature levels, and how an older build reads them.
@@ -129,7 +129,7 @@ fn metadata_commands_of_feature_levels() {
     for command in commands_of_levels() {
         let bytes = command.encode();
         assert_eq!(metadata::Command::decode(&bytes).as_ref(), Ok(&command));
-        refuses_other_bytes(&bytes, metadata::Command::decode);
+        survives_corruption(&bytes, metadata::Command::decode);
         let debug = format!("{command:?}");
         writeln!(text, "{}\n{}", debug.split(' ').next().unwrap(), hex(&bytes)).unwrap();
     }
@@ -145,13 +145,13 @@ fn metadata_snapshot_above_the_first_feature_level() {
         assert!(reply.is_ok(), "{command:?}: {reply:?}");
         let bytes = metadata::encode_reply(&reply);
         assert_eq!(metadata::decode_reply(&bytes), Ok(reply));
-        refuses_other_bytes(&bytes, metadata::decode_reply);
+        survives_corruption(&bytes, metadata::decode_reply);
     }
     assert_eq!(machine.feature_level(), FeatureLevel(3));
     let bytes = machine.encode();
     assert_eq!(metadata::Machine::decode(&bytes), Ok(machine));
     check("bytes/metadata_snapshot_v4.hex", &hex(&bytes));
-    refuses_other_bytes(&bytes, metadata::Machine::decode);
+    survives_corruption(&bytes, metadata::Machine::decode);
 }
 
 /// The first feature level has only one encoding, the one that older builds use.
@@ -202,7 +202,7 @@ fn group_commands() {
     for command in group_commands_in_turn() {
         let bytes = command.encode();
         assert_eq!(group::Command::decode(&bytes).as_ref(), Ok(&command));
-        refuses_other_bytes(&bytes, group::Command::decode);
+        survives_corruption(&bytes, group::Command::decode);
         let debug = format!("{command:?}");
         let name = debug.split(' ').next().unwrap();
         writeln!(text, "{name}\n{}", hex(&bytes)).unwrap();
@@ -221,7 +221,7 @@ fn group_snapshot() {
     let bytes = machine.encode();
     assert_eq!(group::Machine::decode(&bytes), Ok(machine));
     check("bytes/group_snapshot_v1.hex", &hex(&bytes));
-    refuses_other_bytes(&bytes, group::Machine::decode);
+    survives_corruption(&bytes, group::Machine::decode);
 }
 
 fn apply_all(machine: &mut metadata::Machine) -> impl Iterator<Item = metadata::Reply> {
@@ -409,7 +409,7 @@ fn group_commands_in_turn() -> Vec<group::Command> {
 
 /// Checks that truncated, extended or corrupted bytes decode to an error or another value, and
 /// never panic.
-fn refuses_other_bytes<T: std::fmt::Debug>(
+fn survives_corruption<T: std::fmt::Debug>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
 ) {

@@ -346,7 +346,7 @@ fn mangle(bytes: &[u8], dice: &mut Dice) -> Vec<u8> {
 }
 
 #[test]
-fn groups_keep_their_promises() {
+fn random_commands_preserve_the_group_invariants() {
     let mut all: Vec<Seen> = Vec::new();
     for seed in seeds(600) {
         let run = catch_unwind(AssertUnwindSafe(|| World::new(seed).run()));

@@ -129,7 +129,7 @@ fn a_balanced_cluster_stays_as_it_is() {
 }
 
 #[test]
-fn whatever_there_was_the_plan_is_even_and_keeps_racks_apart() {
+fn any_cluster_is_balanced_and_spread_across_racks() {
     for round in seeds(200) {
         let mut dice = Dice(round);
         let names = [Some("a"), Some("b"), Some("c")];
@@ -224,7 +224,7 @@ fn ids(ids: &[u32]) -> BTreeSet<BrokerId> {
 }
 
 #[test]
-fn it_is_foretold_where_replicas_of_a_dead_broker_go_and_why_they_cannot() {
+fn the_forecast_says_where_replicas_go_or_why_they_cannot() {
     let four = cluster(&[None; 4], &[8], &[]);
     let live = ids(&[1, 2, 3]);
     let told = outlook(&four, &ids(&[4]), &live, &live);
@@ -247,7 +247,7 @@ fn it_is_foretold_where_replicas_of_a_dead_broker_go_and_why_they_cannot() {
 }
 
 #[test]
-fn what_is_foretold_is_what_is_done() {
+fn the_forecast_matches_the_plan() {
     let before = cluster(&[None; 4], &[7, 5], &[None]);
     let (from, live) = (ids(&[2]), ids(&[1, 3, 4, 5]));
     let told = outlook(&before, &from, &live, &live);

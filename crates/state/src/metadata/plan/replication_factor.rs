@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use tidelog_types::{BrokerId, ErrorCode};
 
-use super::{Board, Grounds, Plan};
+use super::{Grounds, Plan, Planner};
 use crate::metadata::{Machine, Partition, REPLICATION_FACTOR_MAX, Refusal, Topic};
 
 /// Plans the moves that give every partition of `topic` exactly `factor` replicas.
@@ -35,22 +35,22 @@ pub fn change_replication_factor(
 ) -> Result<Plan, Refusal> {
     check_request(topic, factor)?;
     let factor = factor as usize;
-    let mut board = Board::new(machine, grounds);
-    for at in 0..board.places.len() {
-        let group = board.places[at].group;
+    let mut planner = Planner::new(machine, grounds);
+    for at in 0..planner.placements.len() {
+        let group = planner.placements[at].group;
         let Some(partition) = machine.partition(group).filter(|_| group.topic == topic.id) else {
             continue;
         };
-        while board.places[at].replicas.len() > factor {
-            let position = board.least_useful(at, partition, live);
-            board.remove(at, position);
+        while planner.placements[at].replicas.len() > factor {
+            let position = planner.least_useful(at, partition, live);
+            planner.remove(at, position);
         }
-        while board.places[at].replicas.len() < factor {
-            let new = board.best_for(at, None);
-            board.add(at, new.ok_or_else(|| board.too_few_brokers(at, factor, machine))?);
+        while planner.placements[at].replicas.len() < factor {
+            let new = planner.best_for(at, None);
+            planner.add(at, new.ok_or_else(|| planner.too_few_brokers(at, factor, machine))?);
         }
     }
-    Ok(board.plan())
+    Ok(planner.plan())
 }
 
 fn check_request(topic: &Topic, factor: u32) -> Result<(), Refusal> {
@@ -66,7 +66,7 @@ fn check_request(topic: &Topic, factor: u32) -> Result<(), Refusal> {
     Ok(())
 }
 
-impl Board<'_> {
+impl Planner<'_> {
     /// The position of the replica to remove next.
     fn least_useful(&self, at: usize, partition: &Partition, live: &BTreeSet<BrokerId>) -> usize {
         let usefulness = |(position, id): &(usize, &BrokerId)| {
@@ -84,13 +84,13 @@ impl Board<'_> {
                 Reverse(load),
             )
         };
-        let replicas = self.places[at].replicas.iter().enumerate();
+        let replicas = self.placements[at].replicas.iter().enumerate();
         replicas.min_by_key(usefulness).expect("a partition has a replica").0
     }
 
     /// Removes a replica. If it was the preferred leader, the next replica takes that role.
     fn remove(&mut self, at: usize, position: usize) {
-        let (old, bytes) = (self.places[at].replicas[position], self.places[at].bytes);
+        let (old, bytes) = (self.placements[at].replicas[position], self.placements[at].bytes);
         self.change(at, |replicas| replicas.retain(|id| *id != old));
         let leaders = u64::from(position == 0);
         if let Some(load) = self.loads.get_mut(&old) {
@@ -98,17 +98,17 @@ impl Board<'_> {
             load.bytes -= bytes;
             load.leaders -= leaders;
         }
-        if let Some(load) = self.loads.get_mut(&self.places[at].replicas[0]) {
+        if let Some(load) = self.loads.get_mut(&self.placements[at].replicas[0]) {
             load.leaders += leaders;
         }
     }
 
     /// Explains why a partition that already uses every eligible broker cannot reach `factor`.
     fn too_few_brokers(&self, at: usize, factor: usize, machine: &Machine) -> Refusal {
-        let place = &self.places[at];
-        let name = machine.partition_name(place.group);
-        let deleting = place.barred.iter().filter(|id| self.loads.contains_key(id)).count();
-        let possible = place.replicas.len() + deleting;
+        let placement = &self.placements[at];
+        let name = machine.partition_name(placement.group);
+        let deleting = placement.deleting.iter().filter(|id| self.loads.contains_key(id)).count();
+        let possible = placement.replicas.len() + deleting;
         if possible >= factor {
             let message =
                 format!("a broker is still deleting its old replica of {name}: try again");

@@ -14,7 +14,7 @@ struct Leader {
 }
 
 impl Leader {
-    fn with_room_for(producers_max: u32) -> Self {
+    fn with_capacity(producers_max: u32) -> Self {
         let mut machine = Machine::with_limits(Limits { producers_max, expiry_ms: i64::MAX });
         let position = LogPosition { term: Term(1), index: LogIndex(0) };
         machine.apply(position, Event::Blank);
@@ -49,8 +49,8 @@ impl Leader {
 const FULL: Decision = Decision::Reject(ErrorCode::ResourceExhausted);
 
 #[test]
-fn a_new_producer_waits_until_the_longest_silent_one_can_no_longer_retry() {
-    let mut leader = Leader::with_room_for(2);
+fn a_new_producer_waits_until_the_oldest_can_no_longer_retry() {
+    let mut leader = Leader::with_capacity(2);
     leader.append(1, 0);
     leader.append(2, 5);
     assert_eq!(leader.offer(3, PRODUCER_KEPT_MS_MIN - 1), FULL);
@@ -61,8 +61,8 @@ fn a_new_producer_waits_until_the_longest_silent_one_can_no_longer_retry() {
 }
 
 #[test]
-fn producers_on_their_way_count() {
-    let mut leader = Leader::with_room_for(2);
+fn producers_in_flight_count_towards_the_limit() {
+    let mut leader = Leader::with_capacity(2);
     leader.append(1, 0);
     assert!(matches!(leader.offer(2, 0), Decision::Append { .. }));
     assert_eq!(leader.offer(3, 0), FULL);
@@ -74,8 +74,8 @@ fn producers_on_their_way_count() {
 /// Otherwise the returning producer would stay in the table, and a recent one would be evicted
 /// instead.
 #[test]
-fn a_silent_producer_that_is_about_to_be_forgotten_needs_room_again() {
-    let mut leader = Leader::with_room_for(2);
+fn a_producer_that_is_about_to_be_evicted_needs_a_free_slot() {
+    let mut leader = Leader::with_capacity(2);
     leader.append(1, 0);
     leader.append(2, PRODUCER_KEPT_MS_MIN - 1);
     assert!(matches!(leader.offer(3, PRODUCER_KEPT_MS_MIN), Decision::Append { .. }));
@@ -84,8 +84,8 @@ fn a_silent_producer_that_is_about_to_be_forgotten_needs_room_again() {
 }
 
 #[test]
-fn the_sequencers_table_is_the_machines() {
-    let mut leader = Leader::with_room_for(3);
+fn the_sequencer_and_the_machine_have_the_same_producer_table() {
+    let mut leader = Leader::with_capacity(3);
     (0..9).for_each(|n| leader.append(n, n * PRODUCER_KEPT_MS_MIN));
     let mut restarted = Sequencer::start(&leader.machine, Term(1)).unwrap();
     for producer in 0..9 {
