@@ -46,6 +46,7 @@
 //! the encodings. The text of a rejection is not part of the state and can change freely.
 
 mod codec;
+mod deprecated;
 pub mod group;
 pub mod metadata;
 pub mod partition;

@@ -131,7 +131,7 @@ impl Group {
 
     /// The member that will get a revoked partition once its owner releases it.
     #[must_use]
-    pub fn next_holder(&self, topic: TopicId, partition: PartitionId) -> Option<&MemberId> {
+    pub fn next_owner(&self, topic: TopicId, partition: PartitionId) -> Option<&MemberId> {
         self.revocations.get(&(topic, partition))?.to.as_ref()
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tidelog_types::{ErrorCode, GroupName, LogPosition, Timestamp};
 
-use super::{Command, Group, Outcome, Refusal};
+use super::{Command, Group, Outcome, Rejection};
 use crate::DecodeError;
 
 /// The maximum number of consumer groups per coordinator.
@@ -15,7 +15,7 @@ pub const GROUPS_MAX: usize = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// The response for the proposer.
-    pub reply: Result<Outcome, Refusal>,
+    pub reply: Result<Outcome, Rejection>,
     /// Whether the command changed the consumer group.
     pub changed: bool,
 }
@@ -68,7 +68,7 @@ impl Machine {
         self.pass(position);
         match self.dispatch(command, append_time) {
             Ok((outcome, changed)) => Applied { reply: Ok(outcome), changed },
-            Err(refusal) => Applied { reply: Err(refusal), changed: false },
+            Err(rejection) => Applied { reply: Err(rejection), changed: false },
         }
     }
 
@@ -104,7 +104,11 @@ impl Machine {
     }
 
     /// Executes the command. Returns its outcome and whether the group changed.
-    fn dispatch(&mut self, command: &Command, now: Timestamp) -> Result<(Outcome, bool), Refusal> {
+    fn dispatch(
+        &mut self,
+        command: &Command,
+        now: Timestamp,
+    ) -> Result<(Outcome, bool), Rejection> {
         let name = command.group();
         self.check_group(command)?;
         if matches!(command, Command::Delete { .. }) {
@@ -136,7 +140,7 @@ impl Machine {
 
     /// If the group doesn't exist, rejects commands that require it or that would exceed
     /// [`GROUPS_MAX`] by creating it.
-    fn check_group(&self, command: &Command) -> Result<(), Refusal> {
+    fn check_group(&self, command: &Command) -> Result<(), Rejection> {
         let name = command.group();
         if self.groups.contains_key(name) {
             return Ok(());
@@ -144,13 +148,13 @@ impl Machine {
         match command {
             Command::Delete { .. } | Command::DeleteOffsets { .. } => {
                 let message = format!("group {name} does not exist");
-                Err(Refusal::new(ErrorCode::GroupIdNotFound, message))
+                Err(Rejection::new(ErrorCode::GroupIdNotFound, message))
             }
             _ if self.groups.len() >= GROUPS_MAX && command.creates_group() => {
                 let message = format!(
                     "the coordinator is at its limit of {GROUPS_MAX} groups: delete unused groups"
                 );
-                Err(Refusal::new(ErrorCode::ResourceExhausted, message))
+                Err(Rejection::new(ErrorCode::ResourceExhausted, message))
             }
             _ => Ok(()),
         }
@@ -172,12 +176,12 @@ impl Machine {
         result
     }
 
-    fn delete(&mut self, name: &GroupName) -> Result<bool, Refusal> {
+    fn delete(&mut self, name: &GroupName) -> Result<bool, Rejection> {
         let Some(group) = self.groups.get(name) else { return Ok(false) };
         if !group.members.is_empty() {
             let count = group.members.len();
             let message = format!("group {name} cannot be deleted: it still has {count} member(s)");
-            return Err(Refusal::new(ErrorCode::NonEmptyGroup, message));
+            return Err(Rejection::new(ErrorCode::NonEmptyGroup, message));
         }
         self.retired_epoch = self.retired_epoch.max(group.epoch());
         self.groups.remove(name);
@@ -238,7 +242,7 @@ mod tests {
         Command::Seek { group: name(group), token: u128::from(first), offsets }
     }
 
-    fn refusal(applied: &Applied) -> ErrorCode {
+    fn rejection(applied: &Applied) -> ErrorCode {
         assert!(!applied.changed);
         applied.reply.as_ref().unwrap_err().code
     }
@@ -250,21 +254,21 @@ mod tests {
             assert!(apply(&mut machine, &join("g", &n.to_string(), Topics::default())).changed);
         }
         let member = apply(&mut machine, &join("g", "more", Topics::default()));
-        assert_eq!(refusal(&member), ErrorCode::GroupMaxSizeReached);
+        assert_eq!(rejection(&member), ErrorCode::GroupMaxSizeReached);
 
         let many = apply(&mut machine, &join("h", "a", orders(200_001)));
-        assert_eq!(refusal(&many), ErrorCode::InvalidRequest);
+        assert_eq!(rejection(&many), ErrorCode::InvalidRequest);
 
         assert!(apply(&mut machine, &seek("offsets", 0, OFFSETS_MAX)).changed);
         let offset = apply(&mut machine, &seek("offsets", OFFSETS_MAX as u32, 1));
-        assert_eq!(refusal(&offset), ErrorCode::ResourceExhausted);
+        assert_eq!(rejection(&offset), ErrorCode::ResourceExhausted);
 
         let groups = machine.groups().len();
         for n in groups..GROUPS_MAX {
             assert!(apply(&mut machine, &seek(&n.to_string(), 0, 1)).changed);
         }
         let group = apply(&mut machine, &seek("more", 0, 1));
-        assert_eq!(refusal(&group), ErrorCode::ResourceExhausted);
+        assert_eq!(rejection(&group), ErrorCode::ResourceExhausted);
         assert_eq!(machine.groups().len(), GROUPS_MAX);
         assert!(apply(&mut machine, &seek("offsets", 9, 1)).changed, "existing groups still work");
     }

@@ -18,7 +18,7 @@ pub struct Subscription {
 
 /// A member's ownership of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Holding {
+pub struct Ownership {
     /// The group epoch in which the partition was granted.
     pub granted: u32,
     /// Whether the partition was revoked and the member has yet to release it.
@@ -50,7 +50,7 @@ pub struct Member {
     /// Increases whenever the member's heartbeat response changes.
     pub revision: u64,
     /// The partitions that the member owns, including revoked ones that it has yet to release.
-    pub holdings: BTreeMap<Partition, Holding>,
+    pub holdings: BTreeMap<Partition, Ownership>,
     /// The append time of the member's oldest unacknowledged revocation.
     pub revoking_since: Option<Timestamp>,
     /// The earlier members with this instance id, newest first, at most

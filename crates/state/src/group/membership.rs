@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidelog_types::{ErrorCode, MemberId, Timestamp};
 
 use super::reconcile::Step;
-use super::{Group, Join, Member, Partition, Refusal, Subscription, Topics};
+use super::{Group, Join, Member, Partition, Rejection, Subscription, Topics};
 
 /// The maximum number of members in a group.
 pub const MEMBERS_MAX: usize = 1_000;
@@ -34,7 +34,7 @@ impl Group {
         join: &Join,
         topics: &Topics,
         now: Timestamp,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, Rejection> {
         check(join)?;
         topics.check()?;
         let same_instance = self.same_instance(join);
@@ -75,7 +75,7 @@ impl Group {
         id: &MemberId,
         holdings: &BTreeSet<Partition>,
         now: Timestamp,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, Rejection> {
         let Some(member) = self.members.get(id) else { return Err(self.unknown_member(id)) };
         let revoking = member.holdings.iter().filter(|(_, holding)| holding.revoking);
         let released = revoking.map(|(partition, _)| *partition);
@@ -106,7 +106,7 @@ impl Group {
     }
 
     /// Replaces the subscribed topics and rebalances. Returns whether anything changed.
-    pub(super) fn resolve(&mut self, topics: &Topics, now: Timestamp) -> Result<bool, Refusal> {
+    pub(super) fn resolve(&mut self, topics: &Topics, now: Timestamp) -> Result<bool, Rejection> {
         let mut resolved = topics.clone();
         resolved.keep_partitions(&self.topics);
         // Check the merged result: a snapshot that exceeds these limits could not be decoded.
@@ -119,10 +119,10 @@ impl Group {
     }
 
     /// The error for a member id that is not in the group.
-    pub(super) fn unknown_member(&self, id: &MemberId) -> Refusal {
+    pub(super) fn unknown_member(&self, id: &MemberId) -> Rejection {
         match self.successor(id.as_str()) {
             Some(_) => fenced_instance(id),
-            None => Refusal::new(
+            None => Rejection::new(
                 ErrorCode::UnknownMemberId,
                 format!("{id} is not a member of the group"),
             ),
@@ -144,25 +144,25 @@ impl Group {
         [id].into_iter().chain(before).take(REPLACED_MAX).cloned().collect()
     }
 
-    fn check_new_member(&self, join: &Join, replaces: bool) -> Result<(), Refusal> {
+    fn check_new_member(&self, join: &Join, replaces: bool) -> Result<(), Rejection> {
         if self.successor(join.member.as_str()).is_some() {
             return Err(fenced_instance(&join.member));
         }
         if self.members.len() >= MEMBERS_MAX && !replaces {
             let message = format!("the group is at its limit of {MEMBERS_MAX} members");
-            return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
+            return Err(Rejection::new(ErrorCode::GroupMaxSizeReached, message));
         }
         Ok(())
     }
 
-    fn check_patterns(&self, join: &Join) -> Result<(), Refusal> {
+    fn check_patterns(&self, join: &Join) -> Result<(), Rejection> {
         let mut patterns = self.patterns();
         patterns.extend(join.subscription.pattern.as_deref());
         if patterns.len() <= PATTERNS_MAX {
             return Ok(());
         }
         let message = format!("the group is at its limit of {PATTERNS_MAX} topic patterns");
-        Err(Refusal::new(ErrorCode::InvalidRequest, message))
+        Err(Rejection::new(ErrorCode::InvalidRequest, message))
     }
 
     /// Stores the member's settings, adding the member if it is new. Returns whether they changed.
@@ -216,7 +216,7 @@ impl Step<'_> {
     }
 }
 
-fn check(join: &Join) -> Result<(), Refusal> {
+fn check(join: &Join) -> Result<(), Rejection> {
     let allowed = TIMEOUT_MIN..=TIMEOUT_MAX;
     let timeouts = [
         ("session", join.session_timeout, ErrorCode::InvalidSessionTimeout),
@@ -227,7 +227,7 @@ fn check(join: &Join) -> Result<(), Refusal> {
             let (given, min, max) =
                 (timeout.as_millis(), TIMEOUT_MIN.as_millis(), TIMEOUT_MAX.as_millis());
             let message = format!("{what} timeout must be {min} to {max} ms, not {given}");
-            return Err(Refusal::new(code, message));
+            return Err(Rejection::new(code, message));
         }
     }
     let pattern = join.subscription.pattern.as_ref();
@@ -240,14 +240,14 @@ fn check(join: &Join) -> Result<(), Refusal> {
         None => Ok(()),
         Some((what, unit, length, max)) => {
             let message = format!("{what} has {length} {unit}, but the limit is {max}");
-            Err(Refusal::new(ErrorCode::InvalidRequest, message))
+            Err(Rejection::new(ErrorCode::InvalidRequest, message))
         }
     }
 }
 
-fn fenced_instance(id: &MemberId) -> Refusal {
+fn fenced_instance(id: &MemberId) -> Rejection {
     let message = format!("member {id} is fenced: another member joined with its instance id");
-    Refusal::new(ErrorCode::FencedInstanceId, message)
+    Rejection::new(ErrorCode::FencedInstanceId, message)
 }
 
 /// Truncates a timeout to whole milliseconds, so that it survives a snapshot unchanged.

@@ -32,7 +32,7 @@
 //! - The *group epoch* increases with every command that changes which member owns a partition.
 //! - A *member epoch* is the group epoch at the last change to that member's partitions. A commit
 //!   must carry exactly this epoch, which fences commits from zombie consumers.
-//! - Each owned partition ([`Holding`]) records the epoch in which it was granted. When that epoch
+//! - Each owned partition ([`Ownership`]) records the epoch in which it was granted. When that epoch
 //!   changes, the member must resume from the committed offset.
 //! - A member's *revision* increases whenever its heartbeat response changes. Heartbeats are long
 //!   polls that wait for a new revision.
@@ -70,15 +70,18 @@ pub use assignor::assign;
 pub use command::{Command, Committer, Join, OffsetChange};
 pub use consumer_group::{Group, State};
 pub use machine::{Applied, GROUPS_MAX, Machine};
-pub use member::{Holding, Member, Subscription};
+pub use member::{Member, Ownership, Subscription};
 pub use membership::{
     CLIENT_ID_BYTES_MAX, MEMBERS_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX, REPLACED_MAX,
     SUBSCRIBED_TOPICS_MAX, TIMEOUT_MAX, TIMEOUT_MIN,
 };
 pub use offsets::{Committed, OFFSET_METADATA_BYTES_MAX, OFFSETS_MAX};
-pub use outcome::{Outcome, Refusal};
+pub use outcome::{Outcome, Rejection};
 pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use topics::Topics;
+
+#[allow(deprecated, reason = "keeps the old paths working")]
+pub use crate::deprecated::{Holding, Refusal};
 
 /// A topic partition. It uses the topic's id, so that a re-created topic doesn't inherit offsets.
 type Partition = (TopicId, PartitionId);

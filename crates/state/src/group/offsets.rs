@@ -6,7 +6,7 @@ use tidelog_types::{ErrorCode, Offset, Timestamp, canary};
 
 use super::consumer_group::LastSeek;
 use super::reconcile::Step;
-use super::{Committer, Group, OffsetChange, Partition, Refusal};
+use super::{Committer, Group, OffsetChange, Partition, Rejection};
 
 /// The maximum size of the metadata stored with an offset, as in Kafka.
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4_096;
@@ -34,7 +34,7 @@ impl Group {
         committer: Option<&Committer>,
         offsets: &[OffsetChange],
         now: Timestamp,
-    ) -> (Vec<Result<Committed, Refusal>>, bool) {
+    ) -> (Vec<Result<Committed, Rejection>>, bool) {
         let mut changed = false;
         let commit = |change: &OffsetChange| {
             self.check_committer(committer, change.key())?;
@@ -62,7 +62,7 @@ impl Group {
         token: u128,
         offsets: &[OffsetChange],
         now: Timestamp,
-    ) -> Result<(Vec<Option<Committed>>, bool), Refusal> {
+    ) -> Result<(Vec<Option<Committed>>, bool), Rejection> {
         if let Some(last) = self.seek.as_ref().filter(|last| last.token == token) {
             return Ok((last.before.clone(), false));
         }
@@ -90,14 +90,14 @@ impl Group {
     pub(super) fn delete_offsets(
         &mut self,
         partitions: &BTreeSet<Partition>,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, Rejection> {
         let subscribed: BTreeSet<_> = self.subscribed_topics().into_values().flatten().collect();
         let owners = self.owners();
         for key in partitions {
             if subscribed.contains(&key.0) || owners.contains_key(key) {
                 let topic = self.names.get(&key.0).map_or("the topic", |name| name.as_str());
                 let message = format!("cannot delete offsets while a member subscribes to {topic}");
-                return Err(Refusal::new(ErrorCode::GroupSubscribedToTopic, message));
+                return Err(Rejection::new(ErrorCode::GroupSubscribedToTopic, message));
             }
         }
         let before = self.offsets.len();
@@ -110,31 +110,31 @@ impl Group {
         &self,
         committer: Option<&Committer>,
         partition: Partition,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let Some(Committer { member: id, epoch }) = committer else {
             if self.members.is_empty() {
                 return Ok(());
             }
             let message = "the group is active, so only its members can commit offsets";
-            return Err(Refusal::new(ErrorCode::UnknownMemberId, message));
+            return Err(Rejection::new(ErrorCode::UnknownMemberId, message));
         };
         let Some(member) = self.members.get(id) else {
             let message = format!("{id} is not a member of the group");
-            return Err(Refusal::new(ErrorCode::UnknownMemberId, message));
+            return Err(Rejection::new(ErrorCode::UnknownMemberId, message));
         };
         if *epoch != member.epoch && !canary!(MemberEpochIgnored) {
             let message = format!("stale member epoch {epoch}: expected {}", member.epoch);
-            return Err(Refusal::new(ErrorCode::StaleMemberEpoch, message));
+            return Err(Rejection::new(ErrorCode::StaleMemberEpoch, message));
         }
         let held = member.holdings.contains_key(&partition);
         if !held || self.is_fenced(partition.0, partition.1) {
             let message = format!("member {id} does not own the partition");
-            return Err(Refusal::new(ErrorCode::FencedMemberEpoch, message));
+            return Err(Rejection::new(ErrorCode::FencedMemberEpoch, message));
         }
         Ok(())
     }
 
-    fn check_offset_limit(&self, partitions: &[Partition]) -> Result<(), Refusal> {
+    fn check_offset_limit(&self, partitions: &[Partition]) -> Result<(), Rejection> {
         let new: BTreeSet<_> =
             partitions.iter().filter(|key| !self.offsets.contains_key(key)).collect();
         if self.offsets.len() + new.len() <= OFFSETS_MAX {
@@ -142,7 +142,7 @@ impl Group {
         }
         let message =
             format!("the group would exceed its limit of {OFFSETS_MAX} committed offsets");
-        Err(Refusal::new(ErrorCode::ResourceExhausted, message))
+        Err(Rejection::new(ErrorCode::ResourceExhausted, message))
     }
 
     /// The partition's committed offset, if it is higher than the one in `change`.
@@ -168,18 +168,18 @@ impl OffsetChange {
         (self.topic, self.partition)
     }
 
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self) -> Result<(), Rejection> {
         if self.offset.to_wire() < 0 {
             // Real offsets never exceed `i64::MAX`, so the client must have sent a negative one.
             let message = format!("offset {} is negative", self.offset.to_wire());
-            return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message));
+            return Err(Rejection::new(ErrorCode::OffsetOutOfRange, message));
         }
         let bytes = self.metadata.len();
         if bytes > OFFSET_METADATA_BYTES_MAX {
             let message = format!(
                 "offset metadata has {bytes} bytes, but the limit is {OFFSET_METADATA_BYTES_MAX}"
             );
-            return Err(Refusal::new(ErrorCode::InvalidCommitOffsetSize, message));
+            return Err(Rejection::new(ErrorCode::InvalidCommitOffsetSize, message));
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use super::Committed;
 
-pub use crate::metadata::Refusal;
+pub use crate::metadata::Rejection;
 
 /// The result of an accepted command. A member's assignment is not included: read it from the
 /// [`Machine`](super::Machine).
@@ -11,7 +11,7 @@ pub enum Outcome {
     /// The command took effect, now or on an earlier attempt.
     Done,
     /// For each offset of a commit, in order: the offset now stored, or why it was rejected.
-    Committed(Vec<Result<Committed, Refusal>>),
+    Committed(Vec<Result<Committed, Rejection>>),
     /// For each partition of a seek, in order: the previously committed offset.
     Sought(Vec<Option<Committed>>),
 }

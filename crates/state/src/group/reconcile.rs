@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidelog_types::{MemberId, Timestamp, TopicId};
 
 use super::consumer_group::Revocation;
-use super::{Group, Holding, Member, Partition, assign};
+use super::{Group, Member, Ownership, Partition, assign};
 
 /// Collects one command's changes to partition ownership, so that they share one new epoch.
 ///
@@ -76,7 +76,7 @@ impl<'a> Step<'a> {
     pub(super) fn grant(&mut self, member: &MemberId, partition: Partition) {
         let granted = self.epoch;
         let Some(owner) = self.group.members.get_mut(member) else { return };
-        let new = Holding { granted, revoking: false };
+        let new = Ownership { granted, revoking: false };
         owner.holdings.entry(partition).and_modify(|held| held.granted = granted).or_insert(new);
         self.reassigned.insert(member.clone());
         self.ownership_changed = true;

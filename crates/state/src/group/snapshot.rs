@@ -30,8 +30,8 @@ use super::encoding::{
     write_subscription, write_timeout, write_topics,
 };
 use super::{
-    Committed, GROUPS_MAX, Group, Holding, MEMBERS_MAX, Machine, Member, OFFSET_METADATA_BYTES_MAX,
-    Partition, REPLACED_MAX,
+    Committed, GROUPS_MAX, Group, MEMBERS_MAX, Machine, Member, OFFSET_METADATA_BYTES_MAX,
+    Ownership, Partition, REPLACED_MAX,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
@@ -185,7 +185,7 @@ fn read_member(
                 Some(revoking_since.map_or(revocation.since, |since| since.min(revocation.since)));
             revocations.insert(partition, revocation);
         }
-        Ok((partition, Holding { granted, revoking }))
+        Ok((partition, Ownership { granted, revoking }))
     })?;
     Ok(Member {
         instance,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_types::{ErrorCode, TopicId, TopicName};
 
-use super::{Refusal, Subscription};
+use super::{Rejection, Subscription};
 use crate::metadata::{PARTITIONS_MAX, TOPICS_MAX};
 
 /// The result of resolving subscriptions against the cluster's metadata.
@@ -18,7 +18,7 @@ pub struct Topics {
 
 impl Topics {
     /// Rejects more topics or partitions than a cluster can have.
-    pub(super) fn check(&self) -> Result<(), Refusal> {
+    pub(super) fn check(&self) -> Result<(), Rejection> {
         let partitions: u64 = self.known.values().map(|(_, count)| u64::from(*count)).sum();
         let counts = [
             ("topics", self.known.len() as u64, TOPICS_MAX),
@@ -29,7 +29,7 @@ impl Topics {
             Some((what, count, max)) => {
                 let message =
                     format!("the group subscribes to {count} {what}, but the limit is {max}");
-                Err(Refusal::new(ErrorCode::InvalidRequest, message))
+                Err(Rejection::new(ErrorCode::InvalidRequest, message))
             }
         }
     }

@@ -9,7 +9,7 @@ use tidelog_types::ErrorCode;
 
 use super::config::resolve;
 use super::{
-    Command, ConfigChange, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue, Machine, Refusal,
+    Command, ConfigChange, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue, Machine, Rejection,
 };
 
 impl Machine {
@@ -21,7 +21,7 @@ impl Machine {
     /// # Errors
     /// `INVALID_CONFIG` if `min.compaction.lag.ms` would exceed `max.compaction.lag.ms`, in a topic
     /// or in the cluster's defaults.
-    pub fn admit(&self, command: &Command) -> Result<(), Refusal> {
+    pub fn admit(&self, command: &Command) -> Result<(), Rejection> {
         match command {
             Command::CreateTopic { configs, .. } => {
                 let pairs = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
@@ -42,14 +42,14 @@ impl Machine {
         &self,
         before: &ConfigOverrides,
         changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let Some(after) = changed(before, changes) else { return Ok(()) };
         let lags = |topic| CompactionLags::resolve(&self.configs, topic);
         lags(before).check_change_to(lags(&after)).map_err(invalid_config)
     }
 
     /// Checks the defaults, and then every topic: a topic may set one lag and inherit the other.
-    fn admit_defaults(&self, changes: &[ConfigChange]) -> Result<(), Refusal> {
+    fn admit_defaults(&self, changes: &[ConfigChange]) -> Result<(), Rejection> {
         let Some(after) = changed(&self.configs, pairs(changes)) else { return Ok(()) };
         let check = |topic: &ConfigOverrides| {
             let lags = |defaults| CompactionLags::resolve(defaults, topic);
@@ -107,8 +107,8 @@ fn pairs(changes: &[ConfigChange]) -> impl Iterator<Item = (&str, Option<&str>)>
     changes.iter().map(|change| (change.key.as_str(), change.value.as_deref()))
 }
 
-fn invalid_config(message: String) -> Refusal {
-    Refusal::new(ErrorCode::InvalidConfig, message)
+fn invalid_config(message: String) -> Rejection {
+    Rejection::new(ErrorCode::InvalidConfig, message)
 }
 
 #[cfg(test)]
@@ -164,17 +164,17 @@ mod tests {
     fn a_new_topic_needs_a_min_lag_of_at_most_the_max() {
         let machine = cluster();
         assert_eq!(machine.admit(&create(&[(MIN, "5"), (MAX, "5")])), Ok(()));
-        let refusal = machine.admit(&create(&[(MAX, "5"), (MIN, "6")])).unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::InvalidConfig);
-        assert_eq!(refusal.message, format!("{MIN} (6) must not exceed {MAX} (5)"));
+        let rejection = machine.admit(&create(&[(MAX, "5"), (MIN, "6")])).unwrap_err();
+        assert_eq!(rejection.code, ErrorCode::InvalidConfig);
+        assert_eq!(rejection.message, format!("{MIN} (6) must not exceed {MAX} (5)"));
     }
 
     #[test]
     fn inherited_lags_count_in_both_directions() {
         let (mut machine, topic) = (cluster(), ConfigScope::Topic(ORDERS));
         apply(&mut machine, &create(&[(MIN, "100")]));
-        let refusal = machine.admit(&set(ConfigScope::Cluster, MAX, Some("50"))).unwrap_err();
-        assert!(refusal.message.starts_with("topic orders: "), "{refusal}");
+        let rejection = machine.admit(&set(ConfigScope::Cluster, MAX, Some("50"))).unwrap_err();
+        assert!(rejection.message.starts_with("topic orders: "), "{rejection}");
 
         apply(&mut machine, &set(topic, MAX, Some("200")));
         let lower_default = set(ConfigScope::Cluster, MAX, Some("50"));

@@ -2,7 +2,7 @@
 
 use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels};
 
-use super::{Broker, Change, Command, ConfigKey, Machine, Outcome, Refusal, Reply};
+use super::{Broker, Change, Command, ConfigKey, Machine, Outcome, Rejection, Reply};
 
 impl Machine {
     /// The cluster's feature level.
@@ -16,7 +16,7 @@ impl Machine {
     ///
     /// # Errors
     /// `UNSUPPORTED` if the level is too low. The message explains how to raise it.
-    pub fn require(&self, needed: FeatureLevel, what: &str) -> Result<(), Refusal> {
+    pub fn require(&self, needed: FeatureLevel, what: &str) -> Result<(), Rejection> {
         let level = self.feature_level;
         if level >= needed {
             return Ok(());
@@ -25,7 +25,7 @@ impl Machine {
             "{what} needs feature level {needed}, but the cluster is at level {level}: upgrade all \
              brokers, then run `tidelog cluster finalize-upgrade`"
         );
-        Err(Refusal::new(ErrorCode::Unsupported, message))
+        Err(Rejection::new(ErrorCode::Unsupported, message))
     }
 
     /// Checks that the feature level allows this command. Call this before proposing it: an older
@@ -34,7 +34,7 @@ impl Machine {
     ///
     /// # Errors
     /// See [`Machine::require`].
-    pub fn permits(&self, command: &Command) -> Result<(), Refusal> {
+    pub fn permits(&self, command: &Command) -> Result<(), Rejection> {
         match command {
             Command::JoinBroker { .. } => {
                 self.require(FeatureLevel::IDS, "joining without a broker_id")
@@ -51,7 +51,7 @@ impl Machine {
     pub(super) fn require_for_configs<'a>(
         &self,
         changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         for (name, text) in changes {
             let Ok(key) = ConfigKey::from_name(name) else { continue };
             let value = text.and_then(|text| key.parse(text).ok());
@@ -76,7 +76,7 @@ impl Machine {
     /// # Errors
     /// `FEATURE_UPDATE_FAILED` if `level` is below the current level, or if some brokers don't
     /// support it. The message names those brokers.
-    pub fn check_finalize(&self, level: FeatureLevel) -> Result<(), Refusal> {
+    pub fn check_finalize(&self, level: FeatureLevel) -> Result<(), Rejection> {
         let present = self.feature_level;
         if level < present {
             return Err(failed(format!(
@@ -129,8 +129,8 @@ pub fn check_levels(
     ))
 }
 
-fn failed(message: String) -> Refusal {
-    Refusal::new(ErrorCode::FeatureUpdateFailed, message)
+fn failed(message: String) -> Rejection {
+    Rejection::new(ErrorCode::FeatureUpdateFailed, message)
 }
 
 fn show_levels(broker: &Broker) -> String {

@@ -10,8 +10,8 @@ use tidelog_types::{
 use super::config::{CONFIG_KEYS, resolve};
 use super::{
     Broker, Change, ClusterId, Command, ConfigChange, ConfigEntry, ConfigOverrides, ConfigScope,
-    InvalidConfig, Leader, LeaderReport, Outcome, Partition, PartitionState, Refusal, Reply, Topic,
-    TopicConfig, TopicState,
+    InvalidConfig, Leader, LeaderReport, Outcome, Partition, PartitionState, Rejection, Reply,
+    Topic, TopicConfig, TopicState,
 };
 use crate::DecodeError;
 
@@ -90,7 +90,7 @@ impl Machine {
     ///
     /// # Errors
     /// If applying the command now would reject it.
-    pub fn rehearse(&self, command: &Command, now: Timestamp) -> Result<Outcome, Refusal> {
+    pub fn dry_run(&self, command: &Command, now: Timestamp) -> Result<Outcome, Rejection> {
         let mut copy = self.clone();
         let at = copy.applied().unwrap_or_default();
         let next = LogPosition { term: at.term, index: at.index.next() };
@@ -122,7 +122,7 @@ impl Machine {
 
     /// The brokers that can receive new replicas, sorted by id. Excludes draining brokers, and
     /// brokers that have joined but not yet registered.
-    pub fn takers(&self) -> impl Iterator<Item = &Broker> {
+    pub fn eligible_brokers(&self) -> impl Iterator<Item = &Broker> {
         let skips_joining = self.feature_level >= FeatureLevel::IDS;
         self.brokers.values().filter(move |broker| {
             let waits = skips_joining && broker.is_joining();
@@ -248,7 +248,7 @@ impl Machine {
         }
         if self.cluster.is_none() {
             let message = "the cluster is still bootstrapping";
-            return Err(Refusal::new(ErrorCode::ClusterNotFormed, message));
+            return Err(Rejection::new(ErrorCode::ClusterNotFormed, message));
         }
         self.permits(command)?;
         match command {
@@ -362,25 +362,25 @@ impl Machine {
         let first = self.producer_id_next;
         let Some(next) = first.checked_add(i64::from(PRODUCER_IDS_PER_BLOCK)) else {
             let message = "the cluster has run out of producer ids";
-            return Err(Refusal::new(ErrorCode::ResourceExhausted, message));
+            return Err(Rejection::new(ErrorCode::ResourceExhausted, message));
         };
         self.producer_id_next = next;
         Ok(Outcome::ProducerIds { first: ProducerId(first), count: PRODUCER_IDS_PER_BLOCK })
     }
 }
 
-impl From<InvalidConfig> for Refusal {
+impl From<InvalidConfig> for Rejection {
     fn from(invalid: InvalidConfig) -> Self {
         Self::new(ErrorCode::InvalidConfig, invalid.to_string())
     }
 }
 
-pub(super) fn unknown_topic(id: TopicId) -> Refusal {
-    Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("no topic has id {id}"))
+pub(super) fn unknown_topic(id: TopicId) -> Rejection {
+    Rejection::new(ErrorCode::UnknownTopicOrPartition, format!("no topic has id {id}"))
 }
 
-pub(super) fn unknown_broker(id: BrokerId) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, format!("the cluster has no broker {id}"))
+pub(super) fn unknown_broker(id: BrokerId) -> Rejection {
+    Rejection::new(ErrorCode::InvalidRequest, format!("the cluster has no broker {id}"))
 }
 
 /// The partitions of a topic, with their Raft group ids.

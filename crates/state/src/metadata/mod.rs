@@ -74,10 +74,10 @@ pub use config::{
 };
 pub use features::check_levels;
 pub use machine::{Applied, Machine, PRODUCER_IDS_PER_BLOCK};
-pub use outcome::{Outcome, Refusal, Reply, decode_reply, encode_reply};
-pub use outlook::{Outlook, outlook};
+pub use outcome::{Outcome, Rejection, Reply, decode_reply, encode_reply};
+pub use outlook::{RebuildForecast, forecast_rebuild};
 pub use placement::place;
-pub use plan::{Grounds, Load, Plan, change_replication_factor, evacuate, rebalance, widen};
+pub use plan::{Load, Plan, PlanInputs, change_replication_factor, evacuate, rebalance, widen};
 pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use software::Software;
 pub use topic::{
@@ -85,3 +85,6 @@ pub use topic::{
     Partition, PartitionState, REPLICATION_FACTOR_DEFAULT_MAX, REPLICATION_FACTOR_MAX, TOPICS_MAX,
     Topic, TopicState,
 };
+
+#[allow(deprecated, reason = "keeps the old paths working")]
+pub use crate::deprecated::{Grounds, Outlook, Refusal, outlook};

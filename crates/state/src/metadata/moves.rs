@@ -22,7 +22,7 @@ use tidelog_types::{BrokerId, ErrorCode, GroupId, NodeId};
 use super::machine::unknown_topic;
 use super::{
     Broker, Change, Leaving, Machine, MembersReport, Outcome, Partition, PartitionMove,
-    REPLICATION_FACTOR_MAX, Refusal, Reply, TopicState,
+    REPLICATION_FACTOR_MAX, Rejection, Reply, TopicState,
 };
 
 impl Machine {
@@ -38,7 +38,7 @@ impl Machine {
             if !seen.insert(one.group) {
                 let message =
                     format!("partition {} is listed twice", self.partition_name(one.group));
-                return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+                return Err(Rejection::new(ErrorCode::InvalidRequest, message));
             }
         }
         let before = changes.len();
@@ -119,17 +119,20 @@ impl Machine {
         }
     }
 
-    fn check_move(&self, PartitionMove { group, replicas }: &PartitionMove) -> Result<(), Refusal> {
+    fn check_move(
+        &self,
+        PartitionMove { group, replicas }: &PartitionMove,
+    ) -> Result<(), Rejection> {
         let live = self.topics.get(&group.topic).filter(|topic| topic.state == TopicState::Live);
         let topic = live.ok_or_else(|| unknown_topic(group.topic))?;
         let name = self.partition_name(*group);
         let Some(partition) = topic.partitions.get(group.partition.0 as usize) else {
             let (topic, count) = (&topic.name, topic.partitions.len());
             let message = format!("{name} does not exist: topic {topic} has {count} partitions");
-            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+            return Err(Rejection::new(ErrorCode::UnknownTopicOrPartition, message));
         };
         let rejected =
-            |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+            |message: String| Err(Rejection::new(ErrorCode::InvalidReplicaAssignment, message));
         if replicas.is_empty() || replicas.len() > REPLICATION_FACTOR_MAX as usize {
             let count = replicas.len();
             return rejected(format!(
@@ -150,7 +153,7 @@ impl Machine {
         }
         if partition.is_creating() {
             let message = format!("cannot move {name} until it has elected its first leader");
-            return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
+            return Err(Rejection::new(ErrorCode::LeaderNotAvailable, message));
         }
         if let Some(busy) =
             self.nodes_of(replicas).into_iter().find(|node| partition.has_released(*node))
@@ -159,7 +162,7 @@ impl Machine {
                 "broker {} is still deleting its old replica of {name}: try again",
                 busy.broker
             );
-            return Err(Refusal::new(ErrorCode::ReassignmentInProgress, message));
+            return Err(Rejection::new(ErrorCode::ReassignmentInProgress, message));
         }
         Ok(())
     }

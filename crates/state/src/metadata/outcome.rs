@@ -98,36 +98,36 @@ pub enum Outcome {
 
 /// Why a command was rejected. A rejected command changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct Rejection {
     /// The error code, for programs.
     pub code: ErrorCode,
     /// One line for the user that says what was wrong and what is allowed.
     pub message: String,
 }
 
-impl Refusal {
+impl Rejection {
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.code, self.message)
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for Rejection {}
 
 /// The response to the proposer of a command.
-pub type Reply = Result<Outcome, Refusal>;
+pub type Reply = Result<Outcome, Rejection>;
 
 /// Encodes a reply for sending to another broker.
 #[must_use]
 pub fn encode_reply(reply: &Reply) -> Vec<u8> {
     let mut writer = Writer::new(VERSION);
     match reply {
-        Err(Refusal { code, message }) => {
+        Err(Rejection { code, message }) => {
             writer.u8(0);
             writer.i32(code.number());
             writer.text(message);
@@ -148,7 +148,7 @@ pub fn decode_reply(bytes: &[u8]) -> Result<Reply, DecodeError> {
         0 => {
             let code = ErrorCode::from_number(reader.i32()?);
             let code = code.unwrap_or(ErrorCode::UnknownServerError);
-            Err(Refusal { code, message: reader.text()? })
+            Err(Rejection { code, message: reader.text()? })
         }
         1 => Ok(Outcome::Formed { cluster: ClusterId(reader.u128()?) }),
         2 => Ok(Outcome::Registered { incarnation: Incarnation(reader.u32()?) }),

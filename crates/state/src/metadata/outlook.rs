@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidelog_types::BrokerId;
 
 use super::Machine;
-use super::plan::{Grounds, evacuate};
+use super::plan::{PlanInputs, evacuate};
 
 /// The prediction for the replicas of one broker.
 ///
 /// Invariant: `replicas` is the sum of `onto`, `without_place` and `without_quorum`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outlook {
+pub struct RebuildForecast {
     /// The number of partitions assigned to the broker.
     pub replicas: u32,
     /// The number of partitions that are moving off the broker but still have it as a Raft member.
@@ -30,34 +30,34 @@ pub struct Outlook {
 /// Predicts the result of moving all replicas off the brokers in `from`. `live` lists the live
 /// brokers, and `takers` those that can receive replicas.
 #[must_use]
-pub fn outlook(
+pub fn forecast_rebuild(
     machine: &Machine,
     from: &BTreeSet<BrokerId>,
     live: &BTreeSet<BrokerId>,
     takers: &BTreeSet<BrokerId>,
-) -> BTreeMap<BrokerId, Outlook> {
+) -> BTreeMap<BrokerId, RebuildForecast> {
     let takers = takers.difference(from).copied().collect();
-    let grounds = Grounds { takers: &takers, bytes: &BTreeMap::new(), moves_max: usize::MAX };
-    let plan = evacuate(machine, from, grounds).moves.into_iter();
+    let inputs = PlanInputs { takers: &takers, bytes: &BTreeMap::new(), moves_max: usize::MAX };
+    let plan = evacuate(machine, from, inputs).moves.into_iter();
     let planned: BTreeMap<_, _> = plan.map(|one| (one.group, one.replicas)).collect();
-    let mut all: BTreeMap<_, _> = from.iter().map(|id| (*id, Outlook::default())).collect();
+    let mut all: BTreeMap<_, _> = from.iter().map(|id| (*id, RebuildForecast::default())).collect();
     for (group, partition) in machine.live_partitions() {
         let after = planned.get(&group).unwrap_or(&partition.replicas);
         let has_majority = partition.has_majority(|node| live.contains(&node.broker));
         let can_move = !partition.is_creating() && has_majority;
         // A plan replaces replicas in place, so the old and new lists line up.
         for (old, new) in partition.replicas.iter().zip(after) {
-            let Some(outlook) = all.get_mut(old) else { continue };
-            outlook.replicas += 1;
+            let Some(forecast) = all.get_mut(old) else { continue };
+            forecast.replicas += 1;
             match (can_move, old == new) {
-                (false, _) => outlook.without_quorum += 1,
-                (true, true) => outlook.without_place += 1,
-                (true, false) => *outlook.onto.entry(*new).or_default() += 1,
+                (false, _) => forecast.without_quorum += 1,
+                (true, true) => forecast.without_place += 1,
+                (true, false) => *forecast.onto.entry(*new).or_default() += 1,
             }
         }
         for id in partition.brokers().difference(&partition.replicas.iter().copied().collect()) {
-            if let Some(outlook) = all.get_mut(id) {
-                outlook.moving += 1;
+            if let Some(forecast) = all.get_mut(id) {
+                forecast.moving += 1;
             }
         }
     }

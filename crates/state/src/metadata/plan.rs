@@ -21,7 +21,7 @@ const BYTES_APART_PERCENT: u64 = 10;
 
 /// The planner's inputs besides the metadata.
 #[derive(Clone, Copy, Debug)]
-pub struct Grounds<'a> {
+pub struct PlanInputs<'a> {
     /// The brokers that can receive replicas: those that are alive and not draining.
     pub takers: &'a BTreeSet<BrokerId>,
     /// The log size of each partition. A missing partition counts as empty.
@@ -55,8 +55,8 @@ pub struct Load {
 ///
 /// Skips replicas that no broker can take, and partitions that have never had a leader.
 #[must_use]
-pub fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, grounds: Grounds<'_>) -> Plan {
-    let mut planner = Planner::new(machine, grounds);
+pub fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, inputs: PlanInputs<'_>) -> Plan {
+    let mut planner = Planner::new(machine, inputs);
     for at in 0..planner.placements.len() {
         if !planner.can_move(1) {
             break;
@@ -80,14 +80,14 @@ pub fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, grounds: Grounds<'
 ///
 /// Skips a partition that cannot reach the full count, because two replicas are less available than
 /// one: both are needed for a quorum. Also skips a partition that has a replica outside
-/// `grounds.takers`.
+/// `inputs.takers`.
 #[must_use]
-pub fn widen(machine: &Machine, topic: TopicId, replicas: usize, grounds: Grounds<'_>) -> Plan {
-    let mut planner = Planner::new(machine, grounds);
+pub fn widen(machine: &Machine, topic: TopicId, replicas: usize, inputs: PlanInputs<'_>) -> Plan {
+    let mut planner = Planner::new(machine, inputs);
     for at in 0..planner.placements.len() {
         let placement = &planner.placements[at];
-        let stays = placement.replicas.iter().all(|id| grounds.takers.contains(id));
-        let free = grounds.takers.iter().filter(|id| planner.can_host(at, **id)).count();
+        let stays = placement.replicas.iter().all(|id| inputs.takers.contains(id));
+        let free = inputs.takers.iter().filter(|id| planner.can_host(at, **id)).count();
         let is_enough = placement.replicas.len() + free >= replicas;
         if placement.group.topic != topic || !stays || !is_enough || !planner.can_move(1) {
             continue;
@@ -104,8 +104,8 @@ pub fn widen(machine: &Machine, topic: TopicId, replicas: usize, grounds: Ground
 /// Plans balancing the cluster. It spreads each partition across racks, and then evens out the
 /// brokers' replica counts (as far as racks allow), bytes and preferred leaders, in that order.
 #[must_use]
-pub fn rebalance(machine: &Machine, grounds: Grounds<'_>) -> Plan {
-    let mut planner = Planner::new(machine, grounds);
+pub fn rebalance(machine: &Machine, inputs: PlanInputs<'_>) -> Plan {
+    let mut planner = Planner::new(machine, inputs);
     planner.spread_over_racks();
     planner.even_counts();
     planner.even_bytes();
@@ -138,7 +138,7 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    fn new(machine: &'a Machine, grounds: Grounds<'_>) -> Self {
+    fn new(machine: &'a Machine, inputs: PlanInputs<'_>) -> Self {
         let rack = |broker: &'a Broker| {
             let rack = broker.rack.as_deref();
             (broker.id, (rack, rack.is_none().then_some(broker.id)))
@@ -150,7 +150,7 @@ impl<'a> Planner<'a> {
             group,
             before: partition.replicas.clone(),
             replicas: partition.replicas.clone(),
-            bytes: grounds.bytes.get(&group).copied().unwrap_or_default(),
+            bytes: inputs.bytes.get(&group).copied().unwrap_or_default(),
             deleting: partition
                 .leaving
                 .iter()
@@ -160,10 +160,10 @@ impl<'a> Planner<'a> {
         });
         let mut planner = Self {
             placements: placements.collect(),
-            loads: grounds.takers.iter().map(|id| (*id, Load::default())).collect(),
+            loads: inputs.takers.iter().map(|id| (*id, Load::default())).collect(),
             loads_before: BTreeMap::new(),
             racks: machine.brokers().map(rack).collect(),
-            moves_max: grounds.moves_max,
+            moves_max: inputs.moves_max,
             moved: 0,
         };
         for placement in &planner.placements {

@@ -7,7 +7,7 @@ use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, GroupId, Incarnation, Nod
 use super::machine::unknown_broker;
 use super::{
     BROKER_ID_MAX, BROKERS_MAX, Broker, BrokerSpec, Change, ClusterId, Machine, Outcome, Partition,
-    Refusal, Reply,
+    Rejection, Reply,
 };
 
 impl Machine {
@@ -23,11 +23,11 @@ impl Machine {
             Some(formed) if formed == cluster => return Ok(Outcome::Formed { cluster }),
             Some(formed) => {
                 let message = format!("the cluster was already bootstrapped with id {formed}");
-                return Err(Refusal::new(ErrorCode::InconsistentClusterId, message));
+                return Err(Rejection::new(ErrorCode::InconsistentClusterId, message));
             }
             None => {}
         }
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidRequest, message));
         if brokers.is_empty() || brokers.len() > BROKERS_MAX {
             let count = brokers.len();
             return invalid(format!("a cluster must have 1 to {BROKERS_MAX} brokers, not {count}"));
@@ -54,7 +54,7 @@ impl Machine {
 
     /// Records a broker's addresses, rack and software.
     pub(super) fn register(&mut self, spec: &BrokerSpec, changes: &mut Vec<Change>) -> Reply {
-        let invalid = |message| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        let invalid = |message| Err(Rejection::new(ErrorCode::InvalidRequest, message));
         if let Some(problem) = spec.problem() {
             return invalid(problem);
         }
@@ -100,14 +100,14 @@ impl Machine {
         }
     }
 
-    fn next_id(&self) -> Result<BrokerId, Refusal> {
+    fn next_id(&self) -> Result<BrokerId, Rejection> {
         let here = self.brokers.last_key_value().map(|(id, _)| id.0);
         let removed = self.removed.last_key_value().map(|(id, _)| id.0);
         let id = here.max(removed).unwrap_or(0).saturating_add(1);
         if id > BROKER_ID_MAX {
             let message =
                 format!("cannot assign a broker id above {BROKER_ID_MAX}: set an unused broker_id");
-            return Err(Refusal::new(ErrorCode::ResourceExhausted, message));
+            return Err(Rejection::new(ErrorCode::ResourceExhausted, message));
         }
         Ok(BrokerId(id))
     }
@@ -117,7 +117,7 @@ impl Machine {
         // Zero is reserved for brokers that have never requested an incarnation.
         if token == 0 {
             let message = "the idempotency token of a join request must not be zero";
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(Rejection::new(ErrorCode::InvalidRequest, message));
         }
         let known = self.brokers.get(&id);
         if let Some(broker) = known.filter(|broker| broker.incarnation_token == token) {
@@ -125,14 +125,14 @@ impl Machine {
         }
         if known.is_none() && self.brokers.len() >= BROKERS_MAX {
             let message = format!("the cluster is at its limit of {BROKERS_MAX} brokers");
-            return Err(Refusal::new(ErrorCode::ResourceExhausted, message));
+            return Err(Rejection::new(ErrorCode::ResourceExhausted, message));
         }
         let incarnation = known.map(|broker| broker.incarnation);
         let incarnation = incarnation.or_else(|| self.removed.get(&id).copied());
         let incarnation = incarnation.unwrap_or(Incarnation(0));
         let Some(incarnation) = incarnation.0.checked_add(1).map(Incarnation) else {
             let message = format!("broker {id} has run out of incarnation numbers: use another id");
-            return Err(Refusal::new(ErrorCode::ResourceExhausted, message));
+            return Err(Rejection::new(ErrorCode::ResourceExhausted, message));
         };
         let empty =
             BrokerSpec { id, incarnation, rack: None, addresses: Vec::new(), software: None };
@@ -174,15 +174,15 @@ impl Machine {
 
     /// Checks that enough brokers would remain for the replicas of every partition that has to
     /// move.
-    fn check_drain(&self, id: BrokerId) -> Result<(), Refusal> {
-        let others = self.takers_without(id).count();
-        let rejected = |message| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+    fn check_drain(&self, id: BrokerId) -> Result<(), Rejection> {
+        let others = self.eligible_brokers_without(id).count();
+        let rejected = |message| Err(Rejection::new(ErrorCode::InvalidReplicaAssignment, message));
         if others == 0 {
             return rejected(format!(
                 "cannot drain broker {id}: no other broker can take replicas"
             ));
         }
-        match self.stuck_without(id).next() {
+        match self.partitions_blocking_drain(id).next() {
             None => Ok(()),
             Some((group, partition)) => rejected(format!(
                 "cannot drain broker {id}: {} has {} replicas, but only {others} brokers would \
@@ -194,14 +194,17 @@ impl Machine {
     }
 
     /// The brokers that could still receive replicas if `id` were drained.
-    pub fn takers_without(&self, id: BrokerId) -> impl Iterator<Item = BrokerId> {
-        self.takers().map(|broker| broker.id).filter(move |taker| *taker != id)
+    pub fn eligible_brokers_without(&self, id: BrokerId) -> impl Iterator<Item = BrokerId> {
+        self.eligible_brokers().map(|broker| broker.id).filter(move |taker| *taker != id)
     }
 
     /// The partitions that would block a drain of `id`: they have a replica on `id` or on another
     /// draining broker, and more replicas than there would be brokers left.
-    pub fn stuck_without(&self, id: BrokerId) -> impl Iterator<Item = (GroupId, &Partition)> {
-        let others = self.takers_without(id).count();
+    pub fn partitions_blocking_drain(
+        &self,
+        id: BrokerId,
+    ) -> impl Iterator<Item = (GroupId, &Partition)> {
+        let others = self.eligible_brokers_without(id).count();
         let leaves = move |broker: &BrokerId| {
             *broker == id || self.brokers.get(broker).is_some_and(|known| known.is_draining)
         };
@@ -218,7 +221,7 @@ impl Machine {
         };
         if !broker.is_draining {
             let message = format!("cannot remove broker {id}: drain it first");
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(Rejection::new(ErrorCode::InvalidRequest, message));
         }
         let incarnation = broker.incarnation;
         let on = self.live_partitions().filter(|(_, partition)| partition.brokers().contains(&id));
@@ -227,7 +230,7 @@ impl Machine {
             let (first, more) = (self.partition_name(*first), on.len() - 1);
             let more = if more > 0 { format!(" and {more} more") } else { String::new() };
             let message = format!("cannot remove broker {id} yet: it still hosts {first}{more}");
-            return Err(Refusal::new(ErrorCode::ReassignmentInProgress, message));
+            return Err(Rejection::new(ErrorCode::ReassignmentInProgress, message));
         }
         self.brokers.remove(&id);
         self.removed.insert(id, incarnation);

@@ -11,7 +11,7 @@ use super::machine::unknown_topic;
 use super::{
     Broker, Change, Command, ConfigOverrides, Machine, Outcome, PARTITIONS_MAX,
     PARTITIONS_PER_TOPIC_DEFAULT, PARTITIONS_PER_TOPIC_MAX, Partition, PartitionState,
-    REPLICATION_FACTOR_DEFAULT_MAX, REPLICATION_FACTOR_MAX, Refusal, Reply, TOPICS_MAX, Topic,
+    REPLICATION_FACTOR_DEFAULT_MAX, REPLICATION_FACTOR_MAX, Rejection, Reply, TOPICS_MAX, Topic,
     TopicState, place,
 };
 
@@ -36,7 +36,7 @@ impl Machine {
             unreachable!("called only for CreateTopic")
         };
         let name = TopicName::new(name)
-            .map_err(|invalid| Refusal::new(ErrorCode::InvalidTopic, invalid.to_string()))?;
+            .map_err(|invalid| Rejection::new(ErrorCode::InvalidTopic, invalid.to_string()))?;
         if let Some(outcome) = self.find_same_creation(*id, &name)? {
             return Ok(outcome);
         }
@@ -87,7 +87,7 @@ impl Machine {
                 "topic {} has {present} partitions, and the count cannot be reduced to {wanted}",
                 topic.name
             );
-            return Err(Refusal::new(ErrorCode::InvalidPartitions, message));
+            return Err(Rejection::new(ErrorCode::InvalidPartitions, message));
         }
         let added = wanted - present;
         if added > 0 {
@@ -143,15 +143,15 @@ impl Machine {
         &self,
         id: TopicId,
         name: &TopicName,
-    ) -> Result<Option<Outcome>, Refusal> {
+    ) -> Result<Option<Outcome>, Rejection> {
         if let Some(other) = self.names.get(name).filter(|other| **other != id) {
             let message = format!("topic {name} already exists with id {other}");
-            return Err(Refusal::new(ErrorCode::TopicAlreadyExists, message));
+            return Err(Rejection::new(ErrorCode::TopicAlreadyExists, message));
         }
         let internal = id == TopicId::CONSUMER_GROUPS;
         if internal != (name.as_str() == CONSUMER_GROUPS_TOPIC) {
             let message = format!("cannot create topic {name}: its name or id {id} is reserved");
-            return Err(Refusal::new(ErrorCode::InvalidTopic, message));
+            return Err(Rejection::new(ErrorCode::InvalidTopic, message));
         }
         match self.topics.get(&id) {
             Some(topic) if topic.name == *name && topic.state == TopicState::Live => {
@@ -161,30 +161,30 @@ impl Machine {
             None if id.is_internal() && !internal => Err(invalid_id(id, "is reserved")),
             None if self.topics.len() >= TOPICS_MAX => {
                 let message = format!("the cluster is at its limit of {TOPICS_MAX} topics");
-                Err(Refusal::new(ErrorCode::ResourceExhausted, message))
+                Err(Rejection::new(ErrorCode::ResourceExhausted, message))
             }
             None => Ok(None),
         }
     }
 
-    fn check_partitions(&self, wanted: Option<u32>) -> Result<u32, Refusal> {
+    fn check_partitions(&self, wanted: Option<u32>) -> Result<u32, Rejection> {
         let partitions = wanted.unwrap_or(PARTITIONS_PER_TOPIC_DEFAULT);
         Self::check_partition_count(partitions)?;
         self.check_cluster_limit(partitions)?;
         Ok(partitions)
     }
 
-    fn check_partition_count(partitions: u32) -> Result<(), Refusal> {
+    fn check_partition_count(partitions: u32) -> Result<(), Rejection> {
         if (1..=PARTITIONS_PER_TOPIC_MAX).contains(&partitions) {
             return Ok(());
         }
         let message = format!(
             "a topic must have 1 to {PARTITIONS_PER_TOPIC_MAX} partitions, not {partitions}"
         );
-        Err(Refusal::new(ErrorCode::InvalidPartitions, message))
+        Err(Rejection::new(ErrorCode::InvalidPartitions, message))
     }
 
-    fn check_cluster_limit(&self, partitions: u32) -> Result<(), Refusal> {
+    fn check_cluster_limit(&self, partitions: u32) -> Result<(), Rejection> {
         let present: usize = self.topics.values().map(|topic| topic.partitions.len()).sum();
         let available = PARTITIONS_MAX.saturating_sub(present);
         if partitions as usize > available {
@@ -192,13 +192,13 @@ impl Machine {
                 "cannot add {partitions} partitions: the cluster has {present}, and the limit is \
                  {PARTITIONS_MAX}"
             );
-            return Err(Refusal::new(ErrorCode::InvalidPartitions, message));
+            return Err(Rejection::new(ErrorCode::InvalidPartitions, message));
         }
         Ok(())
     }
 
-    fn check_replication_factor(&self, wanted: Option<u32>) -> Result<u32, Refusal> {
-        let brokers = u32::try_from(self.takers().count()).unwrap_or(u32::MAX);
+    fn check_replication_factor(&self, wanted: Option<u32>) -> Result<u32, Rejection> {
+        let brokers = u32::try_from(self.eligible_brokers().count()).unwrap_or(u32::MAX);
         let max = brokers.min(REPLICATION_FACTOR_MAX);
         let factor = wanted.unwrap_or(max.min(REPLICATION_FACTOR_DEFAULT_MAX));
         if (1..=max).contains(&factor) {
@@ -212,7 +212,7 @@ impl Machine {
             "replication factor {factor} is outside the range 1 to {max}: the cluster has \
              {brokers} broker(s){draining}"
         );
-        Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message))
+        Err(Rejection::new(ErrorCode::InvalidReplicationFactor, message))
     }
 
     /// The brokers to place new replicas on, with their racks. From [`FeatureLevel::PLACEMENT`] on,
@@ -222,7 +222,7 @@ impl Machine {
         replication_factor: u32,
         unreachable: &[BrokerId],
     ) -> impl Iterator<Item = (BrokerId, Option<&str>)> {
-        let mut candidates: Vec<&Broker> = self.takers().collect();
+        let mut candidates: Vec<&Broker> = self.eligible_brokers().collect();
         if self.feature_level() >= FeatureLevel::PLACEMENT {
             candidates.sort_by_key(|broker| unreachable.contains(&broker.id));
             let live = candidates.iter().filter(|broker| !unreachable.contains(&broker.id)).count();
@@ -260,11 +260,11 @@ fn creation_outcome(topic: &Topic) -> Outcome {
 }
 
 /// The error for an attempt to delete or change an internal topic.
-pub(super) fn internal_topic(id: TopicId) -> Refusal {
+pub(super) fn internal_topic(id: TopicId) -> Rejection {
     let message = format!("topic id {id} belongs to an internal topic, which cannot be changed");
-    Refusal::new(ErrorCode::InvalidTopic, message)
+    Rejection::new(ErrorCode::InvalidTopic, message)
 }
 
-fn invalid_id(id: TopicId, problem: &str) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, format!("topic id {id} {problem}"))
+fn invalid_id(id: TopicId, problem: &str) -> Rejection {
+    Rejection::new(ErrorCode::InvalidRequest, format!("topic id {id} {problem}"))
 }

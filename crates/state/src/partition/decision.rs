@@ -17,7 +17,7 @@ pub enum Decision {
     /// The batch is accepted. It goes at the end of the entry that the next
     /// [`Sequencer::seal`](super::Sequencer::seal) closes.
     Append {
-        /// Identifies the batch in the later [`BatchAnswer`].
+        /// Identifies the batch in the later [`BatchResult`].
         ticket: Ticket,
     },
     /// The batch is a retry of a committed batch. Respond with the original position.
@@ -64,7 +64,7 @@ pub enum Settlement {
 
 /// The result of an accepted batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum BatchOutcome {
     /// The batch is committed.
     Appended {
         /// The offset of the batch's first record.
@@ -81,11 +81,11 @@ pub enum Answer {
 
 /// The result for one ticket. It also applies to any retries that wait on that ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BatchAnswer {
+pub struct BatchResult {
     /// The batch's ticket.
     pub ticket: Ticket,
     /// The batch's result.
-    pub answer: Answer,
+    pub answer: BatchOutcome,
 }
 
 /// The state of a sequencer.

@@ -67,10 +67,15 @@ mod time_guard;
 
 pub use command::Command;
 pub use compaction::{Closed, Compaction, CompactionPolicy, Goal, Mature};
-pub use decision::{Answer, BatchAnswer, Decision, Sealed, Settlement, StartError, State, Ticket};
+pub use decision::{
+    BatchOutcome, BatchResult, Decision, Sealed, Settlement, StartError, State, Ticket,
+};
 pub use event::{Event, Outcome};
 pub use machine::Machine;
 pub use producers::{BATCHES_REMEMBERED, PRODUCER_EXPIRY_MS, PRODUCER_KEPT_MS_MIN, PRODUCERS_MAX};
 pub use sequencer::Sequencer;
 pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use time_guard::{CLOCK_STEP_MS_MAX, ClockJump};
+
+#[allow(deprecated, reason = "keeps the old paths working")]
+pub use crate::deprecated::{Answer, BatchAnswer};

@@ -25,8 +25,8 @@ use super::producers::{
 };
 use super::time_guard::TimeGuard;
 use super::{
-    Answer, BatchAnswer, ClockJump, Decision, Machine, Outcome, Sealed, Settlement, StartError,
-    State, Ticket,
+    BatchOutcome, BatchResult, ClockJump, Decision, Machine, Outcome, Sealed, Settlement,
+    StartError, State, Ticket,
 };
 
 /// An accepted batch that has no result yet.
@@ -165,7 +165,7 @@ impl Sequencer {
     /// # Panics
     /// If the entry is not in flight, or if it took effect although an earlier one did not. Either
     /// would mean that the log has broken its guarantees.
-    pub fn settled(&mut self, ordinal: u64, settlement: Settlement) -> Vec<BatchAnswer> {
+    pub fn settled(&mut self, ordinal: u64, settlement: Settlement) -> Vec<BatchResult> {
         match self.in_flight.get_mut(&ordinal).filter(|entry| entry.settlement.is_none()) {
             Some(entry) => entry.settlement = Some(settlement.clone()),
             // Ending the sequencer has already produced results for all entries in flight.
@@ -181,14 +181,14 @@ impl Sequencer {
     }
 
     /// Stops accepting batches, for example before a leadership transfer. Sealed entries settle as
-    /// usual, and unsealed batches get [`Answer::Again`].
-    pub fn halt(&mut self) -> Vec<BatchAnswer> {
+    /// usual, and unsealed batches get [`BatchOutcome::Again`].
+    pub fn halt(&mut self) -> Vec<BatchResult> {
         self.drain();
         self.take_results()
     }
 
-    /// Ends the sequencer immediately. The batches of unsettled entries get [`Answer::Unknown`].
-    pub fn end(&mut self) -> Vec<BatchAnswer> {
+    /// Ends the sequencer immediately. The batches of unsettled entries get [`BatchOutcome::Unknown`].
+    pub fn end(&mut self) -> Vec<BatchResult> {
         self.state = State::Ended;
         for entry in self.in_flight.values_mut() {
             entry.settlement.get_or_insert(Settlement::Lost);
@@ -304,7 +304,7 @@ impl Sequencer {
 
     /// Returns the results of the leading settled entries. If the sequencer has stopped and nothing
     /// is in flight, also returns the unsealed batches for a retry.
-    fn take_results(&mut self) -> Vec<BatchAnswer> {
+    fn take_results(&mut self) -> Vec<BatchResult> {
         let mut answers = Vec::new();
         while let Some(first) = self.in_flight.first_entry() {
             if first.get().settlement.is_none() {
@@ -322,14 +322,14 @@ impl Sequencer {
         answers
     }
 
-    fn finish_entry(&mut self, ordinal: u64, entry: Entry, answers: &mut Vec<BatchAnswer>) {
+    fn finish_entry(&mut self, ordinal: u64, entry: Entry, answers: &mut Vec<BatchResult>) {
         match entry.settlement {
             Some(Settlement::Applied(Outcome::Appended { base_offsets, append_time })) => {
                 self.record_applied(ordinal, &entry.batches, &base_offsets, append_time);
                 answers.extend(entry.batches.iter().zip(base_offsets).map(
                     |(batch, base_offset)| {
-                        let answer = Answer::Appended { base_offset, append_time };
-                        BatchAnswer { ticket: batch.ticket, answer }
+                        let answer = BatchOutcome::Appended { base_offset, append_time };
+                        BatchResult { ticket: batch.ticket, answer }
                     },
                 ));
             }
@@ -337,12 +337,10 @@ impl Sequencer {
                 answers.extend(entry.batches.iter().map(again));
             }
             Some(Settlement::Lost) => {
-                answers.extend(
-                    entry
-                        .batches
-                        .iter()
-                        .map(|batch| BatchAnswer { ticket: batch.ticket, answer: Answer::Unknown }),
-                );
+                answers.extend(entry.batches.iter().map(|batch| BatchResult {
+                    ticket: batch.ticket,
+                    answer: BatchOutcome::Unknown,
+                }));
             }
             Some(Settlement::Applied(outcome)) => {
                 panic!("entry {ordinal} holds records and was applied as {outcome:?}")
@@ -385,8 +383,8 @@ impl Sequencer {
     }
 }
 
-fn again(batch: &Pending) -> BatchAnswer {
-    BatchAnswer { ticket: batch.ticket, answer: Answer::Again }
+fn again(batch: &Pending) -> BatchResult {
+    BatchResult { ticket: batch.ticket, answer: BatchOutcome::Again }
 }
 
 fn check_term(machine: &Machine, term: Term) -> Result<(), StartError> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidelog_state::group;
 use tidelog_state::metadata::{
     self, Address, BrokerSpec, ClusterId, ConfigChange, ConfigScope, LeaderReport, MembersReport,
-    PartitionMove, Refusal, Software,
+    PartitionMove, Rejection, Software,
 };
 use tidelog_state::{DecodeError, partition};
 use tidelog_types::{
@@ -92,8 +92,9 @@ fn metadata_commands() {
 
 #[test]
 fn metadata_replies() {
-    let refusal = Refusal { code: ErrorCode::InvalidTopic, message: "topic name is empty".into() };
-    let mut replies = vec![Err(refusal)];
+    let rejection =
+        Rejection { code: ErrorCode::InvalidTopic, message: "topic name is empty".into() };
+    let mut replies = vec![Err(rejection)];
     let mut machine = metadata::Machine::new();
     replies.extend(apply_all(&mut machine));
     let mut text = String::new();

@@ -134,7 +134,10 @@ impl Rules {
                 for (change, result) in offsets.iter().zip(results) {
                     let key = (change.topic, change.partition);
                     let verdict = self.verdict(old, committer.as_ref(), change);
-                    assert_eq!(verdict, result.as_ref().map_err(|refusal| refusal.code).map(drop));
+                    assert_eq!(
+                        verdict,
+                        result.as_ref().map_err(|rejection| rejection.code).map(drop)
+                    );
                     self.count(verdict);
                     let Ok(holds) = result else { continue };
                     let higher = expected.get(&key).filter(|held| held.offset > change.offset);
@@ -255,7 +258,7 @@ impl Rules {
         };
         let joins = matches!(command, Command::Join { .. }) && applied.changed;
         self.seen.takeovers += usize::from(joins && new.members().any(takes_over));
-        let code = applied.reply.as_ref().err().map(|refusal| refusal.code);
+        let code = applied.reply.as_ref().err().map(|rejection| rejection.code);
         self.seen.fenced_instances += usize::from(code == Some(ErrorCode::FencedInstanceId));
         self.seen.epochs += usize::from(new.epoch() > old.epoch());
         self.seen.groups_gone += usize::from(applied.changed && *new == Group::default());
@@ -330,7 +333,7 @@ pub(crate) fn target(group: &Group) -> Held {
     let mut target = BTreeMap::new();
     for (id, member) in group.members() {
         for (key, holding) in &member.holdings {
-            let next = if holding.revoking { group.next_holder(key.0, key.1) } else { Some(id) };
+            let next = if holding.revoking { group.next_owner(key.0, key.1) } else { Some(id) };
             assert!(!holding.revoking || next != Some(id), "revoked unnecessarily");
             target.extend(next.map(|next| (*key, next.clone())));
         }

@@ -71,7 +71,7 @@ impl World {
         assert!(!changed || applied.reply.is_ok(), "a rejected command changes nothing");
 
         let mut text = match &applied.reply {
-            Err(refusal) => refusal.to_string(),
+            Err(rejection) => rejection.to_string(),
             Ok(outcome) => show_outcome(outcome),
         };
         if applied.reply.is_ok() && !changed {
@@ -247,7 +247,7 @@ fn show_member(group: &Group, id: &MemberId, member: &Member) -> String {
         let name = group.topic_name(*topic).unwrap();
         write!(text, " {name}/{partition}@{}", holding.granted).unwrap();
         if holding.revoking {
-            let next = group.next_holder(*topic, *partition);
+            let next = group.next_owner(*topic, *partition);
             write!(text, ">{}", next.map_or("", |next| next.as_str())).unwrap();
         }
     }
@@ -260,7 +260,7 @@ fn show_outcome(outcome: &Outcome) -> String {
         Outcome::Committed(results) => {
             let result = |result: &Result<Committed, _>| match result {
                 Ok(committed) => format!("holds {}", show_committed(committed)),
-                Err(refusal) => format!("{refusal}"),
+                Err(rejection) => format!("{rejection}"),
             };
             results.iter().map(result).collect::<Vec<_>>().join("\n")
         }

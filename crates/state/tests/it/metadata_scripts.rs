@@ -48,7 +48,7 @@ fn run(machine: &mut Machine, words: &[&str]) -> String {
             let needed = FeatureLevel(arg(words, "level", 0));
             match machine.require(needed, "cleanup.policy=compact") {
                 Ok(()) => "allowed".into(),
-                Err(refusal) => refusal.to_string(),
+                Err(rejection) => rejection.to_string(),
             }
         }
         "snapshot" => {
@@ -319,7 +319,7 @@ fn show_nodes(nodes: &[NodeId]) -> String {
 
 fn show_reply(reply: &Reply) -> String {
     match reply {
-        Err(refusal) => refusal.to_string(),
+        Err(rejection) => rejection.to_string(),
         Ok(Outcome::Formed { cluster }) => format!("formed as {}", cluster.0),
         Ok(Outcome::Registered { incarnation }) => format!("registered, incarnation {incarnation}"),
         Ok(Outcome::Incarnation { incarnation }) => format!("incarnation {incarnation}"),

@@ -10,7 +10,8 @@ use std::env;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tidelog_state::partition::{
-    Answer, BatchAnswer, Decision, Event, Machine, Outcome, Sequencer, Settlement, State, Ticket,
+    BatchOutcome, BatchResult, Decision, Event, Machine, Outcome, Sequencer, Settlement, State,
+    Ticket,
 };
 use tidelog_types::{
     ErrorCode, LogIndex, LogPosition, Offset, ProducerEpoch, ProducerId, Term, Timestamp, batch,
@@ -287,17 +288,17 @@ impl World {
         self.take(&answers);
     }
 
-    fn take(&mut self, answers: &[BatchAnswer]) {
-        for BatchAnswer { ticket, answer } in answers {
+    fn take(&mut self, answers: &[BatchResult]) {
+        for BatchResult { ticket, answer } in answers {
             let names = self.tickets.remove(ticket).expect("a ticket is answered once");
             for name in names {
                 match answer {
                     // Sometimes the response to the producer is lost.
-                    Answer::Appended { base_offset, .. } if !self.dice.one_in(4) => {
+                    BatchOutcome::Appended { base_offset, .. } if !self.dice.one_in(4) => {
                         self.answer(name, *base_offset);
                     }
-                    Answer::Again => self.again.push_back(name),
-                    Answer::Appended { .. } | Answer::Unknown => {}
+                    BatchOutcome::Again => self.again.push_back(name),
+                    BatchOutcome::Appended { .. } | BatchOutcome::Unknown => {}
                 }
             }
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use tidelog_state::partition::{
-    Answer, BatchAnswer, Command, Decision, Event, Machine, Outcome, Sequencer, Settlement,
+    BatchOutcome, BatchResult, Command, Decision, Event, Machine, Outcome, Sequencer, Settlement,
 };
 use tidelog_types::{
     LogIndex, LogPosition, Offset, ProducerEpoch, ProducerId, Term, Timestamp, batch,
@@ -187,15 +187,15 @@ impl Runner {
         )
     }
 
-    fn show_answers(&mut self, answers: &[BatchAnswer]) -> String {
+    fn show_answers(&mut self, answers: &[BatchResult]) -> String {
         let mut text = String::new();
-        for BatchAnswer { ticket, answer } in answers {
+        for BatchResult { ticket, answer } in answers {
             let answer = match answer {
-                Answer::Appended { base_offset, append_time } => {
+                BatchOutcome::Appended { base_offset, append_time } => {
                     format!("appended at {base_offset}, append time {append_time}")
                 }
-                Answer::Again => "again".into(),
-                Answer::Unknown => "unknown".into(),
+                BatchOutcome::Again => "again".into(),
+                BatchOutcome::Unknown => "unknown".into(),
             };
             writeln!(text, "ticket {}: {answer}", ticket.0).unwrap();
         }

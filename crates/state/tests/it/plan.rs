@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_state::metadata::{
-    BrokerSpec, ClusterId, Command, Grounds, LeaderReport, Machine, Outlook, Partition, Plan,
-    Refusal, change_replication_factor, evacuate, outlook, rebalance, widen,
+    BrokerSpec, ClusterId, Command, LeaderReport, Machine, Partition, Plan, PlanInputs,
+    RebuildForecast, Rejection, change_replication_factor, evacuate, forecast_rebuild, rebalance,
+    widen,
 };
 use tidelog_types::{
     BrokerId, ErrorCode, FeatureLevel, GroupId, Incarnation, LogIndex, LogPosition, Term,
@@ -68,10 +69,11 @@ fn all(machine: &Machine) -> BTreeSet<BrokerId> {
 fn plan(
     machine: &Machine,
     bytes: &BTreeMap<GroupId, u64>,
-    plan: impl FnOnce(&Machine, Grounds<'_>) -> Plan,
+    plan: impl FnOnce(&Machine, PlanInputs<'_>) -> Plan,
 ) -> Machine {
     let takers = all(machine);
-    let Plan { moves, loads } = plan(machine, Grounds { takers: &takers, bytes, moves_max: 1_000 });
+    let Plan { moves, loads } =
+        plan(machine, PlanInputs { takers: &takers, bytes, moves_max: 1_000 });
     let mut after = machine.clone();
     let at = after.applied().unwrap();
     let at = LogPosition { index: at.index.next(), ..at };
@@ -85,7 +87,7 @@ fn plan(
 /// The number of partitions that a further rebalance would move.
 fn next_moves(machine: &Machine, bytes: &BTreeMap<GroupId, u64>) -> usize {
     let takers = all(machine);
-    rebalance(machine, Grounds { takers: &takers, bytes, moves_max: 1_000 }).moves.len()
+    rebalance(machine, PlanInputs { takers: &takers, bytes, moves_max: 1_000 }).moves.len()
 }
 
 fn counts(machine: &Machine, of: impl Fn(&[BrokerId]) -> Vec<BrokerId>) -> Vec<u64> {
@@ -123,8 +125,8 @@ fn a_balanced_cluster_stays_as_it_is() {
     let racks = [Some("a"), Some("a"), Some("b"), Some("b"), Some("c"), Some("c")];
     for machine in [cluster(&racks, &[12], &[]), cluster(&[None; 5], &[10, 5], &[])] {
         let takers = all(&machine);
-        let grounds = Grounds { takers: &takers, bytes: &BTreeMap::new(), moves_max: 1_000 };
-        assert_eq!(rebalance(&machine, grounds).moves, []);
+        let inputs = PlanInputs { takers: &takers, bytes: &BTreeMap::new(), moves_max: 1_000 };
+        assert_eq!(rebalance(&machine, inputs).moves, []);
     }
 }
 
@@ -186,36 +188,36 @@ fn emptied_brokers_keep_nothing_and_the_others_share_it() {
     let from = BTreeSet::from([BrokerId(1), BrokerId(2)]);
     let takers: BTreeSet<_> = all(&machine).difference(&from).copied().collect();
     let bytes = BTreeMap::new();
-    let grounds = Grounds { takers: &takers, bytes: &bytes, moves_max: 1_000 };
-    let after = plan(&machine, &bytes, |machine, _| evacuate(machine, &from, grounds));
+    let inputs = PlanInputs { takers: &takers, bytes: &bytes, moves_max: 1_000 };
+    let after = plan(&machine, &bytes, |machine, _| evacuate(machine, &from, inputs));
     let held = counts(&after, <[_]>::to_vec);
     assert_eq!(held, [0, 0, 21, 21, 21]);
     // `moves_max` limits the size of the plan.
-    let few = evacuate(&machine, &from, Grounds { moves_max: 4, ..grounds });
+    let few = evacuate(&machine, &from, PlanInputs { moves_max: 4, ..inputs });
     assert_eq!(few.moves.len(), 4);
     // No broker can take the replicas.
     let takers = BTreeSet::from([BrokerId(3)]);
-    assert_eq!(evacuate(&machine, &from, Grounds { takers: &takers, ..grounds }).moves, []);
+    assert_eq!(evacuate(&machine, &from, PlanInputs { takers: &takers, ..inputs }).moves, []);
 }
 
 #[test]
 fn a_topic_gets_more_replicas_where_there_are_brokers_for_them() {
     let machine = cluster(&[None; 3], &[4, 3], &[None, None]);
     let (all, bytes) = (all(&machine), BTreeMap::new());
-    let grounds = Grounds { takers: &all, bytes: &bytes, moves_max: 1_000 };
+    let inputs = PlanInputs { takers: &all, bytes: &bytes, moves_max: 1_000 };
     let topic = TopicId(300);
-    let widened = widen(&machine, topic, 4, grounds).moves;
+    let widened = widen(&machine, topic, 4, inputs).moves;
     assert_eq!(widened.len(), 4);
     for one in &widened {
         let before = &machine.partition(one.group).unwrap().replicas;
         assert_eq!((one.group.topic, &one.replicas[..3]), (topic, &before[..]));
         assert!(one.replicas[3].0 > 3, "members without partitions: {one:?}");
     }
-    assert_eq!(widen(&machine, topic, 3, grounds).moves, []);
+    assert_eq!(widen(&machine, topic, 3, inputs).moves, []);
     // A partition is skipped if it cannot reach the full count, or has a replica that must move.
-    assert_eq!(widen(&machine, topic, 6, grounds).moves, []);
+    assert_eq!(widen(&machine, topic, 6, inputs).moves, []);
     let takers = ids(&[2, 3, 4, 5]);
-    let moves = widen(&machine, topic, 4, Grounds { takers: &takers, ..grounds }).moves;
+    let moves = widen(&machine, topic, 4, PlanInputs { takers: &takers, ..inputs }).moves;
     assert!(moves.iter().all(|one| !one.replicas.contains(&BrokerId(1))), "{moves:?}");
 }
 
@@ -227,7 +229,7 @@ fn ids(ids: &[u32]) -> BTreeSet<BrokerId> {
 fn the_forecast_says_where_replicas_go_or_why_they_cannot() {
     let four = cluster(&[None; 4], &[8], &[]);
     let live = ids(&[1, 2, 3]);
-    let told = outlook(&four, &ids(&[4]), &live, &live);
+    let told = forecast_rebuild(&four, &ids(&[4]), &live, &live);
     let told = &told[&BrokerId(4)];
     assert_eq!((told.replicas, told.moving), (6, 0));
     assert_eq!(told.onto.values().sum::<u32>(), 6, "{told:?}");
@@ -235,14 +237,14 @@ fn the_forecast_says_where_replicas_go_or_why_they_cannot() {
 
     // Every other broker already has a replica of each partition.
     let three = cluster(&[None; 3], &[5], &[]);
-    let told = outlook(&three, &ids(&[3]), &ids(&[1, 2]), &ids(&[1, 2]));
-    let expected = Outlook { replicas: 5, without_place: 5, ..Outlook::default() };
+    let told = forecast_rebuild(&three, &ids(&[3]), &ids(&[1, 2]), &ids(&[1, 2]));
+    let expected = RebuildForecast { replicas: 5, without_place: 5, ..RebuildForecast::default() };
     assert_eq!(told[&BrokerId(3)], expected);
 
     // A broker could take the replicas, but the partitions have no quorum to move them.
     let five = cluster(&[None; 3], &[5], &[None, None]);
-    let told = outlook(&five, &ids(&[2, 3]), &ids(&[1, 4, 5]), &ids(&[1, 4, 5]));
-    let expected = Outlook { replicas: 5, without_quorum: 5, ..Outlook::default() };
+    let told = forecast_rebuild(&five, &ids(&[2, 3]), &ids(&[1, 4, 5]), &ids(&[1, 4, 5]));
+    let expected = RebuildForecast { replicas: 5, without_quorum: 5, ..RebuildForecast::default() };
     assert_eq!(told, [(BrokerId(2), expected.clone()), (BrokerId(3), expected)].into());
 }
 
@@ -250,9 +252,9 @@ fn the_forecast_says_where_replicas_go_or_why_they_cannot() {
 fn the_forecast_matches_the_plan() {
     let before = cluster(&[None; 4], &[7, 5], &[None]);
     let (from, live) = (ids(&[2]), ids(&[1, 3, 4, 5]));
-    let told = outlook(&before, &from, &live, &live);
-    let after = plan(&before, &BTreeMap::new(), |machine, grounds| {
-        evacuate(machine, &from, Grounds { takers: &live, ..grounds })
+    let told = forecast_rebuild(&before, &from, &live, &live);
+    let after = plan(&before, &BTreeMap::new(), |machine, inputs| {
+        evacuate(machine, &from, PlanInputs { takers: &live, ..inputs })
     });
     let grown = |id: &BrokerId| {
         let held = |machine: &Machine| counts(machine, <[_]>::to_vec)[id.0 as usize - 1];
@@ -262,15 +264,19 @@ fn the_forecast_matches_the_plan() {
     let expected = expected.into_iter().filter(|(_, more)| *more > 0).collect();
     assert_eq!(told[&BrokerId(2)].onto, expected);
     // The broker's replicas have a new target but have not moved yet.
-    let told = &outlook(&after, &from, &live, &live)[&BrokerId(2)];
+    let told = &forecast_rebuild(&after, &from, &live, &live)[&BrokerId(2)];
     assert_eq!(told.moving, counts(&before, <[_]>::to_vec)[1] as u32);
     assert_eq!(told.replicas, 0);
 }
 
 /// Plans a replication factor for topic `t0`, with these brokers alive.
-fn plan_factor(machine: &Machine, factor: u32, live: &BTreeSet<BrokerId>) -> Result<Plan, Refusal> {
-    let grounds = Grounds { takers: live, bytes: &BTreeMap::new(), moves_max: 1 };
-    change_replication_factor(machine, machine.topic_by_name("t0").unwrap(), factor, live, grounds)
+fn plan_factor(
+    machine: &Machine,
+    factor: u32,
+    live: &BTreeSet<BrokerId>,
+) -> Result<Plan, Rejection> {
+    let inputs = PlanInputs { takers: live, bytes: &BTreeMap::new(), moves_max: 1 };
+    change_replication_factor(machine, machine.topic_by_name("t0").unwrap(), factor, live, inputs)
 }
 
 fn with_factor(machine: &Machine, factor: u32) -> Machine {
@@ -330,8 +336,8 @@ fn a_replication_factor_needs_enough_live_brokers() {
     let machine = cluster(&[None; 3], &[2], &[None]);
     let live = BTreeSet::from([1, 2, 3].map(BrokerId));
     for (factor, words) in [(0, "1 to 15"), (16, "1 to 15"), (4, "t0/0 can have at most 3")] {
-        let refusal = plan_factor(&machine, factor, &live).unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::InvalidReplicationFactor);
-        assert!(refusal.message.contains(words), "{refusal}");
+        let rejection = plan_factor(&machine, factor, &live).unwrap_err();
+        assert_eq!(rejection.code, ErrorCode::InvalidReplicationFactor);
+        assert!(rejection.message.contains(words), "{rejection}");
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use tidelog_types::{BrokerId, ErrorCode};
 
-use super::{Grounds, Plan, Planner};
-use crate::metadata::{Machine, Partition, REPLICATION_FACTOR_MAX, Refusal, Topic};
+use super::{Plan, PlanInputs, Planner};
+use crate::metadata::{Machine, Partition, REPLICATION_FACTOR_MAX, Rejection, Topic};
 
 /// Plans the moves that give every partition of `topic` exactly `factor` replicas.
 ///
@@ -21,7 +21,7 @@ use crate::metadata::{Machine, Partition, REPLICATION_FACTOR_MAX, Refusal, Topic
 /// 5. not the preferred leader,
 /// 6. on the most loaded broker.
 ///
-/// The plan covers the whole topic, whatever `grounds.moves_max` is.
+/// The plan covers the whole topic, whatever `inputs.moves_max` is.
 ///
 /// # Errors
 /// If the factor is out of range, a partition hasn't elected its first leader, or too few brokers can
@@ -31,11 +31,11 @@ pub fn change_replication_factor(
     topic: &Topic,
     factor: u32,
     live: &BTreeSet<BrokerId>,
-    grounds: Grounds<'_>,
-) -> Result<Plan, Refusal> {
+    inputs: PlanInputs<'_>,
+) -> Result<Plan, Rejection> {
     check_request(topic, factor)?;
     let factor = factor as usize;
-    let mut planner = Planner::new(machine, grounds);
+    let mut planner = Planner::new(machine, inputs);
     for at in 0..planner.placements.len() {
         let group = planner.placements[at].group;
         let Some(partition) = machine.partition(group).filter(|_| group.topic == topic.id) else {
@@ -53,15 +53,15 @@ pub fn change_replication_factor(
     Ok(planner.plan())
 }
 
-fn check_request(topic: &Topic, factor: u32) -> Result<(), Refusal> {
+fn check_request(topic: &Topic, factor: u32) -> Result<(), Rejection> {
     if !(1..=REPLICATION_FACTOR_MAX).contains(&factor) {
         let message =
             format!("the replication factor must be 1 to {REPLICATION_FACTOR_MAX}, not {factor}");
-        return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
+        return Err(Rejection::new(ErrorCode::InvalidReplicationFactor, message));
     }
     if let Some(partition) = topic.partitions.iter().position(Partition::is_creating) {
         let message = format!("{}/{partition} has not elected its first leader yet", topic.name);
-        return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
+        return Err(Rejection::new(ErrorCode::LeaderNotAvailable, message));
     }
     Ok(())
 }
@@ -104,7 +104,7 @@ impl Planner<'_> {
     }
 
     /// Explains why a partition that already uses every eligible broker cannot reach `factor`.
-    fn too_few_brokers(&self, at: usize, factor: usize, machine: &Machine) -> Refusal {
+    fn too_few_brokers(&self, at: usize, factor: usize, machine: &Machine) -> Rejection {
         let placement = &self.placements[at];
         let name = machine.partition_name(placement.group);
         let deleting = placement.deleting.iter().filter(|id| self.loads.contains_key(id)).count();
@@ -112,13 +112,13 @@ impl Planner<'_> {
         if possible >= factor {
             let message =
                 format!("a broker is still deleting its old replica of {name}: try again");
-            return Refusal::new(ErrorCode::ReassignmentInProgress, message);
+            return Rejection::new(ErrorCode::ReassignmentInProgress, message);
         }
         let message = format!(
             "cannot raise the replication factor to {factor}: {name} can have at most {possible} \
              replicas, because a new replica needs a live broker that is not draining and has free \
              disk space"
         );
-        Refusal::new(ErrorCode::InvalidReplicationFactor, message)
+        Rejection::new(ErrorCode::InvalidReplicationFactor, message)
     }
 }
