@@ -7,11 +7,11 @@ use tidelog_types::{
     ProducerId, Timestamp, TopicId, TopicName,
 };
 
-use super::config::{CONFIG_KEYS, resolve};
+use super::config::resolve;
 use super::{
-    Broker, Change, ClusterId, Command, ConfigChange, ConfigEntry, ConfigOverrides, ConfigScope,
-    InvalidConfig, Leader, LeaderReport, Outcome, Partition, PartitionState, Rejection, Reply,
-    Topic, TopicConfig, TopicState,
+    Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry, ConfigOverrides,
+    ConfigScope, InvalidConfig, Leader, LeaderReport, Outcome, Partition, PartitionState,
+    Rejection, Reply, Topic, TopicConfig, TopicState,
 };
 use crate::DecodeError;
 

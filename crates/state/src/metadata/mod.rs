@@ -49,11 +49,11 @@ mod broker;
 mod change;
 mod command;
 mod config;
+mod config_key;
 mod features;
 mod machine;
 mod moves;
 mod outcome;
-mod outlook;
 mod placement;
 mod plan;
 mod registry;
@@ -68,16 +68,16 @@ pub use broker::{
 };
 pub use change::Change;
 pub use command::{Command, ConfigChange, ConfigScope, LeaderReport, MembersReport, PartitionMove};
-pub use config::{
-    CONFIG_KEYS, ConfigEntry, ConfigKey, ConfigOverrides, ConfigSource, ConfigValue, InvalidConfig,
-    TopicConfig,
-};
+pub use config::{ConfigEntry, ConfigOverrides, ConfigSource, TopicConfig};
+pub use config_key::{CONFIG_KEYS, ConfigKey, ConfigValue, InvalidConfig};
 pub use features::check_levels;
 pub use machine::{Applied, Machine, PRODUCER_IDS_PER_BLOCK};
 pub use outcome::{Outcome, Rejection, Reply, decode_reply, encode_reply};
-pub use outlook::{RebuildForecast, forecast_rebuild};
 pub use placement::place;
-pub use plan::{Load, Plan, PlanInputs, change_replication_factor, evacuate, rebalance, widen};
+pub use plan::{
+    Load, Plan, PlanInputs, RebuildForecast, change_replication_factor, evacuate, forecast_rebuild,
+    rebalance, widen,
+};
 pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use software::Software;
 pub use topic::{

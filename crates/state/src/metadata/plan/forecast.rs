@@ -6,8 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_types::BrokerId;
 
-use super::Machine;
-use super::plan::{PlanInputs, evacuate};
+use super::{Machine, PlanInputs, evacuate};
 
 /// The prediction for the replicas of one broker.
 ///

@@ -1,0 +1,194 @@
+//! Plans the moves that balance replicas, bytes and preferred leaders across the brokers.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use tidelog_types::BrokerId;
+
+use super::{Load, Machine, Plan, PlanInputs, Planner};
+
+/// The byte imbalance between two brokers that justifies swapping replicas, as a percentage of the
+/// average bytes per broker. A swap must also reduce the imbalance by this much. A smaller value
+/// moves more data for little gain, and moves it back as partitions grow.
+const BYTES_APART_PERCENT: u64 = 10;
+
+/// Plans balancing the cluster. It spreads each partition across racks, and then evens out the
+/// brokers' replica counts (as far as racks allow), bytes and preferred leaders, in that order.
+#[must_use]
+pub fn rebalance(machine: &Machine, inputs: PlanInputs<'_>) -> Plan {
+    let mut planner = Planner::new(machine, inputs);
+    planner.spread_over_racks();
+    planner.even_counts();
+    planner.even_bytes();
+    planner.even_leaders();
+    planner.plan()
+}
+
+impl Planner<'_> {
+    /// Moves replicas from racks with several replicas of a partition to racks with fewer.
+    fn spread_over_racks(&mut self) {
+        for at in 0..self.placements.len() {
+            if !self.can_move(1) {
+                return;
+            }
+            for old in self.placements[at].replicas.clone() {
+                let in_rack = self.in_rack_of(at, old, Some(old));
+                let Some(new) = self.best_for(at, Some(old)).filter(|_| in_rack > 0) else {
+                    continue;
+                };
+                if self.in_rack_of(at, new, Some(old)) < in_rack {
+                    self.relocate(at, old, new);
+                }
+            }
+        }
+    }
+
+    /// The brokers that can receive replicas, sorted by `key` in ascending order.
+    fn by_load(&self, key: impl Fn(&Load) -> u64) -> Vec<(BrokerId, u64)> {
+        let mut all: Vec<_> = self.loads.iter().map(|(id, load)| (*id, key(load))).collect();
+        all.sort_by_key(|(id, load)| (*load, *id));
+        all
+    }
+
+    /// The (more loaded, less loaded) pairs of brokers whose `key` differs by at least `apart`,
+    /// largest difference first.
+    fn pairs(&self, key: impl Fn(&Load) -> u64, apart: u64) -> Vec<(BrokerId, BrokerId)> {
+        let all = self.by_load(key);
+        let mut pairs = Vec::new();
+        for (high, more) in all.iter().rev() {
+            let lower = all.iter().take_while(|(_, less)| more - more.min(less) >= apart);
+            pairs.extend(lower.map(|(low, less)| (more - less, *high, *low)));
+        }
+        pairs.sort_by_key(|(by, high, low)| (std::cmp::Reverse(*by), *high, *low));
+        pairs.into_iter().map(|(_, high, low)| (high, low)).collect()
+    }
+
+    /// The partitions whose replica can move from `from` to `to` without worsening their rack
+    /// spread.
+    fn movable(&self, from: BrokerId, to: BrokerId) -> impl Iterator<Item = usize> {
+        (0..self.placements.len()).filter(move |at| {
+            self.placements[*at].replicas.contains(&from)
+                && self.can_host(*at, to)
+                && self.in_rack_of(*at, to, Some(from)) <= self.in_rack_of(*at, from, Some(from))
+        })
+    }
+
+    fn even_counts(&mut self) {
+        // This terminates because each pass moves a replica to a broker with at least two fewer.
+        while self.can_move(1) {
+            let pairs = self.pairs(|load| load.replicas, 2);
+            let step = pairs.into_iter().find_map(|(high, low)| {
+                // Pick the partition that best evens out the two brokers' bytes.
+                let gap = self.loads[&high].bytes as i128 - self.loads[&low].bytes as i128;
+                let off = |at: &usize| (gap - 2 * i128::from(self.placements[*at].bytes)).abs();
+                Some((self.movable(high, low).min_by_key(off)?, high, low))
+            });
+            let Some((at, high, low)) = step else { return };
+            self.relocate(at, high, low);
+        }
+    }
+
+    /// Swaps replicas of large partitions for those of small ones.
+    fn even_bytes(&mut self) {
+        let all: u64 = self.loads.values().map(|load| load.bytes).sum();
+        let average = all / self.loads.len().max(1) as u64;
+        let apart = (average / 100 * BYTES_APART_PERCENT).max(1);
+        // Each pass narrows the gap between two brokers. The partition count bounds the work.
+        for _ in 0..self.placements.len() {
+            if !self.can_move(2) {
+                return;
+            }
+            let pairs = self.pairs(|load| load.bytes, apart);
+            let step = pairs
+                .into_iter()
+                .find_map(|(high, low)| Some((self.swap(high, low, apart)?, high, low)));
+            let Some(((large, small), high, low)) = step else { return };
+            self.relocate(large, high, low);
+            self.relocate(small, low, high);
+        }
+    }
+
+    /// Finds the two partitions whose swap best evens out two brokers' bytes. The swap must narrow
+    /// the gap by `by_at_least` or more.
+    fn swap(&self, high: BrokerId, low: BrokerId, by_at_least: u64) -> Option<(usize, usize)> {
+        let gap = self.loads[&high].bytes - self.loads[&low].bytes;
+        let mut back: Vec<_> = self.movable(low, high).collect();
+        back.sort_by_key(|at| (self.placements[*at].bytes, *at));
+        let best = self.movable(high, low).filter_map(|large| {
+            // The ideal partner is smaller than the large partition by half of the gap.
+            let bytes = self.placements[large].bytes;
+            let ideal = bytes.saturating_sub(gap / 2);
+            let n = back.partition_point(|at| self.placements[*at].bytes < ideal);
+            let near = back[n.saturating_sub(1)..].iter().take(2);
+            let moved = near.filter_map(|small| {
+                let by = bytes.checked_sub(self.placements[*small].bytes)?;
+                let left = gap.abs_diff(2 * by);
+                (left + by_at_least <= gap).then_some((left, large, *small))
+            });
+            moved.min()
+        });
+        best.min().map(|(_, large, small)| (large, small))
+    }
+
+    /// Evens out the preferred leaders by reordering replica lists, which copies no data. Stops
+    /// when no broker can pass a leadership, directly or through other brokers, to one with at
+    /// least two fewer.
+    fn even_leaders(&mut self) {
+        loop {
+            let by_leaders = self.by_load(|load| load.leaders);
+            let path = by_leaders.iter().rev().find_map(|(id, leads)| self.path(*id, *leads));
+            let Some(path) = path.filter(|path| self.can_move(path.len())) else { return };
+            for (at, to) in path {
+                let replicas = &self.placements[at].replicas;
+                let n = replicas.iter().position(|id| *id == to).expect("it holds a replica");
+                let from = replicas[0];
+                self.change(at, |replicas| replicas.swap(0, n));
+                self.loads.entry(from).and_modify(|load| load.leaders -= 1);
+                self.loads.entry(to).and_modify(|load| load.leaders += 1);
+            }
+        }
+    }
+
+    /// Finds the shortest chain of leadership changes from `from` to a broker with at least two
+    /// fewer preferred leaderships, by breadth-first search.
+    fn path(&self, from: BrokerId, leads: u64) -> Option<Vec<(usize, BrokerId)>> {
+        let mut led: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
+        for (at, placement) in self.placements.iter().enumerate() {
+            led.entry(placement.replicas[0]).or_default().push(at);
+        }
+        let mut predecessors: BTreeMap<BrokerId, (usize, BrokerId)> = BTreeMap::new();
+        let mut queue = VecDeque::from([from]);
+        while let Some(here) = queue.pop_front() {
+            for at in led.get(&here).into_iter().flatten() {
+                for next in &self.placements[*at].replicas[1..] {
+                    let Some(load) = self.loads.get(next).filter(|_| *next != from) else {
+                        continue;
+                    };
+                    if predecessors.contains_key(next) {
+                        continue;
+                    }
+                    predecessors.insert(*next, (*at, here));
+                    if load.leaders + 2 <= leads {
+                        return Some(trace_path(&predecessors, from, *next));
+                    }
+                    queue.push_back(*next);
+                }
+            }
+        }
+        None
+    }
+}
+
+/// Reconstructs the chain from `from` to `to` as (partition, new leader) steps, last step first.
+fn trace_path(
+    predecessors: &BTreeMap<BrokerId, (usize, BrokerId)>,
+    from: BrokerId,
+    to: BrokerId,
+) -> Vec<(usize, BrokerId)> {
+    let (mut steps, mut at) = (Vec::new(), to);
+    while at != from {
+        let (partition, before) = predecessors[&at];
+        steps.push((partition, at));
+        at = before;
+    }
+    steps
+}
