@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! integer   fixed width, big endian
+//! position  term u64 | index u64
 //! text      length u32 | UTF-8 bytes
 //! list      count u32 | items
 //! option    0, or 1 followed by the value
@@ -11,6 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+
+use tidelog_types::{LogIndex, LogPosition, Term};
 
 /// Why bytes could not be decoded as a command, a reply or a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,18 +100,20 @@ impl Writer {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
+    pub(crate) fn position(&mut self, position: LogPosition) {
+        self.u64(position.term.0);
+        self.u64(position.index.0);
+    }
+
     pub(crate) fn text(&mut self, value: &str) {
         self.length(value.len());
         self.bytes.extend_from_slice(value.as_bytes());
     }
 
     pub(crate) fn option<T>(&mut self, value: Option<T>, write: impl FnOnce(&mut Self, T)) {
-        match value {
-            None => self.u8(0),
-            Some(value) => {
-                self.u8(1);
-                write(self, value);
-            }
+        self.flag(value.is_some());
+        if let Some(value) = value {
+            write(self, value);
         }
     }
 
@@ -214,6 +219,10 @@ impl<'a> Reader<'a> {
         self.array().map(u128::from_be_bytes)
     }
 
+    pub(crate) fn position(&mut self) -> Result<LogPosition, DecodeError> {
+        Ok(LogPosition { term: Term(self.u64()?), index: LogIndex(self.u64()?) })
+    }
+
     pub(crate) fn text(&mut self) -> Result<String, DecodeError> {
         let bytes = self.u32()? as usize;
         let text = std::str::from_utf8(self.take(bytes)?).map_err(|_| self.malformed())?;
@@ -229,11 +238,7 @@ impl<'a> Reader<'a> {
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<T>, DecodeError> {
-        match self.u8()? {
-            0 => Ok(None),
-            1 => read(self).map(Some),
-            _ => Err(self.malformed()),
-        }
+        self.flag()?.then(|| read(self)).transpose()
     }
 
     /// Reads a list. It doesn't preallocate, because a corrupt count could exhaust memory.

@@ -20,9 +20,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tidelog_types::{
-    GroupName, InstanceId, LogIndex, LogPosition, MemberId, Offset, Term, Timestamp, TopicId,
-};
+use tidelog_types::{GroupName, InstanceId, MemberId, Offset, Timestamp, TopicId};
 
 use super::consumer_group::{LastSeek, Revocation};
 use super::encoding::{
@@ -41,10 +39,7 @@ pub const VERSION: u8 = 1;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     let mut writer = Writer::new(VERSION);
-    writer.option(machine.applied, |writer, applied| {
-        writer.u64(applied.term.0);
-        writer.u64(applied.index.0);
-    });
+    writer.option(machine.applied, Writer::position);
     writer.u32(machine.retired_epoch);
     writer.list(machine.groups.iter(), |writer, (name, group)| {
         writer.text(name.as_str());
@@ -55,9 +50,7 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     let mut reader = Reader::new("group snapshot", VERSION, bytes)?;
-    let applied = reader.option(|reader| {
-        Ok(LogPosition { term: Term(reader.u64()?), index: LogIndex(reader.u64()?) })
-    })?;
+    let applied = reader.option(Reader::position)?;
     let retired_epoch = reader.u32()?;
     let groups: BTreeMap<GroupName, _> =
         reader.ascending_by_key(|reader| Ok((reader.parse()?, Arc::new(read_group(reader)?))))?;
@@ -153,7 +146,7 @@ fn write_member(
         writer.option(revocations.get(partition), |writer, revocation| {
             writer.option(revocation.to.as_ref().map(MemberId::as_str), Writer::text);
             writer.i64(revocation.since.0);
-            writer.u8(u8::from(revocation.fenced));
+            writer.flag(revocation.fenced);
         });
     });
 }
@@ -204,12 +197,7 @@ fn read_member(
 fn read_revocation(reader: &mut Reader<'_>) -> Result<Revocation, DecodeError> {
     let to = reader.option(Reader::parse)?;
     let since = Timestamp(reader.i64()?);
-    let fenced = match reader.u8()? {
-        0 => false,
-        1 => true,
-        _ => return Err(reader.malformed()),
-    };
-    Ok(Revocation { to, since, fenced })
+    Ok(Revocation { to, since, fenced: reader.flag()? })
 }
 
 fn write_committed(writer: &mut Writer, committed: &Committed) {

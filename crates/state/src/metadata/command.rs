@@ -16,8 +16,7 @@
 //! The proposer chooses all random values (ids, tokens and the placement rotation) and puts them into the command, so that every replica gets the same result.
 
 use tidelog_types::{
-    BrokerId, FeatureLevel, GroupId, Incarnation, LogIndex, LogPosition, NodeId, PartitionId, Term,
-    TopicId,
+    BrokerId, FeatureLevel, GroupId, Incarnation, LogPosition, NodeId, PartitionId, Term, TopicId,
 };
 
 use super::{Address, BrokerSpec, ClusterId, Software};
@@ -321,8 +320,7 @@ fn write_command(writer: &mut Writer, command: &Command) {
             writer.u8(12);
             writer.list(reports.iter(), |writer, report| {
                 write_group(writer, report.group);
-                writer.u64(report.at.term.0);
-                writer.u64(report.at.index.0);
+                writer.position(report.at);
                 writer.list(report.voters.iter(), |writer, node| writer.u64(node.to_u64()));
                 writer.u32(report.revision);
             });
@@ -429,7 +427,7 @@ fn read_group(reader: &mut Reader<'_>) -> Result<GroupId, DecodeError> {
 fn read_members(reader: &mut Reader<'_>) -> Result<MembersReport, DecodeError> {
     Ok(MembersReport {
         group: read_group(reader)?,
-        at: LogPosition { term: Term(reader.u64()?), index: LogIndex(reader.u64()?) },
+        at: reader.position()?,
         voters: reader.list(|reader| reader.u64().map(NodeId::from_u64))?,
         revision: reader.u32()?,
     })

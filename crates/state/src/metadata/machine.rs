@@ -202,8 +202,7 @@ impl Machine {
     /// The partition's target as nodes, using each broker's current incarnation.
     #[must_use]
     pub fn target_nodes(&self, partition: &Partition) -> Vec<NodeId> {
-        let registered = |id: &BrokerId| self.brokers.get(id).map(Broker::node);
-        partition.replicas.iter().filter_map(registered).collect()
+        self.nodes_of(&partition.replicas)
     }
 
     /// The effective configuration of a topic.

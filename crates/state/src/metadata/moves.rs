@@ -167,7 +167,7 @@ impl Machine {
         Ok(())
     }
 
-    fn nodes_of(&self, brokers: &[BrokerId]) -> Vec<NodeId> {
+    pub(super) fn nodes_of(&self, brokers: &[BrokerId]) -> Vec<NodeId> {
         brokers.iter().filter_map(|id| self.brokers.get(id)).map(Broker::node).collect()
     }
 

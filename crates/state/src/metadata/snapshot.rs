@@ -29,8 +29,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_types::{
-    BrokerId, FeatureLevel, Incarnation, LogIndex, LogPosition, NodeId, Term, Timestamp, TopicId,
-    TopicName,
+    BrokerId, FeatureLevel, Incarnation, NodeId, Term, Timestamp, TopicId, TopicName,
 };
 
 use super::command::{read_raised_level, read_registration, write_registration};
@@ -50,7 +49,7 @@ const VERSION_OF_FIRST_LEVEL: u8 = 3;
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     let is_first = machine.feature_level == FeatureLevel::FIRST;
     let mut writer = Writer::new(if is_first { VERSION_OF_FIRST_LEVEL } else { VERSION });
-    writer.option(machine.applied, write_position);
+    writer.option(machine.applied, Writer::position);
     writer.option(machine.cluster, |writer, cluster| writer.u128(cluster.0));
     if !is_first {
         writer.u32(machine.feature_level.0);
@@ -68,7 +67,7 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     let mut reader = Reader::new("metadata snapshot", VERSION, bytes)?;
-    let applied = reader.option(read_position)?;
+    let applied = reader.option(Reader::position)?;
     let cluster = reader.option(|reader| reader.u128().map(ClusterId))?;
     let feature_level = match reader.version() {
         0..=3 => FeatureLevel::FIRST,
@@ -226,7 +225,7 @@ fn write_partition(writer: &mut Writer, partition: &Partition) {
         writer.u64(leader.term.0);
         writer.u64(leader.node.to_u64());
     });
-    writer.option(partition.voters_at, write_position);
+    writer.option(partition.voters_at, Writer::position);
     writer.u32(partition.revision);
     writer.list(partition.leaving.iter(), |writer, leaving| {
         writer.u64(leaving.node.to_u64());
@@ -247,7 +246,7 @@ fn read_partition(reader: &mut Reader<'_>) -> Result<Partition, DecodeError> {
         .option(|reader| Ok(Leader { term: Term(reader.u64()?), node: read_node(reader)? }))?;
     let (mut voters_at, mut revision, mut leaving) = (None, 0, Vec::new());
     if reader.version() >= 2 {
-        voters_at = reader.option(read_position)?;
+        voters_at = reader.option(Reader::position)?;
         revision = reader.u32()?;
         leaving = reader.list(read_leaving)?;
     }
@@ -256,15 +255,6 @@ fn read_partition(reader: &mut Reader<'_>) -> Result<Partition, DecodeError> {
 
 fn read_leaving(reader: &mut Reader<'_>) -> Result<Leaving, DecodeError> {
     Ok(Leaving { node: read_node(reader)?, released: reader.flag()? })
-}
-
-fn write_position(writer: &mut Writer, position: LogPosition) {
-    writer.u64(position.term.0);
-    writer.u64(position.index.0);
-}
-
-fn read_position(reader: &mut Reader<'_>) -> Result<LogPosition, DecodeError> {
-    Ok(LogPosition { term: Term(reader.u64()?), index: LogIndex(reader.u64()?) })
 }
 
 fn read_node(reader: &mut Reader<'_>) -> Result<NodeId, DecodeError> {

@@ -60,11 +60,6 @@ impl BatchId {
         })
     }
 
-    /// Whether this batch covers exactly the given sequence range, and is therefore a retry of it.
-    pub(super) fn same_batch(&self, base_sequence: i32, count: u32) -> bool {
-        self.base_sequence == base_sequence && self.count == count
-    }
-
     /// Whether the whole batch certainly precedes `sequence`.
     ///
     /// Sequence numbers wrap, so this returns false across a wrap and for distances of half the
@@ -105,8 +100,10 @@ impl Producer {
         sequence_after(self.last().base_sequence, self.last().count)
     }
 
+    /// Finds the remembered batch with exactly the same sequence range.
     pub(super) fn find(&self, batch_id: &BatchId) -> Option<&BatchMetadata> {
-        self.batches.iter().find(|b| batch_id.same_batch(b.base_sequence, b.count))
+        let range = (batch_id.base_sequence, batch_id.count);
+        self.batches.iter().find(|batch| (batch.base_sequence, batch.count) == range)
     }
 }
 

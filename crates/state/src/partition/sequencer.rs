@@ -36,6 +36,12 @@ struct Pending {
     batch_id: Option<BatchId>,
 }
 
+impl Pending {
+    fn result(&self, answer: BatchOutcome) -> BatchResult {
+        BatchResult { ticket: self.ticket, answer }
+    }
+}
+
 /// An entry in flight. If it settles before an earlier entry, its settlement waits here.
 #[derive(Debug)]
 struct Entry {
@@ -305,42 +311,37 @@ impl Sequencer {
     /// Returns the results of the leading settled entries. If the sequencer has stopped and nothing
     /// is in flight, also returns the unsealed batches for a retry.
     fn take_results(&mut self) -> Vec<BatchResult> {
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         while let Some(first) = self.in_flight.first_entry() {
             if first.get().settlement.is_none() {
                 break;
             }
             let (ordinal, entry) = first.remove_entry();
-            self.finish_entry(ordinal, entry, &mut answers);
+            self.finish_entry(ordinal, entry, &mut results);
         }
         if self.state != State::Running && self.in_flight.is_empty() {
-            answers.extend(self.open.drain(..).map(|batch| again(&batch)));
+            results.extend(self.open.drain(..).map(|batch| batch.result(BatchOutcome::Again)));
             if self.state == State::Draining {
                 self.state = State::Drained;
             }
         }
-        answers
+        results
     }
 
-    fn finish_entry(&mut self, ordinal: u64, entry: Entry, answers: &mut Vec<BatchResult>) {
+    fn finish_entry(&mut self, ordinal: u64, entry: Entry, results: &mut Vec<BatchResult>) {
+        let batches = entry.batches.iter();
         match entry.settlement {
             Some(Settlement::Applied(Outcome::Appended { base_offsets, append_time })) => {
                 self.record_applied(ordinal, &entry.batches, &base_offsets, append_time);
-                answers.extend(entry.batches.iter().zip(base_offsets).map(
-                    |(batch, base_offset)| {
-                        let answer = BatchOutcome::Appended { base_offset, append_time };
-                        BatchResult { ticket: batch.ticket, answer }
-                    },
-                ));
+                results.extend(batches.zip(base_offsets).map(|(batch, base_offset)| {
+                    batch.result(BatchOutcome::Appended { base_offset, append_time })
+                }));
             }
             Some(Settlement::Applied(Outcome::Void) | Settlement::Refused) => {
-                answers.extend(entry.batches.iter().map(again));
+                results.extend(batches.map(|batch| batch.result(BatchOutcome::Again)));
             }
             Some(Settlement::Lost) => {
-                answers.extend(entry.batches.iter().map(|batch| BatchResult {
-                    ticket: batch.ticket,
-                    answer: BatchOutcome::Unknown,
-                }));
+                results.extend(batches.map(|batch| batch.result(BatchOutcome::Unknown)));
             }
             Some(Settlement::Applied(outcome)) => {
                 panic!("entry {ordinal} holds records and was applied as {outcome:?}")
@@ -381,10 +382,6 @@ impl Sequencer {
             Err(StartError::OtherOrdinal { expected, applied })
         }
     }
-}
-
-fn again(batch: &Pending) -> BatchResult {
-    BatchResult { ticket: batch.ticket, answer: BatchOutcome::Again }
 }
 
 fn check_term(machine: &Machine, term: Term) -> Result<(), StartError> {

@@ -14,8 +14,7 @@
 //!
 //! Writing version 1 where possible lets builds without compaction read those snapshots.
 
-use tidelog_types::canary;
-use tidelog_types::{LogIndex, LogPosition, Offset, ProducerEpoch, ProducerId, Term, Timestamp};
+use tidelog_types::{Offset, ProducerEpoch, ProducerId, Term, Timestamp, canary};
 
 use super::epochs::Epochs;
 use super::producers::{BATCHES_REMEMBERED, BatchMetadata, Limits, Producer, ProducerTable};
@@ -33,10 +32,7 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     let is_compacted = machine.compaction != Compaction::default();
     let version = if is_compacted { VERSION } else { VERSION_WITHOUT_COMPACTION };
     let mut writer = Writer::new(version);
-    writer.option(machine.applied, |writer, applied| {
-        writer.u64(applied.term.0);
-        writer.u64(applied.index.0);
-    });
+    writer.option(machine.applied, Writer::position);
     writer.u64(machine.log_start.0);
     writer.u64(machine.high_watermark.0);
     writer.i64(machine.append_time.0);
@@ -64,9 +60,7 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     let mut reader = Reader::new("partition snapshot", VERSION, bytes)?;
-    let applied = reader.option(|reader| {
-        Ok(LogPosition { term: Term(reader.u64()?), index: LogIndex(reader.u64()?) })
-    })?;
+    let applied = reader.option(Reader::position)?;
     let log_start = Offset(reader.u64()?);
     let high_watermark = Offset(reader.u64()?);
     let append_time = Timestamp(reader.i64()?);
