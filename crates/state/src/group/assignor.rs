@@ -259,7 +259,10 @@ impl Assignment {
                 pairs.extend(partitions.map(|number| ((topic, PartitionId(*number)), id.clone())));
             }
         }
-        pairs.into_iter().collect()
+        let count = pairs.len();
+        let assignment = BTreeMap::from_iter(pairs);
+        assert_eq!(assignment.len(), count, "no partition is assigned twice");
+        assignment
     }
 }
 

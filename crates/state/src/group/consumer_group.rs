@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_types::{MemberId, PartitionId, Timestamp, TopicId, TopicName};
 
-use super::{Committed, Member, Partition, Topics};
+use super::{Committed, MEMBERS_MAX, Member, Partition, Topics};
 
 /// The state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,5 +171,31 @@ impl Group {
     pub(super) fn subscribed_topics(&self) -> BTreeMap<MemberId, BTreeSet<TopicId>> {
         let topics = |member: &Member| self.topics.ids(&member.subscription);
         self.members.iter().map(|(id, member)| (id.clone(), topics(member))).collect()
+    }
+
+    /// Checks the invariants that commands rely on. Decoding a snapshot establishes them, and every
+    /// command preserves them.
+    pub(super) fn is_consistent(&self) -> bool {
+        let owners = self.owners();
+        let members = || self.members.values();
+        let held = members().map(|member| member.holdings.len()).sum::<usize>();
+        let instances: Vec<_> = members().filter_map(|member| member.instance.as_ref()).collect();
+        let unique: BTreeSet<_> = instances.iter().collect();
+        let has_valid_successor =
+            |(key, revocation): (&Partition, &Revocation)| match &revocation.to {
+                Some(to) => self.members.contains_key(to) && owners.get(key) != Some(to),
+                None => true,
+            };
+        let epochs_ascend = |member: &Member| {
+            let granted = member.holdings.values().all(|holding| holding.granted <= member.epoch);
+            granted && member.epoch <= self.epoch && member.revision > 0
+        };
+        self.members.len() <= MEMBERS_MAX
+            && self.topics.check().is_ok()
+            && held == owners.len()
+            && unique.len() == instances.len()
+            && members().all(epochs_ascend)
+            && self.revocations.iter().all(has_valid_successor)
+            && self.used_topics().iter().eq(self.names.keys())
     }
 }

@@ -167,7 +167,9 @@ impl Machine {
             .groups
             .remove_entry(name)
             .unwrap_or_else(|| (name.clone(), Arc::new(Group::at(self.retired_epoch))));
+        let epoch = group.epoch();
         let result = change(Arc::make_mut(&mut group));
+        assert!(group.epoch() >= epoch, "the group epoch never decreases");
         if group.is_unused() {
             self.retired_epoch = self.retired_epoch.max(group.epoch());
         } else {

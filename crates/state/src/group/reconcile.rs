@@ -133,6 +133,15 @@ impl<'a> Step<'a> {
             let since = |key| group.revocations.get(key).map(|revocation| revocation.since);
             member.revoking_since = member.holdings.keys().filter_map(since).min();
         }
+        debug_assert!(group.is_consistent(), "the command broke an invariant of the group");
+        debug_assert!(
+            group
+                .members
+                .values()
+                .flat_map(|member| &member.holdings)
+                .all(|(key, owned)| owned.revoking == group.revocations.contains_key(key)),
+            "a partition is revoking exactly while it has a revocation"
+        );
         self.ownership_changed || !self.notified.is_empty()
     }
 
@@ -153,6 +162,10 @@ impl<'a> Step<'a> {
             revocation.to = to;
             return;
         }
+        debug_assert!(
+            to.as_ref() != Some(owner),
+            "a partition is never revoked in favour of its owner"
+        );
         let revocation = Revocation { to, since: self.now, fenced: false };
         self.group.revocations.insert(partition, revocation);
         self.set_revoking(owner, partition, true);

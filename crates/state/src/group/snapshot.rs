@@ -17,7 +17,7 @@
 //!   seek       option (token u128, before list of option committed)
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tidelog_types::{GroupName, InstanceId, MemberId, Offset, Timestamp, TopicId};
@@ -28,8 +28,8 @@ use super::encoding::{
     write_subscription, write_timeout, write_topics,
 };
 use super::{
-    Committed, GROUPS_MAX, Group, MEMBERS_MAX, Machine, Member, OFFSET_METADATA_BYTES_MAX,
-    Ownership, Partition, REPLACED_MAX,
+    Committed, GROUPS_MAX, Group, Machine, Member, OFFSET_METADATA_BYTES_MAX, Ownership, Partition,
+    REPLACED_MAX,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
@@ -56,35 +56,12 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         reader.ascending_by_key(|reader| Ok((reader.parse()?, Arc::new(read_group(reader)?))))?;
     let malformed = reader.malformed();
     reader.finish()?;
-    if groups.len() > GROUPS_MAX || !groups.values().all(|group| is_consistent(group)) {
+    if groups.len() > GROUPS_MAX
+        || !groups.values().all(|group| !group.is_unused() && group.is_consistent())
+    {
         return Err(malformed);
     }
     Ok(Machine { applied, groups, retired_epoch })
-}
-
-/// Whether a decoded group satisfies the invariants that `apply` relies on.
-fn is_consistent(group: &Group) -> bool {
-    let owners = group.owners();
-    let members = || group.members.values();
-    let held = members().map(|member| member.holdings.len()).sum::<usize>();
-    let instances: Vec<_> = members().filter_map(|member| member.instance.as_ref()).collect();
-    let unique: BTreeSet<_> = instances.iter().collect();
-    let has_valid_successor = |(key, revocation): (&Partition, &Revocation)| match &revocation.to {
-        Some(to) => group.members.contains_key(to) && owners.get(key) != Some(to),
-        None => true,
-    };
-    let epochs_ascend = |member: &Member| {
-        let granted = member.holdings.values().all(|holding| holding.granted <= member.epoch);
-        granted && member.epoch <= group.epoch && member.revision > 0
-    };
-    !group.is_unused()
-        && group.members.len() <= MEMBERS_MAX
-        && group.topics.check().is_ok()
-        && held == owners.len()
-        && unique.len() == instances.len()
-        && members().all(epochs_ascend)
-        && group.revocations.iter().all(has_valid_successor)
-        && group.used_topics().iter().eq(group.names.keys())
 }
 
 fn write_group(writer: &mut Writer, group: &Group) {

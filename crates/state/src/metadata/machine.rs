@@ -81,7 +81,14 @@ impl Machine {
     ) -> Applied {
         self.pass(position);
         let mut changes = Vec::new();
+        let (cluster, level, producer_id) =
+            (self.cluster, self.feature_level, self.producer_id_next);
         let reply = self.dispatch(command, append_time, &mut changes);
+        if cluster.is_some() {
+            assert_eq!(self.cluster, cluster, "the cluster id never changes");
+            assert!(self.feature_level >= level, "the feature level never decreases");
+        }
+        assert!(self.producer_id_next >= producer_id, "producer ids are never reused");
         assert!(reply.is_ok() || changes.is_empty(), "a rejected command changes nothing");
         Applied { reply, changes }
     }

@@ -185,6 +185,10 @@ impl Partition {
     /// Marks the nodes in `holders` that are not in `target` as leaving, and unmarks those in
     /// `target`.
     fn leave(&mut self, holders: BTreeSet<NodeId>, target: &[NodeId]) {
+        assert!(
+            !target.iter().any(|node| self.has_released(*node)),
+            "a node that is deleting its replica cannot return to the target"
+        );
         self.leaving.retain(|leaving| !target.contains(&leaving.node));
         for node in holders.into_iter().filter(|node| !target.contains(node)) {
             if self.leaving.iter().all(|leaving| leaving.node != node) {

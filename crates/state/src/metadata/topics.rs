@@ -60,7 +60,8 @@ impl Machine {
             deleting_on: Vec::new(),
         };
         let outcome = creation_outcome(&topic);
-        self.topics.insert(*id, topic);
+        let replaced = self.topics.insert(*id, topic);
+        assert!(replaced.is_none(), "a new topic has an unused id");
         self.names.insert(name, *id);
         changes.push(Change::TopicCreated(*id));
         Ok(outcome)
@@ -128,7 +129,8 @@ impl Machine {
         let current = |node: &NodeId| self.brokers.get(&node.broker).map(Broker::node);
         nodes.retain(|node| current(node) == Some(*node));
         topic.deleting_on = nodes.into_iter().collect();
-        self.names.remove(&topic.name);
+        let indexed = self.names.remove(&topic.name);
+        assert_eq!(indexed, Some(id), "a live topic is indexed by its name");
         changes.push(Change::TopicDeleting(id));
         if topic.deleting_on.is_empty() {
             self.topics.remove(&id);
@@ -233,6 +235,11 @@ impl Machine {
 
     fn new_partition(&self, replicas: Vec<BrokerId>, unreachable: &[BrokerId]) -> Partition {
         let voters: Vec<NodeId> = replicas.iter().map(|id| self.brokers[id].node()).collect();
+        debug_assert_eq!(
+            BTreeSet::from_iter(&replicas).len(),
+            replicas.len(),
+            "replicas are distinct"
+        );
         let reachable = voters.iter().find(|node| !unreachable.contains(&node.broker));
         let initializer = *reachable.unwrap_or(&voters[0]);
         Partition {

@@ -122,6 +122,16 @@ impl Compaction {
         if self.mature.is_none() && offset > self.tombstones_to {
             self.mature = Some(Mature { offset, since: append_time });
         }
+        assert!(
+            self.is_consistent(high_watermark),
+            "compaction offsets are out of order: {self:?}"
+        );
+    }
+
+    /// Checks the order of the offsets.
+    pub(super) fn is_consistent(&self, high_watermark: Offset) -> bool {
+        let mature = self.mature.map_or(self.to, |mature| mature.offset);
+        [self.tombstones_to, mature, self.to, high_watermark].is_sorted()
     }
 }
 

@@ -61,6 +61,7 @@ impl Machine {
     /// corrupt the partition.
     pub fn apply(&mut self, position: LogPosition, event: Event<'_>) -> Outcome {
         self.advance(position);
+        let log_start = self.log_start;
         let outcome = match event {
             Event::Blank | Event::Membership => Outcome::None,
             Event::Records { ordinal, base_offset, void, append_time, batches } => {
@@ -88,6 +89,7 @@ impl Machine {
                 Outcome::None
             }
         };
+        assert!(self.log_start >= log_start, "the log start never decreases");
         assert!(self.log_start <= self.high_watermark, "log start passed the high watermark");
         outcome
     }

@@ -180,7 +180,9 @@ impl ProducerTable {
     /// Adds a producer that is not in the table.
     pub(super) fn insert(&mut self, id: ProducerId, producer: Producer) {
         self.by_age.insert((producer.append_time(), id));
-        self.producers.insert(id, producer);
+        let replaced = self.producers.insert(id, producer);
+        assert!(replaced.is_none(), "a producer is in the table once");
+        assert_eq!(self.by_age.len(), self.producers.len(), "`by_age` lists every producer");
     }
 
     fn expire(&mut self, append_time: Timestamp) {

@@ -161,7 +161,8 @@ impl Sequencer {
         let batches = std::mem::take(&mut self.open);
         let sealed = Sealed { ordinal, append_time: self.stamp(now), batches: batches.len() };
         self.ordinal_next += 1;
-        self.in_flight.insert(ordinal, Entry { batches, settlement: None });
+        let replaced = self.in_flight.insert(ordinal, Entry { batches, settlement: None });
+        assert!(replaced.is_none(), "entries in flight have distinct ordinals");
         Some(sealed)
     }
 
@@ -211,6 +212,7 @@ impl Sequencer {
         if self.state != State::Drained {
             return Err(StartError::NotDrained);
         }
+        assert!(self.in_flight.is_empty() && self.open.is_empty(), "a drained sequencer is empty");
         self.check_restart(machine).inspect_err(|_| self.state = State::Ended)?;
         self.producers = machine.producers.clone();
         self.overlay.clear();
@@ -325,6 +327,10 @@ impl Sequencer {
                 self.state = State::Drained;
             }
         }
+        debug_assert!(
+            results.is_sorted_by_key(|result| result.ticket),
+            "results are in ticket order"
+        );
         results
     }
 
@@ -367,6 +373,10 @@ impl Sequencer {
         self.append_time = self.append_time.max(append_time);
         for (batch, base_offset) in batches.iter().zip(base_offsets) {
             if let Some(batch_id) = batch.batch_id {
+                debug_assert!(
+                    self.overlay.find(&batch_id).is_some(),
+                    "an applied batch was in flight"
+                );
                 self.producers.append(batch_id, *base_offset, append_time);
                 self.overlay.settle(&batch_id);
             }

@@ -76,10 +76,8 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
 
     let ascend = producers.windows(2).all(|pair| pair[0].0 < pair[1].0);
     let bounded = producers.len() <= limits.producers_max as usize;
-    let mature = compaction.mature.map_or(compaction.to, |mature| mature.offset);
-    let is_ordered = compaction.tombstones_to <= mature && mature <= compaction.to;
-    let is_committed = log_start <= high_watermark && compaction.to <= high_watermark;
-    if !is_ordered || !is_committed || !ascend || !bounded {
+    let is_ordered = log_start <= high_watermark && compaction.is_consistent(high_watermark);
+    if !is_ordered || !ascend || !bounded {
         return Err(malformed);
     }
     let epochs = Epochs::from_starts(starts).ok_or(malformed)?;
