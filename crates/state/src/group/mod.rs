@@ -32,8 +32,8 @@
 //! - The *group epoch* increases with every command that changes which member owns a partition.
 //! - A *member epoch* is the group epoch at the last change to that member's partitions. A commit
 //!   must carry exactly this epoch, which fences commits from zombie consumers.
-//! - Each owned partition ([`Ownership`]) records the epoch in which it was granted. When that epoch
-//!   changes, the member must resume from the committed offset.
+//! - Each owned partition ([`Ownership`]) records the epoch in which it was granted. When that
+//!   epoch changes, the member must resume from the committed offset.
 //! - A member's *revision* increases whenever its heartbeat response changes. Heartbeats are long
 //!   polls that wait for a new revision.
 //!

@@ -45,8 +45,8 @@ impl<'a> Step<'a> {
         self.notified.insert(member.clone());
     }
 
-    /// Removes a member and frees its partitions. If a static member is being replaced, `successor` is
-    /// the preferred next owner of those that were not already moving to another member.
+    /// Removes a member and frees its partitions. If a static member is being replaced, `successor`
+    /// is the preferred next owner of those that were not already moving to another member.
     pub(super) fn remove(&mut self, id: &MemberId, successor: Option<&MemberId>) {
         let Some(member) = self.group.members.remove(id) else { return };
         if let Some(successor) = successor {

@@ -15,8 +15,8 @@ use super::{
 impl Machine {
     /// Checks that a command from a client doesn't set configs that contradict each other.
     ///
-    /// A contradiction that already exists doesn't block changes to other configs. Unknown topics and
-    /// invalid keys or values pass this check, because applying the command rejects them.
+    /// A contradiction that already exists doesn't block changes to other configs. Unknown topics
+    /// and invalid keys or values pass this check, because applying the command rejects them.
     ///
     /// # Errors
     /// `INVALID_CONFIG` if `min.compaction.lag.ms` would exceed `max.compaction.lag.ms`, in a topic

@@ -13,7 +13,8 @@
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
-//! The proposer chooses all random values (ids, tokens and the placement rotation) and puts them into the command, so that every replica gets the same result.
+//! The proposer chooses all random values (ids, tokens and the placement rotation) and puts them
+//! into the command, so that every replica gets the same result.
 
 use tidelog_types::{
     BrokerId, FeatureLevel, GroupId, Incarnation, LogPosition, NodeId, PartitionId, Term, TopicId,

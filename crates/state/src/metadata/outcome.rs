@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! version u8 = 1 | tag u8 | body
-//!   0 refused: code i32, message text          5 deleted
+//!   0 rejected: code i32, message text         5 deleted
 //!   1 formed: cluster u128                     6 configs set
 //!   2 registered: incarnation u32              7 reported: accepted u32
 //!   3 incarnation: incarnation u32             8 producer ids: first i64, count u32

@@ -228,8 +228,8 @@ impl Machine {
         let on: Vec<GroupId> = on.map(|(group, _)| group).collect();
         if let Some(first) = on.first().filter(|_| !canary!(RemovedWhileNeeded)) {
             let (first, more) = (self.partition_name(*first), on.len() - 1);
-            let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-            let message = format!("cannot remove broker {id} yet: it still hosts {first}{more}");
+            let more = if more > 0 { format!(" and of {more} more") } else { String::new() };
+            let message = format!("broker {id} still holds a replica of {first}{more}");
             return Err(Rejection::new(ErrorCode::ReassignmentInProgress, message));
         }
         self.brokers.remove(&id);

@@ -137,7 +137,7 @@ impl fmt::Display for StartError {
                     "the sequencer expects entry ordinal {expected}, but the log is at {applied}"
                 )
             }
-            Self::NotDrained => f.write_str("the sequencer still has entries in flight"),
+            Self::NotDrained => f.write_str("only a drained sequencer can restart"),
         }
     }
 }

@@ -194,7 +194,8 @@ impl Sequencer {
         self.take_results()
     }
 
-    /// Ends the sequencer immediately. The batches of unsettled entries get [`BatchOutcome::Unknown`].
+    /// Ends the sequencer immediately. The batches of unsettled entries get
+    /// [`BatchOutcome::Unknown`].
     pub fn end(&mut self) -> Vec<BatchResult> {
         self.state = State::Ended;
         for entry in self.in_flight.values_mut() {
@@ -229,7 +230,7 @@ impl Sequencer {
     }
 
     /// Checks that the clock reading `now` is plausible enough to delete records by. The first call
-    /// compares it with `earlier`, a time that is known to have passed.
+    /// compares it with `earlier`, a time that a correct clock has reached or will soon reach.
     ///
     /// # Errors
     /// If the clock is more than [`CLOCK_STEP_MS_MAX`](super::CLOCK_STEP_MS_MAX) ahead of the

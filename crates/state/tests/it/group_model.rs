@@ -364,7 +364,7 @@ fn random_commands_preserve_the_group_invariants() {
         ("stale", sum(|seen| seen.stale)),
         ("unknown", sum(|seen| seen.unknown)),
         ("fenced instances", sum(|seen| seen.fenced_instances)),
-        ("fenced on its way", sum(|seen| seen.on_its_way)),
+        ("fenced while revoking", sum(|seen| seen.fenced_revoking)),
         ("seeks back", sum(|seen| seen.seeks_back)),
         ("kept higher", sum(|seen| seen.kept_higher)),
         ("epochs", sum(|seen| seen.epochs)),

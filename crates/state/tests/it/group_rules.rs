@@ -25,7 +25,7 @@ pub(crate) struct Seen {
     pub(crate) stale: usize,
     pub(crate) unknown: usize,
     pub(crate) fenced_instances: usize,
-    pub(crate) on_its_way: usize,
+    pub(crate) fenced_revoking: usize,
     pub(crate) seeks_back: usize,
     pub(crate) kept_higher: usize,
     pub(crate) epochs: usize,
@@ -217,15 +217,15 @@ impl Rules {
         };
         if let (Command::Seek { offsets, .. }, true) = (command, applied.changed) {
             let keys = offsets.iter().map(|change| (change.topic, change.partition));
-            let on_its_way =
+            let fenced_revoking =
                 |key: &Partition| before.get(key).is_some_and(|holder| revoking(old, key, holder));
-            self.fenced.extend(keys.filter(on_its_way));
+            self.fenced.extend(keys.filter(fenced_revoking));
         }
         self.fenced.retain(|key| {
             let holder = after.get(key);
             holder == before.get(key) && holder.is_some_and(|holder| revoking(new, key, holder))
         });
-        self.seen.on_its_way += self.fenced.len();
+        self.seen.fenced_revoking += self.fenced.len();
     }
 
     fn count(&mut self, verdict: Result<(), ErrorCode>) {

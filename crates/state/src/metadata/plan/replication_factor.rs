@@ -11,8 +11,8 @@ use crate::metadata::{Machine, Partition, REPLICATION_FACTOR_MAX, Rejection, Top
 /// Plans the moves that give every partition of `topic` exactly `factor` replicas.
 ///
 /// Replicas are only added or only removed, so no more data is copied than necessary. A new replica
-/// goes to the rack with the fewest replicas of the partition, and there to the least loaded broker.
-/// Replicas are removed in this order:
+/// goes to the rack with the fewest replicas of the partition, and there to the least loaded
+/// broker. Replicas are removed in this order:
 ///
 /// 1. on a broker that is not in `live`,
 /// 2. still catching up,
@@ -24,8 +24,8 @@ use crate::metadata::{Machine, Partition, REPLICATION_FACTOR_MAX, Rejection, Top
 /// The plan covers the whole topic, whatever `inputs.moves_max` is.
 ///
 /// # Errors
-/// If the factor is out of range, a partition hasn't elected its first leader, or too few brokers can
-/// take a replica.
+/// If the factor is out of range, a partition hasn't elected its first leader, or too few brokers
+/// can take a replica.
 pub fn change_replication_factor(
     machine: &Machine,
     topic: &Topic,
