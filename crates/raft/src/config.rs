@@ -205,9 +205,13 @@ const PAYLOAD_ENTRIES_MAX: u64 = 256;
 /// How long a snapshot may take to send and install.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Builds the openraft settings for one Raft group. `stands` lets openraft start elections on its
+/// Builds the openraft settings for one Raft group. `elects` lets openraft start elections on its
 /// own.
-pub(crate) fn engine(name: String, timings: &Timings, stands: bool) -> Arc<openraft::Config> {
+pub(crate) fn raft_settings(
+    name: String,
+    timings: &Timings,
+    elects: bool,
+) -> Arc<openraft::Config> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     Arc::new(openraft::Config {
         cluster_name: name,
@@ -227,7 +231,7 @@ pub(crate) fn engine(name: String, timings: &Timings, stands: bool) -> Arc<openr
         // A restarted leader must win a new election. It may have replicated entries that it had
         // not synced, and in its old term it could write different entries at the same positions.
         enable_leader_restore: Some(canary!(LeaderRestored)),
-        enable_elect: stands,
+        enable_elect: elects,
         // Pre-vote keeps a node that rejoins after a network partition from deposing the leader
         // (Raft thesis, section 9.6).
         enable_pre_vote: Some(true),

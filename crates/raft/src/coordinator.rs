@@ -6,13 +6,14 @@ use tidelog_state::group::{Command, Group, Machine, Outcome as Done};
 use tidelog_types::{GroupId, GroupName, NodeId, Term};
 use tokio::sync::watch;
 
-use crate::clock::Clock;
-use crate::commands::{self, CommandError};
 use crate::config::Outcome;
-use crate::leadership::Leadership;
-use crate::members::{MemberError, MemberStep, Target};
-use crate::partition::{TransferError, transferred};
-use crate::replica::{Campaigner, RaftStatus, Replica};
+use crate::environment::clock::Clock;
+use crate::replica::commands::{self, CommandError};
+use crate::replica::leadership::Leadership;
+use crate::replica::reconfigure::{MemberError, MemberStep, Target};
+use crate::replica::status::RaftStatus;
+use crate::replica::transfer::{TransferError, transferred};
+use crate::replica::{NodeContext, Replica};
 
 /// A handle to a coordinator's replica. Clones refer to the same replica.
 #[derive(Clone, Debug)]
@@ -21,7 +22,7 @@ pub struct Coordinator {
     pub(crate) machine: Arc<RwLock<Machine>>,
     pub(crate) changes: watch::Receiver<u64>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) campaigner: Arc<dyn Campaigner>,
+    pub(crate) campaigner: Arc<dyn NodeContext>,
 }
 
 impl Coordinator {
@@ -112,9 +113,9 @@ impl Coordinator {
         self.replica.log.bytes()
     }
 
-    fn read<T>(&self, look: impl FnOnce(&Machine) -> T) -> T {
+    fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
         // Poisoning is harmless: a panic during apply stops the replica, and a stopped replica
         // serves no clients.
-        look(&self.machine.read().unwrap_or_else(PoisonError::into_inner))
+        read(&self.machine.read().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -82,7 +82,7 @@
 //!
 //! - A scrubber rereads all logs, and repairs corrupt closed segments from other replicas.
 //! - A replica with other corruption is quarantined ([`Error::Quarantined`]) until it has copied
-//!   the leader's whole log ([`Node::refill`]). So is a replica that acked before fsync and then
+//!   the leader's whole log ([`Node::repair`]). So is a replica that acked before fsync and then
 //!   lost power.
 //! - A replica that may have lost acked entries, for example with a torn tail, doesn't vote for a
 //!   candidate that lacks them.
@@ -116,63 +116,57 @@
 //!
 //! Each module imports only from the rows below it.
 
-mod bulk;
-mod cadence;
-mod clock;
-mod commands;
 mod config;
 mod coordinator;
-#[doc(hidden)]
-pub mod decoders;
+mod deprecated;
 mod environment;
-mod executor;
-mod fence;
-mod formation;
-mod latest;
-mod leadership;
 mod link;
-mod members;
-mod membership;
 mod metadata;
 mod node;
-mod pace;
 mod partition;
-mod peers;
-mod pulse;
-mod quiescence;
 mod replica;
-mod sequencing;
 mod sources;
-mod space;
 mod store;
 mod throttle;
 
-pub use bulk::{BulkLimits, ReadPause};
-pub use cadence::Cadence;
-pub use clock::{Clock, SystemClock};
-pub use commands::CommandError;
 pub use coordinator::Coordinator;
-pub use environment::{Environment, NodeConfig};
-pub use executor::{Executor, InlineExecutor, Job, ThreadExecutor, run as run_blocking};
-pub use formation::{Introduction, introduce};
-pub use leadership::{Leadership, Role};
-pub use link::connector::{BoxedIo, Connector, Dial, Io, TcpConnector};
+pub use deprecated::*;
+pub use environment::Environment;
+pub use environment::clock::{Clock, SystemClock};
+pub use environment::connector::{BoxedIo, Connector, Dial, Io, TcpConnector};
+pub use environment::executor::{
+    Executor, InlineExecutor, Job, ThreadExecutor, run as run_blocking,
+};
+pub use environment::ticker::Ticker;
+#[doc(hidden)]
+pub use link::decoders;
+pub use link::handshake::{PeerIdentity, handshake};
 pub use link::peer::PeerStatus;
 pub use link::reachability::OneWayLink;
 pub use link::server::{Introduce, RaftServer};
-pub use members::{MemberError, MemberStep, Target};
 pub use metadata::Metadata;
-pub use node::{
-    COMPACT_INFLATE_BYTES_MAX, Compacting, Error, Founding, Node, RecoverError, Refilled,
-    RepairError, ScrubReport, Scrubbing, Standing, Stats, SteppedOut, Turn,
-};
-pub use partition::{
-    Configs, Partition, PartitionConfig, PendingAppend, ReadError, TransferError, View,
-};
-pub use replica::RaftStatus;
-pub use sequencing::{Appended, ProposeError};
+pub use node::Node;
+pub use node::bootstrap::Bootstrap;
+pub use node::compaction::{COMPACT_DECOMPRESS_BYTES_MAX, CompactionConfig};
+pub use node::error::Error;
+pub use node::recovery::repair::{RepairError, RepairStats};
+pub use node::recovery::scrub::{QuarantineRequest, ScrubConfig, ScrubReport};
+pub use node::recovery::unsafe_recovery::{LogStatus, RecoverError, RecoveryLock};
+pub use node::settings::NodeConfig;
+pub use node::status::Stats;
+pub use partition::read::ReadError;
+pub use partition::sequencing::requests::{Appended, ProposeError};
+pub use partition::settings::{Configs, PartitionConfig};
+pub use partition::watermarks::Watermarks;
+pub use partition::{Partition, PendingAppend};
+pub use replica::commands::CommandError;
+pub use replica::leadership::{Leadership, Role};
+pub use replica::reconfigure::{MemberError, MemberStep, Target};
+pub use replica::status::RaftStatus;
+pub use replica::transfer::TransferError;
 pub use sources::with_sources;
-pub use space::DiskSpace;
+pub use store::disk_space::DiskSpace;
 pub use store::machines::Progress;
 pub use throttle::Throttle;
+pub use throttle::background::{BackgroundLimits, ReadPause};
 pub use tidelog_log::Read;

@@ -6,13 +6,14 @@ use tidelog_state::metadata::{Command, Machine, Outcome as Changed};
 use tidelog_types::{NodeId, Term};
 use tokio::sync::watch;
 
-use crate::clock::Clock;
-use crate::commands::{self, CommandError};
 use crate::config::Outcome;
-use crate::leadership::Leadership;
-use crate::members::{MemberError, MemberStep, Target};
-use crate::partition::{TransferError, transferred};
-use crate::replica::{Campaigner, RaftStatus, Replica};
+use crate::environment::clock::Clock;
+use crate::replica::commands::{self, CommandError};
+use crate::replica::leadership::Leadership;
+use crate::replica::reconfigure::{MemberError, MemberStep, Target};
+use crate::replica::status::RaftStatus;
+use crate::replica::transfer::{TransferError, transferred};
+use crate::replica::{NodeContext, Replica};
 use crate::store::machines::Progress;
 
 /// A handle to the metadata replica. Clones refer to the same replica.
@@ -22,7 +23,7 @@ pub struct Metadata {
     pub(crate) machine: watch::Receiver<Arc<Machine>>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) campaigner: Arc<dyn Campaigner>,
+    pub(crate) campaigner: Arc<dyn NodeContext>,
 }
 
 impl Metadata {
@@ -47,10 +48,10 @@ impl Metadata {
     /// Whether this replica is a ready leader or has heard from its leader in the last few seconds.
     /// It sends no messages, so it doesn't wake a quiesced Raft group.
     #[must_use]
-    pub fn is_led(&self) -> bool {
+    pub fn has_leader(&self) -> bool {
         let (quiescence, leads) =
             (&self.replica.quiescence, self.replica.leadership.borrow().ready);
-        leads || quiescence.dozes() || quiescence.is_led()
+        leads || quiescence.timers_paused() || quiescence.has_leader()
     }
 
     /// Proposes a command and waits until this node has applied it. Leader only. Dropping the

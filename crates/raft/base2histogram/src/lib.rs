@@ -1,8 +1,8 @@
-//! Stands in for the crate of this name, by which openraft counts what nobody here reads: its statistics can be
-//! asked for only with a feature that is not enabled.
+//! Stands in for the crate of this name, by which openraft counts what nobody here reads: its
+//! statistics can be asked for only with a feature that is not enabled.
 //!
-//! The real one computes 26 MiB of tables in each process, and each Raft group fills 15 histograms. What is counted
-//! here is forgotten.
+//! The real one computes 26 MiB of tables in each process, and each Raft group fills 15 histograms.
+//! What is counted here is forgotten.
 
 use std::fmt;
 use std::marker::PhantomData;

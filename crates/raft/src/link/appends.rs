@@ -4,23 +4,23 @@ use std::time::Duration;
 
 use futures_util::stream::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
-use tidelog_proto::v1::raft_request::Body as Ask;
-use tidelog_proto::v1::raft_response::Body as Answer;
+use tidelog_proto::v1::raft_request::Body as RequestBody;
+use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftResponse};
 use tidelog_types::{GroupId, LogPosition, Term};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::network::{Link, RpcError, unreachable};
-use super::session::{AppendStream, Lost};
+use super::session::{AppendStream, ConnectionLost};
 use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, TypeConfig, position};
 
 /// The minimum time that a follower gets to write and sync an append.
-const PATIENCE_MIN: Duration = Duration::from_secs(5);
+const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// How long a commit-only request is delayed, in case new entries can carry the commit index
 /// instead.
-const NEWS_PATIENCE: Duration = Duration::from_millis(50);
+const COMMIT_DELAY: Duration = Duration::from_millis(50);
 
 /// One of openraft's append streams. Sends up to a window of requests and yields their responses in
 /// order.
@@ -33,33 +33,33 @@ pub(super) struct Appends<'s, S> {
     /// an earlier error would be retried in a tight loop.
     stream: Option<AppendStream>,
     /// The number of requests that await a response.
-    asked: usize,
-    patience: Duration,
+    outstanding: usize,
+    response_timeout: Duration,
     /// The last entry that was sent, or the previous entry of the last empty request.
     sent: Option<LogPosition>,
     /// A delayed commit-only request, and when to send it.
-    news: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
+    commit_only: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
     /// For a throttled learner: the leader's term, and when the next request may be sent.
     next_at: Option<(Term, Instant)>,
-    over: bool,
+    failed: bool,
 }
 
 impl<'s, S> Appends<'s, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    /// `patience` is how long the follower may take to respond.
-    pub(super) fn new(link: &'s Link, input: S, patience: Duration) -> Self {
+    /// `response_timeout` is how long the follower may take to respond.
+    pub(super) fn new(link: &'s Link, input: S, response_timeout: Duration) -> Self {
         Self {
             link,
             input: Some(input),
             stream: None,
-            asked: 0,
-            patience: patience.max(PATIENCE_MIN),
+            outstanding: 0,
+            response_timeout: response_timeout.max(TIMEOUT_MIN),
             sent: None,
-            news: None,
+            commit_only: None,
             next_at: None,
-            over: false,
+            failed: false,
         }
     }
 
@@ -68,17 +68,17 @@ where
     pub(super) async fn next(
         &mut self,
     ) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
-        if self.over {
+        if self.failed {
             return None;
         }
         match self.step().await {
-            Ok(Some(answer)) => {
-                self.over = answer.is_err();
-                Some(Ok(answer))
+            Ok(Some(response)) => {
+                self.failed = response.is_err();
+                Some(Ok(response))
             }
             Ok(None) => None,
             Err(err) => {
-                self.over = true;
+                self.failed = true;
                 Some(Err(err))
             }
         }
@@ -86,29 +86,34 @@ where
 
     async fn step(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RpcError> {
         if self.stream.is_none() {
-            self.link.is_there().await?;
+            self.link.wait_until_alive().await?;
         }
         loop {
-            let open = self.input.is_some() && self.asked < STREAM_WINDOW;
-            let waiting = self.asked > 0;
+            let open = self.input.is_some() && self.outstanding < STREAM_WINDOW;
+            let waiting = self.outstanding > 0;
             if !open && !waiting {
                 return Ok(None);
             }
-            let patience = self.patience;
+            let response_timeout = self.response_timeout;
             let stream = &mut self.stream;
-            let next_answer = async {
+            let response_arrives = async {
                 match stream {
-                    Some(stream) if waiting => timeout(patience, stream.answer()).await,
+                    Some(stream) if waiting => {
+                        timeout(response_timeout, stream.next_response()).await
+                    }
                     _ => std::future::pending().await,
                 }
             };
-            let news_due = self.news.as_ref().map(|(_, due)| *due);
+            let commit_due = self.commit_only.as_ref().map(|(_, due)| *due);
             let (input, next_at, link) = (self.input.as_mut(), self.next_at, self.link);
             let next_request = async {
                 match input {
                     Some(input) if open => {
                         if let Some((term, at)) = next_at {
-                            link.peers.pace.wait(link.group, term, link.peer.node(), at).await;
+                            link.peers
+                                .learner_throttle
+                                .wait(link.group, term, link.peer.node(), at)
+                                .await;
                         }
                         input.next().await
                     }
@@ -117,25 +122,25 @@ where
             };
             tokio::select! {
                 biased;
-                answer = next_answer => {
-                    let answer = answer
+                response = response_arrives => {
+                    let response = response
                         .map_err(|_| unreachable("append request timed out".to_owned()))?
                         .map_err(|err| unreachable(err.to_string()))?;
-                    self.asked -= 1;
-                    if let Some(Answer::Append(v1::AppendSuccess { last: Some(last) })) = &answer.body {
-                        link.note_ack(wire::position_in(*last));
+                    self.outstanding -= 1;
+                    if let Some(ResponseBody::Append(v1::AppendSuccess { last: Some(last) })) = &response.body {
+                        link.record_ack(wire::position_in(*last));
                     }
-                    return result(answer).map(Some);
+                    return result(response).map(Some);
                 }
                 request = next_request => match request {
                     Some(request) => self.take(request).await?,
                     None => {
                         self.input = None;
-                        self.send_news().await?;
+                        self.send_commit().await?;
                     }
                 },
-                () = sleep_until(news_due.unwrap_or_else(Instant::now)), if news_due.is_some() => {
-                    self.send_news().await?;
+                () = sleep_until(commit_due.unwrap_or_else(Instant::now)), if commit_due.is_some() => {
+                    self.send_commit().await?;
                 }
             }
         }
@@ -150,19 +155,20 @@ where
     /// ones.
     async fn take(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), RpcError> {
         let before = request.prev_log_id.as_ref().map(position);
-        let is_news = request.entries.is_empty() && before.is_some() && before == self.sent;
-        if is_news && self.link.group != GroupId::METADATA {
-            let due = self.news.take().map(|(_, due)| due);
-            self.news = Some((request, due.unwrap_or_else(|| Instant::now() + NEWS_PATIENCE)));
+        let is_commit_only = request.entries.is_empty() && before.is_some() && before == self.sent;
+        if is_commit_only && self.link.group != GroupId::METADATA {
+            let due = self.commit_only.take().map(|(_, due)| due);
+            self.commit_only =
+                Some((request, due.unwrap_or_else(|| Instant::now() + COMMIT_DELAY)));
             return Ok(());
         }
-        self.news = None;
+        self.commit_only = None;
         self.send(request).await
     }
 
-    async fn send_news(&mut self) -> Result<(), RpcError> {
-        match self.news.take() {
-            Some((news, _)) => self.send(news).await,
+    async fn send_commit(&mut self) -> Result<(), RpcError> {
+        match self.commit_only.take() {
+            Some((commit_only, _)) => self.send(commit_only).await,
             None => Ok(()),
         }
     }
@@ -173,7 +179,7 @@ where
         self.sent = request.entries.last().map(Entry::position).or(before);
         let (mut message, bytes) = wire::append_out(request);
         message.acked = self.link.acked(before, self.stream.is_none()).map(wire::position_out);
-        let lost = |err: Lost| unreachable(err.to_string());
+        let lost = |err: ConnectionLost| unreachable(err.to_string());
         let stream = match &mut self.stream {
             Some(stream) => stream,
             none => {
@@ -182,24 +188,26 @@ where
             }
         };
         let permit = stream.reserve(bytes).await.map_err(lost)?;
-        stream.send(Ask::Append(message), bytes, permit).map_err(lost)?;
-        self.asked += 1;
+        stream.send(RequestBody::Append(message), bytes, permit).map_err(lost)?;
+        self.outstanding += 1;
         let link = self.link;
-        let next_at = link.peers.pace.take(link.group, term, link.peer.node(), bytes);
+        let next_at = link.peers.learner_throttle.take(link.group, term, link.peer.node(), bytes);
         self.next_at = next_at.map(|at| (term, at));
         Ok(())
     }
 }
 
-fn result(answer: RaftResponse) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
-    match answer.body {
-        Some(Answer::Append(success)) => Ok(Ok(success.last.map(wire::log_id_in))),
-        Some(Answer::Conflict(at)) => Ok(Err(StreamAppendError::Conflict(wire::log_id_in(at)))),
-        Some(Answer::HigherVote(vote)) => {
+fn result(response: RaftResponse) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+    match response.body {
+        Some(ResponseBody::Append(success)) => Ok(Ok(success.last.map(wire::log_id_in))),
+        Some(ResponseBody::Conflict(at)) => {
+            Ok(Err(StreamAppendError::Conflict(wire::log_id_in(at))))
+        }
+        Some(ResponseBody::HigherVote(vote)) => {
             let vote = wire::vote_in(Some(vote)).map_err(|err| unreachable(err.to_string()))?;
             Ok(Err(StreamAppendError::HigherVote(vote)))
         }
-        Some(Answer::Unavailable(reason)) => Err(unreachable(reason)),
+        Some(ResponseBody::Unavailable(reason)) => Err(unreachable(reason)),
         other => Err(unreachable(format!("unexpected response {other:?}"))),
     }
 }

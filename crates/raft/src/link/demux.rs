@@ -11,8 +11,8 @@ use futures_util::stream::BoxStream;
 use openraft::EntryPayload;
 use openraft::errors::Fatal;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest};
-use tidelog_proto::v1::raft_request::Body as Ask;
-use tidelog_proto::v1::raft_response::Body as Answer;
+use tidelog_proto::v1::raft_request::Body as RequestBody;
+use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftRequest, RaftResponse};
 use tidelog_types::{GroupId, LogIndex, NodeId, Term};
 use tokio::sync::mpsc;
@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::server::{Groups, Port, not_here};
+use super::server::{Host, RequestHandler, not_here};
 use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, Proposal, TypeConfig};
 
@@ -35,8 +35,8 @@ pub(super) struct Demux {
     run: u64,
     /// The calling node.
     from: NodeId,
-    groups: Arc<dyn Groups>,
-    answers: mpsc::UnboundedSender<RaftResponse>,
+    groups: Arc<dyn Host>,
+    responses: mpsc::UnboundedSender<RaftResponse>,
     streams: HashMap<u64, mpsc::Sender<AppendEntriesRequest<TypeConfig>>>,
     calls: JoinSet<()>,
     /// Counts each Raft group's outstanding calls: every call holds a clone.
@@ -52,49 +52,49 @@ impl Demux {
     pub(super) fn new(
         run: u64,
         from: NodeId,
-        groups: Arc<dyn Groups>,
-        answers: mpsc::UnboundedSender<RaftResponse>,
+        groups: Arc<dyn Host>,
+        responses: mpsc::UnboundedSender<RaftResponse>,
     ) -> Self {
         let (streams, calls, pending) = (HashMap::new(), JoinSet::new(), HashMap::new());
-        Self { run, from, groups, answers, streams, calls, pending, pending_max: PENDING_MIN }
+        Self { run, from, groups, responses, streams, calls, pending, pending_max: PENDING_MIN }
     }
 
     /// Routes one request. An error means that the caller violated the protocol, and closes the
     /// whole stream.
-    pub(super) fn take(&mut self, request: RaftRequest) -> Result<(), String> {
+    pub(super) fn route(&mut self, request: RaftRequest) -> Result<(), String> {
         while self.calls.try_join_next().is_some() {}
         let stream = request.stream;
-        let Some(ask) = request.body else {
+        let Some(body) = request.body else {
             return Err("request without a body".to_owned());
         };
-        match ask {
-            Ask::Probe(probe) => {
+        match body {
+            RequestBody::Probe(probe) => {
                 let reachability = self.groups.reachability();
                 reachability.record(self.from, probe.reachability.as_ref());
                 let reply = v1::ProbeReply {
                     run: self.run,
                     low_on_space: self.groups.is_low_on_space(),
                     clock_ms: self.groups.clock().0,
-                    clock_in_doubt: self.groups.is_clock_in_doubt(),
+                    clock_in_doubt: self.groups.is_clock_suspect(),
                     beats: true,
                     reachability: Some(reachability.own_report()),
                 };
-                self.answer(stream, Answer::Probe(reply));
+                self.respond(stream, ResponseBody::Probe(reply));
                 return Ok(());
             }
-            Ask::Beat(beat) => {
-                self.answer(stream, Answer::Beat(self.beat(beat)));
+            RequestBody::Beat(beat) => {
+                self.respond(stream, ResponseBody::Beat(self.handle_heartbeat(beat)));
                 return Ok(());
             }
-            Ask::End(_) => {
+            RequestBody::End(_) => {
                 self.streams.remove(&stream);
                 return Ok(());
             }
             _ => {}
         }
         let group = wire::group(&request.group).map_err(|err| err.to_string())?;
-        let Some(port) = self.groups.port(group) else {
-            self.answer(stream, Answer::Unavailable(not_here(group)));
+        let Some(handler) = self.groups.handler(group) else {
+            self.respond(stream, ResponseBody::Unavailable(not_here(group)));
             return Ok(());
         };
         if self.pending.len() >= self.pending_max {
@@ -108,151 +108,152 @@ impl Demux {
         // slow: there each request renews the leader's lease.
         let many = Arc::strong_count(&pending) > CALLS_PER_GROUP_MAX + 1;
         if many && self.groups.is_full() && !self.streams.contains_key(&stream) {
-            self.answer(
+            self.respond(
                 stream,
-                Answer::Unavailable(format!(
+                ResponseBody::Unavailable(format!(
                     "the replica of {group} is blocked by a full or hanging disk"
                 )),
             );
             return Ok(());
         }
-        self.dispatch(port, stream, ask, pending).map_err(|err| err.to_string())
+        self.dispatch(handler, stream, body, pending).map_err(|err| err.to_string())
     }
 
     fn dispatch(
         &mut self,
-        port: Arc<dyn Port>,
+        handler: Arc<dyn RequestHandler>,
         stream: u64,
-        ask: Ask,
+        body: RequestBody,
         pending: Pending,
     ) -> Result<(), wire::Malformed> {
-        if let Ask::Append(v1::AppendRequest { vote, acked: Some(acked), .. }) = &ask
+        if let RequestBody::Append(v1::AppendRequest { vote, acked: Some(acked), .. }) = &body
             && let Ok(vote) = wire::vote_in(*vote)
         {
-            port.must_hold(vote, wire::position_in(*acked));
+            handler.check_acked(vote, wire::position_in(*acked));
         }
-        match ask {
-            Ask::Append(append) => match wire::append_in(append) {
+        match body {
+            RequestBody::Append(append) => match wire::append_in(append) {
                 // When the disk is nearly full, act as if this follower were down. Still accept
                 // small entries, such as a new leader's no-op or a trim, while there is any space.
                 // Also accept entries that we already have, which the leader uses to find where our
                 // log ends.
-                Ok(append) if self.lacks_room_for(&append, &port) => {
+                Ok(append) if self.lacks_space_for(&append, &handler) => {
                     self.streams.remove(&stream);
                     let reason = "the follower's disk is nearly full".to_owned();
-                    self.answer(stream, Answer::Unavailable(reason));
+                    self.respond(stream, ResponseBody::Unavailable(reason));
                 }
-                Ok(append) => self.append(&port, stream, append, pending),
+                Ok(append) => self.append(&handler, stream, append, pending),
                 // A corrupt message closes only this Raft group's append stream.
                 Err(err) => {
                     self.streams.remove(&stream);
-                    self.answer(stream, Answer::Unavailable(err.to_string()));
+                    self.respond(stream, ResponseBody::Unavailable(err.to_string()));
                 }
             },
-            Ask::Vote(vote) => {
-                let reply = port.vote(wire::vote_request_in(vote)?);
+            RequestBody::Vote(vote) => {
+                let reply = handler.vote(wire::vote_request_in(vote)?);
                 self.call(stream, pending, async {
-                    reply.await.map(|reply| Answer::Vote(wire::vote_reply_out(&reply)))
+                    reply.await.map(|reply| ResponseBody::Vote(wire::vote_reply_out(&reply)))
                 });
             }
-            Ask::PreVote(vote) => {
-                let reply = port.pre_vote(wire::vote_request_in(vote)?);
+            RequestBody::PreVote(vote) => {
+                let reply = handler.pre_vote(wire::vote_request_in(vote)?);
                 self.call(stream, pending, async {
-                    reply.await.map(|reply| Answer::Vote(wire::vote_reply_out(&reply)))
+                    reply.await.map(|reply| ResponseBody::Vote(wire::vote_reply_out(&reply)))
                 });
             }
-            Ask::Transfer(transfer) => {
+            RequestBody::Transfer(transfer) => {
                 let from = wire::vote_in(transfer.from)?;
                 let to = NodeId::from_u64(transfer.to);
                 let last = transfer.last.map(wire::log_id_in);
-                let reply = port.transfer(TransferLeaderRequest::new(from, to, last));
+                let reply = handler.transfer(TransferLeaderRequest::new(from, to, last));
                 self.call(stream, pending, async {
-                    Ok(Answer::Transfer(transfer_reply(reply.await)))
+                    Ok(ResponseBody::Transfer(transfer_reply(reply.await)))
                 });
             }
-            Ask::Campaign(_) => {
-                let reply = port.campaign();
+            RequestBody::Campaign(_) => {
+                let reply = handler.campaign();
                 self.call(stream, pending, async {
-                    Ok(Answer::Transfer(transfer_reply(reply.await)))
+                    Ok(ResponseBody::Transfer(transfer_reply(reply.await)))
                 });
             }
-            Ask::End(_) | Ask::Probe(_) | Ask::Beat(_) => {}
+            RequestBody::End(_) | RequestBody::Probe(_) | RequestBody::Beat(_) => {}
         }
         Ok(())
     }
 
     /// Handles a coalesced heartbeat. The response lists the caller's quiesced Raft groups that are
     /// awake on this node.
-    fn beat(&self, beat: v1::Beat) -> v1::BeatReply {
-        let (pulse, list) = (self.groups.pulse(), beat.list);
+    fn handle_heartbeat(&self, beat: v1::Beat) -> v1::BeatReply {
+        let (heartbeats, list) = (self.groups.heartbeats(), beat.list);
         if beat.groups.is_empty() {
-            return v1::BeatReply { awake: vec![], holds: pulse.repeated(self.from, list) };
+            return v1::BeatReply { awake: vec![], holds: heartbeats.repeat_list(self.from, list) };
         }
-        let stirs = pulse.stirs();
-        let sleeps = |asked: &v1::SleepingGroup| {
-            let port = wire::group(&asked.group).ok().and_then(|group| self.groups.port(group));
+        let change_count = heartbeats.change_count();
+        let quiesces = |asked: &v1::SleepingGroup| {
+            let handler =
+                wire::group(&asked.group).ok().and_then(|group| self.groups.handler(group));
             let (term, last) = (Term(asked.term), LogIndex(asked.last));
-            port.is_some_and(|port| port.sleep_under(self.from, term, last, list))
+            handler.is_some_and(|handler| handler.quiesce_under(self.from, term, last, list))
         };
-        let awake = (0..).zip(&beat.groups).filter(|(_, asked)| !sleeps(asked));
-        let awake: Vec<u32> = awake.map(|(place, _)| place).collect();
-        pulse.named(self.from, list, awake.is_empty(), stirs);
+        let awake = (0..).zip(&beat.groups).filter(|(_, asked)| !quiesces(asked));
+        let awake: Vec<u32> = awake.map(|(index, _)| index).collect();
+        heartbeats.record_list(self.from, list, awake.is_empty(), change_count);
         v1::BeatReply { awake, holds: false }
     }
 
     /// Whether the request has new entries that the disk has no space for. Records are rejected
     /// when the disk is nearly full, and all entries when the log is already waiting for space.
-    fn lacks_room_for(
+    fn lacks_space_for(
         &self,
         append: &AppendEntriesRequest<TypeConfig>,
-        port: &Arc<dyn Port>,
+        handler: &Arc<dyn RequestHandler>,
     ) -> bool {
-        let (log, takes_records) = (port.log(), self.groups.takes_records());
+        let (log, takes_records) = (handler.log(), self.groups.takes_records());
         let waits = log.waits_for_room();
         if takes_records && !waits {
             return false;
         }
         let last = log.frontier().last.map_or(0, |last| last.index.0);
-        let is_refused = |entry: &Entry| {
+        let is_rejected = |entry: &Entry| {
             let is_records = matches!(entry.payload, EntryPayload::Normal(Proposal::Records(_)));
             (waits || is_records) && entry.position().index.0 > last
         };
-        append.entries.iter().any(is_refused)
+        append.entries.iter().any(is_rejected)
     }
 
-    fn answer(&self, stream: u64, body: Answer) {
+    fn respond(&self, stream: u64, body: ResponseBody) {
         // This fails only if the caller has disconnected.
-        let _ = self.answers.send(RaftResponse { stream, body: Some(body) });
+        let _ = self.responses.send(RaftResponse { stream, body: Some(body) });
     }
 
     fn call(
         &mut self,
         stream: u64,
         pending: Pending,
-        reply: impl Future<Output = Result<Answer, String>> + Send + 'static,
+        reply: impl Future<Output = Result<ResponseBody, String>> + Send + 'static,
     ) {
-        let answers = self.answers.clone();
+        let responses = self.responses.clone();
         self.calls.spawn(async move {
-            let body = reply.await.unwrap_or_else(Answer::Unavailable);
+            let body = reply.await.unwrap_or_else(ResponseBody::Unavailable);
             drop(pending);
             // This fails only if the caller has disconnected.
-            let _ = answers.send(RaftResponse { stream, body: Some(body) });
+            let _ = responses.send(RaftResponse { stream, body: Some(body) });
         });
     }
 
     fn append(
         &mut self,
-        port: &Arc<dyn Port>,
+        handler: &Arc<dyn RequestHandler>,
         stream: u64,
         request: AppendEntriesRequest<TypeConfig>,
         pending: Pending,
     ) {
         let sender = self.streams.entry(stream).or_insert_with(|| {
             let (sender, requests) = mpsc::channel(STREAM_WINDOW * 2);
-            let results = port.append(Box::pin(ReceiverStream::new(requests)));
-            let answered = answer_appends(stream, results, self.answers.clone());
+            let results = handler.append(Box::pin(ReceiverStream::new(requests)));
+            let responding = respond_to_appends(stream, results, self.responses.clone());
             self.calls.spawn(async move {
-                answered.await;
+                responding.await;
                 drop(pending);
             });
             sender
@@ -261,22 +262,25 @@ impl Demux {
         // yet seen the error that ended the stream. Either way, tell it that the stream is closed.
         if sender.try_send(request).is_err() {
             self.streams.remove(&stream);
-            self.answer(stream, Answer::Unavailable("the append stream is closed".to_owned()));
+            self.respond(
+                stream,
+                ResponseBody::Unavailable("the append stream is closed".to_owned()),
+            );
         }
     }
 }
 
-async fn answer_appends(
+async fn respond_to_appends(
     stream: u64,
     mut results: BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>>,
-    answers: mpsc::UnboundedSender<RaftResponse>,
+    responses: mpsc::UnboundedSender<RaftResponse>,
 ) {
     while let Some(result) = results.next().await {
         let body = match result {
-            Ok(result) => wire::append_answer_out(result),
-            Err(fatal) => Answer::Unavailable(fatal.to_string()),
+            Ok(result) => wire::append_response_out(result),
+            Err(fatal) => ResponseBody::Unavailable(fatal.to_string()),
         };
-        if answers.send(RaftResponse { stream, body: Some(body) }).is_err() {
+        if responses.send(RaftResponse { stream, body: Some(body) }).is_err() {
             return;
         }
     }

@@ -9,15 +9,22 @@
 //! - Receiving: [`server`] checks the caller's identity, and [`demux`] routes each request to its
 //!   Raft group.
 //! - [`wire`] converts between openraft's messages and protobuf.
+//! - [`handshake`] identifies a broker before Raft runs, and [`fence`] keeps out brokers that were
+//!   declared lost.
 
 mod appends;
-pub(crate) mod connector;
+mod channel;
+pub mod decoders;
 mod demux;
+pub(crate) mod fence;
+pub(crate) mod handshake;
+pub(crate) mod heartbeat_tracker;
 pub(crate) mod network;
 pub(crate) mod peer;
+pub(crate) mod peers;
 pub(crate) mod reachability;
-pub(crate) mod reading;
-pub(crate) mod refusals;
+pub(crate) mod read_log;
+pub(crate) mod rejections;
 #[cfg(tidelog_faults)]
 mod repeats;
 pub(crate) mod server;
@@ -31,7 +38,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
 const REQUESTS_PER_MESSAGE: usize = 256;
 
 /// The payload size at which a stream message is sent without adding more requests.
-const MESSAGE_BYTES_SOON: usize = 1024 * 1024;
+const MESSAGE_BYTES_TARGET: usize = 1024 * 1024;
 
 /// The maximum number of outstanding requests on one append stream.
 pub(crate) const STREAM_WINDOW: usize = 32;

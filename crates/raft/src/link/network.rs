@@ -17,18 +17,18 @@ use openraft::raft::{
 };
 use tidelog_log::StartPoint;
 use tidelog_proto::v1;
-use tidelog_proto::v1::raft_request::Body as Ask;
-use tidelog_proto::v1::raft_response::Body as Answer;
+use tidelog_proto::v1::raft_request::Body as RequestBody;
+use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_types::{GroupId, LogPosition, NodeId};
 use tokio::time::timeout;
 
 use super::appends::Appends;
 use super::peer::{Connection, Peer, PeerStatus};
-use super::refusals::Refusals;
+use super::peers::Peers;
+use super::rejections::PreVoteRejections;
 use super::session::Session;
 use super::wire;
 use crate::config::{Snapshot, TypeConfig, Vote};
-use crate::peers::Peers;
 
 /// The initial and maximum backoff for an unreachable follower. Each attempt first reads a
 /// message's worth of entries, so a dead follower must not be retried often. The backoff is reset
@@ -38,7 +38,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// How long an append stream waits for a dead follower before it fails and openraft restarts it.
 /// While it waits, the stream prevents the log from being purged.
-const DEAD_PATIENCE: Duration = Duration::from_secs(10);
+const DEAD_FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of snapshot bytes in one message.
 const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
@@ -50,14 +50,14 @@ pub(super) type RpcError = RPCError<TypeConfig>;
 pub(crate) struct Network {
     pub(crate) group: GroupId,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) refusals: Arc<Refusals>,
+    pub(crate) rejections: Arc<PreVoteRejections>,
 }
 
 impl Network {
     fn link(&self, target: NodeId, lane: Lane) -> Link {
         let (peer, peers) = (self.peers.get(target), Arc::clone(&self.peers));
-        let refusals = Arc::clone(&self.refusals);
-        Link { group: self.group, peer, peers, refusals, lane, acked: Mutex::default() }
+        let rejections = Arc::clone(&self.rejections);
+        Link { group: self.group, peer, peers, rejections, lane, acked: Mutex::default() }
     }
 }
 
@@ -86,7 +86,7 @@ pub(crate) struct Link {
     pub(super) group: GroupId,
     pub(super) peer: Arc<Peer>,
     pub(super) peers: Arc<Peers>,
-    refusals: Arc<Refusals>,
+    rejections: Arc<PreVoteRejections>,
     lane: Lane,
     /// The last entry that the follower has acked to this leader.
     acked: Mutex<Option<LogPosition>>,
@@ -100,7 +100,7 @@ impl Link {
     }
 
     /// Records that the follower has acked everything up to `last`.
-    pub(super) fn note_ack(&self, last: LogPosition) {
+    pub(super) fn record_ack(&self, last: LogPosition) {
         let mut acked = self.acked.lock().unwrap_or_else(PoisonError::into_inner);
         *acked = (*acked).max(Some(last));
     }
@@ -118,13 +118,13 @@ impl Link {
 
     /// Waits while the follower is dead. Call this before asking openraft for entries, because it
     /// reads a batch for each attempt and keeps it in memory during the backoff.
-    pub(super) async fn is_there(&self) -> Result<(), RpcError> {
+    pub(super) async fn wait_until_alive(&self) -> Result<(), RpcError> {
         if matches!(self.lane, Lane::Control) {
             return Ok(());
         }
         let mut status = self.peer.status();
         let lives = status.wait_for(|now| *now != PeerStatus::Dead);
-        match timeout(DEAD_PATIENCE, lives).await {
+        match timeout(DEAD_FOLLOWER_TIMEOUT, lives).await {
             Ok(_) => Ok(()),
             Err(_) => Err(unreachable(format!("node {} is down", self.peer.node()))),
         }
@@ -138,27 +138,27 @@ impl Link {
         })
     }
 
-    async fn ask(&self, ask: Ask, option: &RPCOption) -> Result<Answer, RpcError> {
+    async fn call(&self, body: RequestBody, option: &RPCOption) -> Result<ResponseBody, RpcError> {
         let control = self.connection()?.control;
-        let call = control.call(self.group.to_bytes().to_vec(), ask);
-        let answer = timeout(option.hard_ttl(), call)
+        let call = control.call(self.group.to_bytes().to_vec(), body);
+        let response = timeout(option.hard_ttl(), call)
             .await
             .map_err(|_| unreachable(format!("request to node {} timed out", self.peer.node())))?
             .map_err(|err| unreachable(err.to_string()))?;
-        match answer.body {
-            Some(Answer::Unavailable(reason)) => Err(unreachable(reason)),
-            Some(answer) => Ok(answer),
+        match response.body {
+            Some(ResponseBody::Unavailable(reason)) => Err(unreachable(reason)),
+            Some(response) => Ok(response),
             None => Err(unreachable("empty response".to_owned())),
         }
     }
 
-    async fn ask_vote(
+    async fn request_vote(
         &self,
-        ask: Ask,
+        body: RequestBody,
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        match self.ask(ask, option).await? {
-            Answer::Vote(reply) => {
+        match self.call(body, option).await? {
+            ResponseBody::Vote(reply) => {
                 wire::vote_reply_in(reply).map_err(|err| unreachable(err.to_string()))
             }
             other => Err(unexpected(&other)),
@@ -170,8 +170,8 @@ pub(super) fn unreachable(reason: String) -> RpcError {
     RPCError::Unreachable(Unreachable::from_string(reason))
 }
 
-fn unexpected(answer: &Answer) -> RpcError {
-    unreachable(format!("unexpected response {answer:?}"))
+fn unexpected(response: &ResponseBody) -> RpcError {
+    unreachable(format!("unexpected response {response:?}"))
 }
 
 impl NetBackoff<TypeConfig> for Link {
@@ -187,7 +187,7 @@ impl NetVote<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask_vote(Ask::Vote(wire::vote_request_out(&rpc)), &option).await
+        self.request_vote(RequestBody::Vote(wire::vote_request_out(&rpc)), &option).await
     }
 
     async fn pre_vote(
@@ -195,11 +195,12 @@ impl NetVote<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let answer = self.ask_vote(Ask::PreVote(wire::vote_request_out(&rpc)), &option).await;
-        if !answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
-            self.refusals.note(self.peer.node());
+        let response =
+            self.request_vote(RequestBody::PreVote(wire::vote_request_out(&rpc)), &option).await;
+        if !response.as_ref().is_ok_and(|response| response.vote_granted) {
+            self.rejections.record(self.peer.node());
         }
-        answer
+        response
     }
 }
 
@@ -209,14 +210,14 @@ impl NetTransferLeader<TypeConfig> for Link {
         req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        let ask = Ask::Transfer(v1::TransferRequest {
+        let body = RequestBody::Transfer(v1::TransferRequest {
             from: Some(wire::vote_out(req.from_leader())),
             to: req.to_node_id().to_u64(),
             last: req.last_log_id().map(wire::log_id_out),
         });
-        match self.ask(ask, &option).await? {
-            Answer::Transfer(reply) if reply.refusal.is_empty() => Ok(Ok(())),
-            Answer::Transfer(reply) => Err(unreachable(reply.refusal)),
+        match self.call(body, &option).await? {
+            ResponseBody::Transfer(reply) if reply.refusal.is_empty() => Ok(Ok(())),
+            ResponseBody::Transfer(reply) => Err(unreachable(reply.refusal)),
             other => Err(unexpected(&other)),
         }
     }
@@ -286,11 +287,11 @@ impl NetStreamAppend<TypeConfig> for Link {
     {
         Box::pin(async move {
             let appends = Appends::new(self, input, option.hard_ttl());
-            let answers = futures_util::stream::unfold(appends, |mut appends| async move {
-                let answer = appends.next().await?;
-                Some((answer, appends))
+            let responses = futures_util::stream::unfold(appends, |mut appends| async move {
+                let response = appends.next().await?;
+                Some((response, appends))
             });
-            Ok(answers.boxed())
+            Ok(responses.boxed())
         })
     }
 }

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tidelog_proto::v1::raft_request::Body as Ask;
-use tidelog_proto::v1::raft_response::Body as Answer;
+use tidelog_proto::v1::raft_request::Body as RequestBody;
+use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{Probe, RaftResponse, StreamHello};
 use tidelog_types::{NodeId, Timestamp};
 use tokio::sync::{mpsc, watch};
@@ -19,11 +19,11 @@ use tonic::Status;
 use tonic::transport::Channel;
 use tracing::{debug, info};
 
-use super::connector::{self, Connector};
 use super::reachability::Reachability;
-use super::server;
 use super::session::Session;
-use crate::cadence::Cadence;
+use super::{channel, server};
+use crate::environment::connector::Connector;
+use crate::environment::ticker::Ticker;
 
 /// The liveness of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub enum PeerStatus {
 }
 
 /// A peer's clock has jumped if it differs from its predicted value by this much.
-const CLOCK_NEWS_MS: i64 = 60 * 1000;
+const CLOCK_JUMP_MS: i64 = 60 * 1000;
 
 /// The timing of the failure detector.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +47,7 @@ pub(crate) struct Probing {
     /// A connected peer is considered dead after this much silence.
     pub(crate) missed: Duration,
     /// Aligns the probes to all peers, so that they share one wakeup.
-    pub(crate) cadence: Cadence,
+    pub(crate) ticker: Ticker,
 }
 
 /// The minimum backoff between connection attempts.
@@ -60,7 +60,7 @@ const REDIAL_MAX: Duration = Duration::from_millis(200);
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// How long messages from a dead process may keep arriving after its death was detected.
-const LAST_WORDS: Duration = Duration::from_millis(200);
+const DEATH_GRACE: Duration = Duration::from_millis(200);
 
 /// Why a connection attempt failed.
 #[derive(Debug, thiserror::Error)]
@@ -71,13 +71,13 @@ enum DialError {
     Refused(Status),
     /// The peer has fenced this node.
     #[error("{0}")]
-    CastOut(String),
+    Fenced(String),
 }
 
 impl From<Status> for DialError {
     fn from(status: Status) -> Self {
-        match status.metadata().contains_key(server::SHUT_OUT) {
-            true => Self::CastOut(status.message().to_owned()),
+        match status.metadata().contains_key(server::FENCED) {
+            true => Self::Fenced(status.message().to_owned()),
             false => Self::Refused(status),
         }
     }
@@ -100,7 +100,7 @@ pub(crate) struct Peer {
     status: watch::Sender<PeerStatus>,
     address: watch::Sender<Option<String>>,
     /// The address that the peer advertised when it connected to this node.
-    said: Mutex<Option<String>>,
+    advertised: Mutex<Option<String>>,
     /// Whether the peer reported that its disk is nearly full.
     low_on_space: AtomicBool,
     /// Whether the peer reported that its clock may be skewed.
@@ -110,12 +110,12 @@ pub(crate) struct Peer {
     /// The peer's last reported wall clock, and when it was received.
     clock: Mutex<Option<(Timestamp, Instant)>>,
     /// Incremented whenever a peer's clock jumps. All peers share it.
-    clock_news: Arc<AtomicU64>,
+    clock_changes: Arc<AtomicU64>,
     /// Whether the peer supports coalesced heartbeats. `None` until it reports that on the current
     /// connection.
-    takes_beats: Mutex<Option<bool>>,
+    supports_coalescing: Mutex<Option<bool>>,
     /// Receives the reason if the peer has fenced this node.
-    cast_out: watch::Sender<Option<String>>,
+    fenced_by_peer: watch::Sender<Option<String>>,
     /// Receives every failure. A watch channel could miss one if the peer returns immediately.
     deaths: mpsc::UnboundedSender<NodeId>,
     reachability: Arc<Reachability>,
@@ -129,8 +129,8 @@ impl Peer {
         hello: StreamHello,
         node: NodeId,
         deaths: mpsc::UnboundedSender<NodeId>,
-        cast_out: watch::Sender<Option<String>>,
-        clock_news: Arc<AtomicU64>,
+        fenced_by_peer: watch::Sender<Option<String>>,
+        clock_changes: Arc<AtomicU64>,
         reachability: Arc<Reachability>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -139,14 +139,14 @@ impl Peer {
             connection: watch::Sender::new(None),
             status: watch::Sender::new(PeerStatus::Unknown),
             address: watch::Sender::new(None),
-            said: Mutex::new(None),
+            advertised: Mutex::new(None),
             low_on_space: AtomicBool::new(false),
             clock_in_doubt: AtomicBool::new(false),
             lost: Mutex::default(),
             clock: Mutex::default(),
-            clock_news,
-            takes_beats: Mutex::default(),
-            cast_out,
+            clock_changes,
+            supports_coalescing: Mutex::default(),
+            fenced_by_peer,
             deaths,
             reachability,
             cannot_reach_us: AtomicBool::new(false),
@@ -176,24 +176,24 @@ impl Peer {
     /// Sets the peer's registered address. `None` stops connection attempts.
     pub(crate) fn set_address(&self, address: Option<String>) {
         self.address.send_if_modified(|known| {
-            let news = *known != address;
+            let changed = *known != address;
             *known = address;
-            news
+            changed
         });
     }
 
     /// Records the address that the peer advertised.
-    pub(crate) fn said(&self, address: &str) {
-        *self.said.lock().unwrap_or_else(PoisonError::into_inner) = Some(address.to_owned());
+    pub(crate) fn set_advertised(&self, address: &str) {
+        *self.advertised.lock().unwrap_or_else(PoisonError::into_inner) = Some(address.to_owned());
     }
 
     /// Picks the address for a connection attempt, alternating between the registered and the
     /// advertised address.
-    fn place<'a>(&self, told: &'a str, tries: u32) -> Cow<'a, str> {
-        let said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        match &*said {
-            Some(said) if tries % 2 == 1 => Cow::Owned(said.clone()),
-            _ => Cow::Borrowed(told),
+    fn pick_address<'a>(&self, registered: &'a str, tries: u32) -> Cow<'a, str> {
+        let advertised = self.advertised.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*advertised {
+            Some(advertised) if tries % 2 == 1 => Cow::Owned(advertised.clone()),
+            _ => Cow::Borrowed(registered),
         }
     }
 
@@ -226,7 +226,7 @@ impl Peer {
             let Some(address) = addresses.borrow_and_update().clone() else {
                 if *self.status.borrow() == PeerStatus::Live {
                     // The peer was fenced or removed.
-                    self.mark(PeerStatus::Dead);
+                    self.set_status(PeerStatus::Dead);
                 }
                 self.reachability.set_unreachable(self.node, false);
                 // `self` owns the sender, so this returns only when the address changes.
@@ -235,7 +235,7 @@ impl Peer {
                 }
                 continue;
             };
-            let address = self.place(&address, tries);
+            let address = self.pick_address(&address, tries);
             tries += 1;
             match timeout(probing.missed, self.dial(&*connector, &address)).await {
                 // The peer was fenced or moved while we were connecting.
@@ -254,19 +254,19 @@ impl Peer {
                     }
                 }
                 Ok(Err(err)) => {
-                    if let DialError::CastOut(reason) = &err {
-                        let told = format!(
+                    if let DialError::Fenced(reason) = &err {
+                        let reason = format!(
                             "broker {} rejected the connection: {reason}",
                             self.node.broker
                         );
-                        self.cast_out.send_replace(Some(told));
+                        self.fenced_by_peer.send_replace(Some(reason));
                     }
                     debug!(node = %self.node, %address, %err, "cannot connect to peer");
-                    self.mark(PeerStatus::Dead);
+                    self.set_status(PeerStatus::Dead);
                     sleep(pause).await;
                     pause = (pause * 2).min(REDIAL_MAX);
                 }
-                Err(_) => self.mark(PeerStatus::Dead),
+                Err(_) => self.set_status(PeerStatus::Dead),
             }
         }
     }
@@ -276,7 +276,7 @@ impl Peer {
         connector: &dyn Connector,
         address: &str,
     ) -> Result<Connection, DialError> {
-        let channel = connector::channel(connector, address).await?;
+        let channel = channel::open(connector, address).await?;
         let appends = Session::open(channel.clone(), self.hello.clone());
         let control = Session::open(channel.clone(), self.hello.clone());
         let (appends, control) = futures_util::future::try_join(appends, control).await?;
@@ -288,17 +288,17 @@ impl Peer {
         let control = Arc::clone(&connection.control);
         let appends = Arc::clone(&connection.appends);
         // The peer may have restarted with another version.
-        *self.takes_beats.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.supports_coalescing.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.set_connection(Some(connection));
-        self.mark(PeerStatus::Live);
+        self.set_status(PeerStatus::Live);
 
         let silence = async {
             loop {
                 let asked = Instant::now();
                 let probe = Probe { reachability: Some(self.reachability.own_report()) };
-                let probe = control.call(Vec::new(), Ask::Probe(probe));
+                let probe = control.call(Vec::new(), RequestBody::Probe(probe));
                 match timeout(probing.missed, probe).await {
-                    Ok(Ok(answer)) => self.note(&answer, run),
+                    Ok(Ok(response)) => self.record_probe(&response, run),
                     // The stream has ended. The `select!` below handles that.
                     Ok(Err(_)) => {}
                     // The timer fired late, so this process was paused. The response may be waiting
@@ -311,14 +311,14 @@ impl Peer {
                         }
                     }
                 }
-                sleep_until(probing.cadence.after(asked, probing.every)).await;
+                sleep_until(probing.ticker.after(asked, probing.every)).await;
             }
         };
         tokio::select! {
             biased;
             () = control.ended() => debug!(node = %self.node, "control stream ended"),
             () = appends.ended() => debug!(node = %self.node, "append stream ended"),
-            () = silence => self.mark(PeerStatus::Dead),
+            () = silence => self.set_status(PeerStatus::Dead),
         }
         self.set_connection(None);
         control.close();
@@ -339,61 +339,62 @@ impl Peer {
 
     /// Estimates the peer's wall clock from its last report, if any.
     pub(crate) fn clock(&self) -> Option<Timestamp> {
-        let (told, at) = (*self.clock.lock().unwrap_or_else(PoisonError::into_inner))?;
-        Some(Timestamp(told.0.saturating_add(at.elapsed().as_millis() as i64)))
+        let (reported, at) = (*self.clock.lock().unwrap_or_else(PoisonError::into_inner))?;
+        Some(Timestamp(reported.0.saturating_add(at.elapsed().as_millis() as i64)))
     }
 
     /// Whether the peer supports coalesced heartbeats. `None` unless it is live and has reported
     /// that on the current connection.
-    pub(crate) fn takes_beats(&self) -> Option<bool> {
-        let said = *self.takes_beats.lock().unwrap_or_else(PoisonError::into_inner);
-        said.filter(|_| *self.status.borrow() == PeerStatus::Live)
+    pub(crate) fn supports_coalescing(&self) -> Option<bool> {
+        let support = *self.supports_coalescing.lock().unwrap_or_else(PoisonError::into_inner);
+        support.filter(|_| *self.status.borrow() == PeerStatus::Live)
     }
 
     /// Processes a probe response. A new run id means that the peer restarted, which counts as a
     /// failure however brief it was.
-    fn note(&self, answer: &RaftResponse, run: &mut Option<u64>) {
-        let Some(Answer::Probe(reply)) = &answer.body else { return };
+    fn record_probe(&self, response: &RaftResponse, run: &mut Option<u64>) {
+        let Some(ResponseBody::Probe(reply)) = &response.body else { return };
         self.low_on_space.store(reply.low_on_space, Ordering::Relaxed);
         self.clock_in_doubt.store(reply.clock_in_doubt, Ordering::Relaxed);
         let before = self.clock();
         let clock = (reply.clock_ms > 0).then(|| (Timestamp(reply.clock_ms), Instant::now()));
         *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = clock;
-        let is_as_before = match (before, clock) {
-            (Some(before), Some((now, _))) => (now.0 - before.0).abs() < CLOCK_NEWS_MS,
+        let is_steady = match (before, clock) {
+            (Some(before), Some((now, _))) => (now.0 - before.0).abs() < CLOCK_JUMP_MS,
             (before, now) => before.is_none() && now.is_none(),
         };
-        if !is_as_before {
-            self.clock_news.fetch_add(1, Ordering::Relaxed);
+        if !is_steady {
+            self.clock_changes.fetch_add(1, Ordering::Relaxed);
         }
-        *self.takes_beats.lock().unwrap_or_else(PoisonError::into_inner) = Some(reply.beats);
+        *self.supports_coalescing.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(reply.beats);
         if run.replace(reply.run).is_some_and(|before| before != reply.run) {
             info!(node = %self.node, "peer restarted");
-            self.tell_death();
+            self.report_death();
         }
         self.reachability.record(self.node, reply.reachability.as_ref());
         let cannot_reach_us = self.reachability.reported_us_unreachable(self.node).is_some();
         // A leader that cannot connect to its followers is as good as dead to them.
         if !self.cannot_reach_us.swap(cannot_reach_us, Ordering::Relaxed) && cannot_reach_us {
             debug!(node = %self.node, "peer cannot connect to this broker");
-            self.tell_death();
+            self.report_death();
         }
     }
 
     /// Whether the peer has died or lost its connection to this node since it was last `heard` as a
-    /// leader, or has been silent for `patience`.
-    pub(crate) fn is_gone(&self, heard: Option<Instant>, patience: Duration) -> bool {
+    /// leader, or has been silent for `wait_max`.
+    pub(crate) fn is_gone(&self, heard: Option<Instant>, wait_max: Duration) -> bool {
         let is_dead = *self.status.borrow() == PeerStatus::Dead;
         let lost = *self.lost.lock().unwrap_or_else(PoisonError::into_inner);
         // Messages that the peer sent before it died can arrive after we detect the death.
-        let grace = if is_dead { LAST_WORDS } else { Duration::ZERO };
+        let grace = if is_dead { DEATH_GRACE } else { Duration::ZERO };
         let has_died = lost.is_some_and(|lost| match heard {
             Some(heard) => lost + grace > heard,
             None => is_dead,
         });
         let is_silent = |connection: Connection| {
             let last = connection.control.last_heard().max(connection.appends.last_heard());
-            last.elapsed() >= patience
+            last.elapsed() >= wait_max
         };
         let is_cut_off = self.reachability.reported_us_unreachable(self.node) > heard;
         // If there is no connection, the attempt in progress will soon show whether the peer is
@@ -401,23 +402,23 @@ impl Peer {
         has_died || is_cut_off || self.connection().is_some_and(is_silent)
     }
 
-    fn tell_death(&self) {
+    fn report_death(&self) {
         *self.lost.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         // This fails only while the node is stopping.
         let _ = self.deaths.send(self.node);
     }
 
-    fn mark(&self, status: PeerStatus) {
+    fn set_status(&self, status: PeerStatus) {
         self.reachability.set_unreachable(self.node, status == PeerStatus::Dead);
         let changed = self.status.send_if_modified(|known| {
-            let news = *known != status;
+            let changed = *known != status;
             *known = status;
-            news
+            changed
         });
         if changed {
             info!(node = %self.node, ?status, "peer status changed");
             if status == PeerStatus::Dead {
-                self.tell_death();
+                self.report_death();
             }
         }
     }

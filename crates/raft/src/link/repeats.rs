@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tidelog_proto::v1::raft_request::Body as Ask;
+use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::{EndStream, RaftRequest};
 use tidelog_types::repeats;
 use tokio::sync::mpsc;
@@ -15,7 +15,8 @@ const DELAYS_MS: [u64; 7] = [1, 400, 5, 3_000, 30, 1_000, 100];
 
 /// Sends `request` again later on `stream`, whose responses are ignored.
 pub(super) fn repeat(queue: &mpsc::UnboundedSender<Queued>, request: &RaftRequest, stream: u64) {
-    let is_asked = !matches!(request.body, Some(Ask::End(_) | Ask::Probe(_)) | None);
+    let is_asked =
+        !matches!(request.body, Some(RequestBody::End(_) | RequestBody::Probe(_)) | None);
     let Some(number) = is_asked.then(repeats::is_due).flatten() else { return };
     let delay = DELAYS_MS[number as usize % DELAYS_MS.len()];
     let (queue, group) = (queue.downgrade(), request.group.clone());
@@ -23,7 +24,7 @@ pub(super) fn repeat(queue: &mpsc::UnboundedSender<Queued>, request: &RaftReques
     tokio::spawn(async move {
         sleep(Duration::from_millis(delay)).await;
         let Some(queue) = queue.upgrade() else { return };
-        let end = RaftRequest { group, stream, body: Some(Ask::End(EndStream {})) };
+        let end = RaftRequest { group, stream, body: Some(RequestBody::End(EndStream {})) };
         for request in [request, end] {
             // The connection may have closed in the meantime.
             drop(queue.send(Queued::small(request)));

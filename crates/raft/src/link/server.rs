@@ -22,11 +22,11 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
 
 use super::demux::Demux;
+use super::heartbeat_tracker::HeartbeatTracker;
 use super::reachability::Reachability;
-use super::{REQUESTS_PER_MESSAGE, reading, wire};
+use super::{REQUESTS_PER_MESSAGE, read_log, wire};
 use crate::config::{TypeConfig, Vote};
-use crate::executor::Executor;
-use crate::pulse::Pulse;
+use crate::environment::executor::Executor;
 
 /// The maximum number of response messages queued for HTTP/2.
 const MESSAGES_AHEAD: usize = 4;
@@ -35,13 +35,13 @@ const MESSAGES_AHEAD: usize = 4;
 pub(super) const SNAPSHOT_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The maximum number of concurrent `ReadLog` calls, so that repairs cannot saturate the disk.
-const READINGS_MAX: usize = 4;
+const LOG_READS_MAX: usize = 4;
 
 /// The gRPC metadata key that tells a caller that it is fenced. The fenced broker then shuts down.
-pub(super) const SHUT_OUT: &str = "tidelog-shut-out";
+pub(super) const FENCED: &str = "tidelog-shut-out";
 
 /// Handles the incoming requests of one Raft group.
-pub(crate) trait Port: Send + Sync + fmt::Debug {
+pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
     /// Handles a stream of append requests and responds in order. The stream ends after an error.
     fn append(
         &self,
@@ -49,7 +49,7 @@ pub(crate) trait Port: Send + Sync + fmt::Debug {
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>>;
     /// Checks that the log still has `acked`, which the leader with `vote` says that this replica
     /// acked.
-    fn must_hold(&self, vote: Vote, acked: LogPosition);
+    fn check_acked(&self, vote: Vote, acked: LogPosition);
     /// Handles a vote request.
     fn vote(
         &self,
@@ -76,26 +76,26 @@ pub(crate) trait Port: Send + Sync + fmt::Debug {
     /// Quiesces, or stays quiesced, under `leader` in `term`. `last` is the leader's last index,
     /// and `list` identifies the coalesced heartbeat's list. Returns `false` if the replica stays
     /// awake.
-    fn sleep_under(&self, leader: NodeId, term: Term, last: LogIndex, list: u64) -> bool;
+    fn quiesce_under(&self, leader: NodeId, term: Term, last: LogIndex, list: u64) -> bool;
 }
 
 /// The node, as the gRPC service sees it.
-pub(crate) trait Groups: Send + Sync + fmt::Debug + 'static {
+pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     /// Returns the Raft group's request handler, or `None` if its replica is not open on this node.
-    fn port(&self, group: GroupId) -> Option<Arc<dyn Port>>;
+    fn handler(&self, group: GroupId) -> Option<Arc<dyn RequestHandler>>;
 
     /// Returns the log of a replica that is offline while it catches up after a power loss, if that
     /// log is open.
-    fn log_behind(&self, group: GroupId) -> Option<Arc<Log>>;
+    fn catch_up_log(&self, group: GroupId) -> Option<Arc<Log>>;
 
     /// Records the address that a calling node advertised.
-    fn met(&self, node: NodeId, address: &str);
+    fn record_caller(&self, node: NodeId, address: &str);
 
     /// The executor for log reads on behalf of peers.
     fn executor(&self) -> Arc<dyn Executor>;
 
     /// Whether `node` was declared permanently lost.
-    fn is_shut_out(&self, node: NodeId) -> bool;
+    fn is_fenced(&self, node: NodeId) -> bool;
 
     /// Reports the log positions of the local replicas. Fences the lost nodes first if the request
     /// says so.
@@ -103,7 +103,7 @@ pub(crate) trait Groups: Send + Sync + fmt::Debug + 'static {
     -> BoxFuture<'_, Result<v1::SurveyResponse, Status>>;
 
     /// The state of the coalesced heartbeats with other nodes.
-    fn pulse(&self) -> &Pulse;
+    fn heartbeats(&self) -> &HeartbeatTracker;
 
     /// Which nodes cannot connect to which.
     fn reachability(&self) -> &Reachability;
@@ -113,7 +113,7 @@ pub(crate) trait Groups: Send + Sync + fmt::Debug + 'static {
 
     /// Whether this node's clock is far ahead of other brokers' and no majority shows which is
     /// right.
-    fn is_clock_in_doubt(&self) -> bool;
+    fn is_clock_suspect(&self) -> bool;
 
     /// Whether the disk is nearly full or hangs, or the metadata replica has failed.
     fn is_low_on_space(&self) -> bool;
@@ -135,14 +135,14 @@ pub trait Introduce: Send + Sync + fmt::Debug + 'static {
 #[derive(Clone, Debug)]
 pub struct RaftServer {
     me: Option<(NodeId, String)>,
-    groups: Option<Arc<dyn Groups>>,
+    groups: Option<Arc<dyn Host>>,
     introduce: Arc<dyn Introduce>,
     /// A random id chosen at startup, which lets peers tell a restart from a broken connection.
     run: u64,
     /// Becomes true when the node stops. The streams then close, so peers don't consider it alive.
     stopped: watch::Receiver<bool>,
     /// Limits concurrent `ReadLog` calls.
-    reading: Arc<Semaphore>,
+    log_reads: Arc<Semaphore>,
 }
 
 impl RaftServer {
@@ -150,20 +150,27 @@ impl RaftServer {
     /// rejects everything else.
     #[must_use]
     pub fn unformed(introduce: Arc<dyn Introduce>) -> Self {
-        let (stopped, reading) = (watch::channel(false).1, Arc::new(Semaphore::new(0)));
-        Self { me: None, groups: None, introduce, run: 0, stopped, reading }
+        let (stopped, log_reads) = (watch::channel(false).1, Arc::new(Semaphore::new(0)));
+        Self { me: None, groups: None, introduce, run: 0, stopped, log_reads }
     }
 
     pub(crate) fn new(
         me: NodeId,
         cluster_id: String,
-        groups: Arc<dyn Groups>,
+        groups: Arc<dyn Host>,
         introduce: Arc<dyn Introduce>,
         run: u64,
         stopped: watch::Receiver<bool>,
     ) -> Self {
-        let reading = Arc::new(Semaphore::new(READINGS_MAX));
-        Self { me: Some((me, cluster_id)), groups: Some(groups), introduce, run, stopped, reading }
+        let log_reads = Arc::new(Semaphore::new(LOG_READS_MAX));
+        Self {
+            me: Some((me, cluster_id)),
+            groups: Some(groups),
+            introduce,
+            run,
+            stopped,
+            log_reads,
+        }
     }
 
     /// Serves one `Exchange` call, independently of how its messages were decoded.
@@ -171,7 +178,7 @@ impl RaftServer {
     /// # Errors
     /// The caller addressed another cluster or node, or is fenced, or this broker has not joined a
     /// cluster or is stopping.
-    pub async fn converse(
+    pub async fn serve_exchange(
         &self,
         mut incoming: impl Stream<Item = Result<v1::ExchangeRequest, Status>> + Send + Unpin + 'static,
     ) -> Result<<Self as RaftService>::ExchangeStream, Status> {
@@ -185,11 +192,11 @@ impl RaftServer {
         // Bounded by the caller's outstanding requests, which get one response each. An append
         // stream has at most `STREAM_WINDOW` of them. Other calls are small, and a caller that
         // stops reading stops seeing probe responses and closes the connection.
-        let (answers, answered) = mpsc::unbounded_channel();
+        let (responses, receiver) = mpsc::unbounded_channel();
         let (messages, outgoing) = mpsc::channel(MESSAGES_AHEAD);
-        tokio::spawn(gather(answered, messages));
+        tokio::spawn(gather(receiver, messages));
         tokio::spawn(async move {
-            let mut demux = Demux::new(run, from, Arc::clone(&groups), answers);
+            let mut demux = Demux::new(run, from, Arc::clone(&groups), responses);
             loop {
                 let message = tokio::select! {
                     biased;
@@ -198,11 +205,11 @@ impl RaftServer {
                     message = incoming.next() => message,
                 };
                 let Some(Ok(message)) = message else { return };
-                if groups.is_shut_out(from) {
+                if groups.is_fenced(from) {
                     return;
                 }
                 for request in message.requests {
-                    if let Err(reason) = demux.take(request) {
+                    if let Err(reason) = demux.route(request) {
                         debug!(%reason, "closing a peer's stream after a protocol violation");
                         return;
                     }
@@ -214,7 +221,7 @@ impl RaftServer {
 
     /// Checks the caller's identity. Rejects a caller that is fenced or that addressed another
     /// cluster or node.
-    fn admit(&self, hello: Option<&v1::StreamHello>) -> Result<Arc<dyn Groups>, Status> {
+    fn admit(&self, hello: Option<&v1::StreamHello>) -> Result<Arc<dyn Host>, Status> {
         let hello = hello.ok_or_else(|| {
             Status::invalid_argument("the stream does not begin with a hello message")
         })?;
@@ -237,16 +244,16 @@ impl RaftServer {
             )));
         }
         let from = NodeId::from_u64(hello.from);
-        if groups.is_shut_out(from) {
+        if groups.is_fenced(from) {
             let mut status = Status::permission_denied(format!(
                 "broker {} was declared lost for good and cannot rejoin the cluster with its old data",
                 from.broker
             ));
-            status.metadata_mut().insert(SHUT_OUT, MetadataValue::from_static("1"));
+            status.metadata_mut().insert(FENCED, MetadataValue::from_static("1"));
             return Err(status);
         }
         if !hello.address.is_empty() {
-            groups.met(from, &hello.address);
+            groups.record_caller(from, &hello.address);
         }
         Ok(Arc::clone(groups))
     }
@@ -268,7 +275,7 @@ impl RaftService for RaftServer {
         &self,
         request: Request<Streaming<v1::ExchangeRequest>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        self.converse(request.into_inner()).await.map(Response::new)
+        self.serve_exchange(request.into_inner()).await.map(Response::new)
     }
 
     async fn read_log(
@@ -279,18 +286,19 @@ impl RaftService for RaftServer {
         let groups = self.admit(request.hello.as_ref())?;
         let group = wire::group(&request.group);
         let group = group.map_err(|err| Status::invalid_argument(err.to_string()))?;
-        let port = groups.port(group);
+        let handler = groups.handler(group);
         // A replica that is catching up may serve a bounded range. It must not serve an open-ended
         // request, which only the leader can answer.
-        let behind = || groups.log_behind(group).filter(|_| request.until.is_some());
-        let log = port.as_ref().map(|port| port.log()).or_else(behind);
+        let behind = || groups.catch_up_log(group).filter(|_| request.until.is_some());
+        let log = handler.as_ref().map(|handler| handler.log()).or_else(behind);
         let log = log.ok_or_else(|| Status::unavailable(not_here(group)))?;
-        let place = Arc::clone(&self.reading).try_acquire_owned();
+        let permit = Arc::clone(&self.log_reads).try_acquire_owned();
         let busy = |_| {
             Status::resource_exhausted("this broker is serving too many log reads; retry later")
         };
-        let answer = reading::answer(port, log, groups.executor(), place.map_err(busy)?, &request);
-        Ok(Response::new(ReceiverStream::new(answer)))
+        let response =
+            read_log::serve(handler, log, groups.executor(), permit.map_err(busy)?, &request);
+        Ok(Response::new(ReceiverStream::new(response)))
     }
 
     async fn survey(
@@ -325,8 +333,8 @@ impl RaftService for RaftServer {
             bytes.extend_from_slice(&part.data);
         }
         let start = StartPoint::decode(&bytes.freeze()).map_err(|err| malformed(&err))?;
-        let port = groups.port(group).ok_or_else(|| Status::unavailable(not_here(group)))?;
-        let vote = port.install(vote, start).await.map_err(Status::unavailable)?;
+        let handler = groups.handler(group).ok_or_else(|| Status::unavailable(not_here(group)))?;
+        let vote = handler.install(vote, start).await.map_err(Status::unavailable)?;
         Ok(Response::new(v1::InstallSnapshotResponse { vote: Some(wire::vote_out(&vote)) }))
     }
 }
@@ -337,12 +345,12 @@ pub(super) fn not_here(group: GroupId) -> String {
 
 /// Batches responses into stream messages.
 async fn gather(
-    mut answered: mpsc::UnboundedReceiver<RaftResponse>,
+    mut receiver: mpsc::UnboundedReceiver<RaftResponse>,
     messages: mpsc::Sender<Result<ExchangeResponse, Status>>,
 ) {
     loop {
         let mut responses = Vec::new();
-        if answered.recv_many(&mut responses, REQUESTS_PER_MESSAGE).await == 0 {
+        if receiver.recv_many(&mut responses, REQUESTS_PER_MESSAGE).await == 0 {
             return;
         }
         if messages.send(Ok(ExchangeResponse { responses })).await.is_err() {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tidelog_proto::framing::EXCHANGE;
-use tidelog_proto::v1::raft_request::Body as Ask;
+use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::{
     ExchangeRequest, ExchangeResponse, RaftRequest, RaftResponse, StreamHello,
 };
@@ -17,7 +17,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_SOON, REQUESTS_PER_MESSAGE};
+use super::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_TARGET, REQUESTS_PER_MESSAGE};
 
 /// The maximum number of request messages queued for HTTP/2.
 const MESSAGES_AHEAD: usize = 2;
@@ -28,7 +28,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The stream has closed. The caller should retry on the next connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("connection to the broker was lost")]
-pub(crate) struct Lost;
+pub(crate) struct ConnectionLost;
 
 /// The recipient of the responses for one stream id.
 #[derive(Debug)]
@@ -81,7 +81,7 @@ impl Session {
         let _ = messages.try_send(first);
 
         let exchange = EXCHANGE.call(channel, ReceiverStream::new(outgoing), MESSAGE_BYTES_MAX);
-        let answers = timeout(OPEN_TIMEOUT, exchange).await.map_err(|_| {
+        let responses = timeout(OPEN_TIMEOUT, exchange).await.map_err(|_| {
             tonic::Status::deadline_exceeded("timed out while opening the stream")
         })??;
 
@@ -95,7 +95,7 @@ impl Session {
             tasks: Mutex::default(),
         });
         let writer = tokio::spawn(write(queued, messages)).abort_handle();
-        let reader = tokio::spawn(read(Arc::downgrade(&session), answers)).abort_handle();
+        let reader = tokio::spawn(read(Arc::downgrade(&session), responses)).abort_handle();
         session.tasks.lock().unwrap_or_else(PoisonError::into_inner).extend([writer, reader]);
         Ok(session)
     }
@@ -114,22 +114,22 @@ impl Session {
     pub(crate) async fn call(
         self: &Arc<Self>,
         group: Vec<u8>,
-        ask: Ask,
-    ) -> Result<RaftResponse, Lost> {
-        let (answer, answered) = oneshot::channel();
-        let stream = self.register(Waiter::Call(answer));
+        body: RequestBody,
+    ) -> Result<RaftResponse, ConnectionLost> {
+        let (response, receiver) = oneshot::channel();
+        let stream = self.register(Waiter::Call(response));
         let _registered = Registered { session: Arc::clone(self), stream };
-        self.push(RaftRequest { group: group.into(), stream, body: Some(ask) }, 0, None)?;
-        answered.await.map_err(|_| Lost)
+        self.push(RaftRequest { group: group.into(), stream, body: Some(body) }, 0, None)?;
+        receiver.await.map_err(|_| ConnectionLost)
     }
 
     /// Opens an append stream for one Raft group.
     pub(crate) fn stream(self: &Arc<Self>, group: Vec<u8>) -> AppendStream {
         // Bounded by `STREAM_WINDOW`: the peer sends one response per outstanding request.
-        let (answers, answered) = mpsc::unbounded_channel();
-        let stream = self.register(Waiter::Stream(answers));
+        let (responses, receiver) = mpsc::unbounded_channel();
+        let stream = self.register(Waiter::Stream(responses));
         let registered = Registered { session: Arc::clone(self), stream };
-        AppendStream { registered, group: group.into(), answered }
+        AppendStream { registered, group: group.into(), receiver }
     }
 
     fn register(&self, waiter: Waiter) -> u64 {
@@ -150,14 +150,14 @@ impl Session {
         request: RaftRequest,
         bytes: usize,
         permit: Option<OwnedSemaphorePermit>,
-    ) -> Result<(), Lost> {
+    ) -> Result<(), ConnectionLost> {
         #[cfg(tidelog_faults)]
         super::repeats::repeat(
             &self.queue,
             &request,
             self.next_stream.fetch_add(1, Ordering::Relaxed),
         );
-        self.queue.send(Queued { request, bytes, _permit: permit }).map_err(|_| Lost)
+        self.queue.send(Queued { request, bytes, _permit: permit }).map_err(|_| ConnectionLost)
     }
 
     /// Fails all outstanding and future calls.
@@ -179,20 +179,20 @@ impl Drop for Session {
 
 /// Delivers responses to their waiters. It holds the session weakly, so that dropping the last
 /// handle closes the stream.
-async fn read(session: Weak<Session>, mut answers: tonic::Streaming<ExchangeResponse>) {
+async fn read(session: Weak<Session>, mut responses: tonic::Streaming<ExchangeResponse>) {
     // Waiters treat a stream error and a clean close the same way.
-    while let Some(Ok(message)) = answers.next().await {
+    while let Some(Ok(message)) = responses.next().await {
         let Some(session) = session.upgrade() else { return };
         *session.last_heard.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
         let mut waiters = session.waiters();
         let Some(waiters) = waiters.as_mut() else { return };
-        for answer in message.responses {
-            match waiters.get(&answer.stream) {
+        for response in message.responses {
+            match waiters.get(&response.stream) {
                 // The waiter may have been dropped in the meantime.
-                Some(Waiter::Stream(answers)) => drop(answers.send(answer)),
+                Some(Waiter::Stream(responses)) => drop(responses.send(response)),
                 Some(Waiter::Call(_)) => {
-                    if let Some(Waiter::Call(call)) = waiters.remove(&answer.stream) {
-                        drop(call.send(answer));
+                    if let Some(Waiter::Call(call)) = waiters.remove(&response.stream) {
+                        drop(call.send(response));
                     }
                 }
                 None => {}
@@ -214,7 +214,7 @@ async fn write(
         let mut message = ExchangeRequest::default();
         let mut bytes = 0;
         for item in ready.drain(..) {
-            if bytes > 0 && bytes + item.bytes > MESSAGE_BYTES_SOON {
+            if bytes > 0 && bytes + item.bytes > MESSAGE_BYTES_TARGET {
                 if messages.send(std::mem::take(&mut message)).await.is_err() {
                     return;
                 }
@@ -249,7 +249,7 @@ impl Drop for Registered {
 pub(crate) struct AppendStream {
     registered: Registered,
     group: bytes::Bytes,
-    answered: mpsc::UnboundedReceiver<RaftResponse>,
+    receiver: mpsc::UnboundedReceiver<RaftResponse>,
 }
 
 impl AppendStream {
@@ -257,30 +257,30 @@ impl AppendStream {
     pub(crate) fn reserve(
         &self,
         bytes: usize,
-    ) -> impl Future<Output = Result<OwnedSemaphorePermit, Lost>> + Send + use<> {
+    ) -> impl Future<Output = Result<OwnedSemaphorePermit, ConnectionLost>> + Send + use<> {
         let budget = Arc::clone(&self.registered.session.budget);
         let permits = bytes.min(LINK_BYTES_MAX) as u32;
-        async move { budget.acquire_many_owned(permits).await.map_err(|_| Lost) }
+        async move { budget.acquire_many_owned(permits).await.map_err(|_| ConnectionLost) }
     }
 
     /// Queues a request that holds `bytes` of payload.
     pub(crate) fn send(
         &self,
-        ask: Ask,
+        body: RequestBody,
         bytes: usize,
         permit: OwnedSemaphorePermit,
-    ) -> Result<(), Lost> {
+    ) -> Result<(), ConnectionLost> {
         let request = RaftRequest {
             group: self.group.clone(),
             stream: self.registered.stream,
-            body: Some(ask),
+            body: Some(body),
         };
         self.registered.session.push(request, bytes, Some(permit))
     }
 
-    /// Returns the next response, or `Lost` if the connection has closed. Cancel safe.
-    pub(crate) async fn answer(&mut self) -> Result<RaftResponse, Lost> {
-        self.answered.recv().await.ok_or(Lost)
+    /// Returns the next response, or `ConnectionLost` if the connection has closed. Cancel safe.
+    pub(crate) async fn next_response(&mut self) -> Result<RaftResponse, ConnectionLost> {
+        self.receiver.recv().await.ok_or(ConnectionLost)
     }
 }
 
@@ -289,7 +289,7 @@ impl Drop for AppendStream {
         let end = RaftRequest {
             group: self.group.clone(),
             stream: self.registered.stream,
-            body: Some(Ask::End(tidelog_proto::v1::EndStream {})),
+            body: Some(RequestBody::End(tidelog_proto::v1::EndStream {})),
         };
         // If the connection has closed, the peer has already dropped the stream.
         let _ = self.registered.session.push(end, 0, None);

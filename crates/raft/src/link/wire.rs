@@ -9,7 +9,7 @@ use tidelog_types::batch::{self, Info};
 use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term, Timestamp};
 
 use crate::config::{Entry, LogId, Payload, Proposal, Records, TypeConfig, Vote, log_id, position};
-use crate::membership;
+use crate::store::membership_codec;
 
 /// The entry kind that marks a compacted records entry on the wire.
 pub(super) const COMPACTED: u32 = 4;
@@ -93,7 +93,7 @@ fn entry_out(entry: Entry) -> v1::RaftEntry {
     let (kind, append_time, ordinal, parts) = match entry.payload {
         EntryPayload::Blank => (Kind::Blank, Timestamp(0), 0, Vec::new()),
         EntryPayload::Membership(members) => {
-            (Kind::Membership, Timestamp(0), 0, vec![membership::encode(&members)])
+            (Kind::Membership, Timestamp(0), 0, vec![membership_codec::encode(&members)])
         }
         EntryPayload::Normal(Proposal::Command { append_time, body }) => {
             (Kind::Command, append_time, 0, vec![body])
@@ -139,7 +139,7 @@ fn entry_in(entry: v1::RaftEntry) -> Result<Entry, Malformed> {
         0 => EntryPayload::Blank,
         1 => {
             let body = parts.pop().ok_or(Malformed("membership is missing"))?;
-            let members = membership::decode(&body).map_err(|_| Malformed("membership"))?;
+            let members = membership_codec::decode(&body).map_err(|_| Malformed("membership"))?;
             EntryPayload::Membership(members)
         }
         2 | COMPACTED => EntryPayload::Normal(Proposal::Records(Records {
@@ -180,10 +180,10 @@ pub(crate) fn vote_request_out(
 pub(crate) fn vote_request_in(
     request: v1::VoteRequest,
 ) -> Result<openraft::raft::VoteRequest<TypeConfig>, Malformed> {
-    let mut asked =
+    let mut decoded =
         openraft::raft::VoteRequest::new(vote_in(request.vote)?, request.last.map(log_id_in));
-    asked.leadership_transfer = request.leadership_transfer;
-    Ok(asked)
+    decoded.leadership_transfer = request.leadership_transfer;
+    Ok(decoded)
 }
 
 pub(crate) fn vote_reply_out(reply: &VoteResponse<TypeConfig>) -> v1::VoteReply {
@@ -199,11 +199,11 @@ pub(crate) fn vote_reply_in(reply: v1::VoteReply) -> Result<VoteResponse<TypeCon
 }
 
 /// Converts the result of one append request to protobuf.
-pub(crate) fn append_answer_out(
-    answer: Result<Option<LogId>, StreamAppendError<TypeConfig>>,
+pub(crate) fn append_response_out(
+    response: Result<Option<LogId>, StreamAppendError<TypeConfig>>,
 ) -> v1::raft_response::Body {
     use v1::raft_response::Body;
-    match answer {
+    match response {
         Ok(last) => Body::Append(v1::AppendSuccess { last: last.as_ref().map(log_id_out) }),
         Err(StreamAppendError::Conflict(at)) => Body::Conflict(log_id_out(&at)),
         Err(StreamAppendError::HigherVote(vote)) => Body::HigherVote(vote_out(&vote)),

@@ -7,14 +7,14 @@ use tidelog_types::{Offset, Term, Timestamp};
 use tokio::time::Instant;
 
 use super::Partition;
-use crate::bulk::{FileRead, ReadPause};
-use crate::executor;
-use crate::node::Suspect;
+use crate::environment::executor;
 use crate::store::machines::Progress;
+use crate::store::suspect::Suspect;
+use crate::throttle::background::{FileRead, ReadPause};
 
 /// The maximum size of a read from the cache. It is copied on the caller's async worker thread,
 /// which other tasks share.
-const READ_HERE_BYTES_MAX: usize = 1 << 20;
+const CACHED_READ_BYTES_MAX: usize = 1 << 20;
 
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,7 +60,7 @@ impl Partition {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn read_giving_way(
+    pub async fn read_throttled(
         &self,
         pause: &mut ReadPause,
         from: Offset,
@@ -75,19 +75,19 @@ impl Partition {
         from: Offset,
         bytes_max: usize,
     ) -> Result<log::Read, ReadError> {
-        let view = self.now();
-        let Progress { log_start, high_watermark, .. } = view.progress;
+        let watermarks = self.watermarks();
+        let Progress { log_start, high_watermark, .. } = watermarks.progress;
         if from < log_start || from > high_watermark {
             return Err(ReadError::OutOfRange { offset: from, log_start, high_watermark });
         }
-        if from >= view.readable {
+        if from >= watermarks.readable {
             return Ok(log::Read { batches: Vec::new(), next: from });
         }
         // Serve recent records directly from the cache, so that they don't queue behind disk reads.
-        let bytes_here = bytes_max.min(READ_HERE_BYTES_MAX);
-        match self.replica.log.read_in_memory(from, view.readable, bytes_here) {
+        let bytes_here = bytes_max.min(CACHED_READ_BYTES_MAX);
+        match self.replica.log.read_in_memory(from, watermarks.readable, bytes_here) {
             Some(read) => Ok(read),
-            None => self.read_files(pause, from, view.readable, bytes_max).await,
+            None => self.read_files(pause, from, watermarks.readable, bytes_max).await,
         }
     }
 
@@ -100,7 +100,7 @@ impl Partition {
     ) -> Result<log::Read, ReadError> {
         let (log, began) = (Arc::clone(&self.replica.log), Instant::now());
         let bytes_max = self.reads.as_ref().map_or(bytes_max, |it| it.bytes_max().min(bytes_max));
-        let bytes_max = bytes_max.min(self.bulk.read_bytes_max());
+        let bytes_max = bytes_max.min(self.background.read_bytes_max());
         let timed = move || {
             let at_work = Instant::now();
             (log.read(from, readable, bytes_max), at_work.elapsed())
@@ -111,7 +111,8 @@ impl Partition {
             reads.count(read.bytes(), began);
         }
         if let Some(pause) = pause {
-            self.bulk.charge(pause, FileRead { began, took, from, next: read.next, readable });
+            self.background
+                .charge(pause, FileRead { began, took, from, next: read.next, readable });
         }
         Ok(read)
     }
@@ -120,11 +121,11 @@ impl Partition {
     /// never throttled.
     ///
     /// This enforces [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max) and, through
-    /// `pause`, [`BulkLimits::read_percent`](crate::BulkLimits::read_percent). The pause may end
-    /// earlier if the partition grows.
+    /// `pause`, [`BackgroundLimits::read_percent`](crate::BulkLimits::read_percent). The pause may
+    /// end earlier if the partition grows.
     #[must_use]
     pub fn read_due(&self, pause: ReadPause, from: Offset) -> Option<Instant> {
-        let readable = self.now().readable;
+        let readable = self.watermarks().readable;
         let due = self.reads.as_ref().and_then(|reads| reads.due()).max(pause.until(readable));
         due.filter(|_| from < readable && !self.replica.log.is_in_memory(from))
     }
@@ -148,9 +149,9 @@ impl Partition {
     /// # Errors
     /// See [`ReadError`].
     pub async fn offset_at(&self, at: Timestamp) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        let view = self.now();
+        let watermarks = self.watermarks();
         let log = Arc::clone(&self.replica.log);
-        let find = move || log.offset_at(at, view.progress.log_start..view.readable);
+        let find = move || log.offset_at(at, watermarks.progress.log_start..watermarks.readable);
         let found = executor::read(&*self.executor, find).await.map_err(storage)?;
         // A search by timestamp has no offset that could be below the log start.
         found.map_err(|err| self.read_error(Offset(u64::MAX), &err))
@@ -161,13 +162,13 @@ impl Partition {
     /// # Errors
     /// See [`ReadError`].
     pub async fn append_time_at(&self, offset: Offset) -> Result<Option<Timestamp>, ReadError> {
-        let view = self.now();
-        let Progress { log_start, high_watermark, .. } = view.progress;
+        let watermarks = self.watermarks();
+        let Progress { log_start, high_watermark, .. } = watermarks.progress;
         if offset < log_start || offset > high_watermark {
             return Err(ReadError::OutOfRange { offset, log_start, high_watermark });
         }
         let log = Arc::clone(&self.replica.log);
-        let find = move || log.append_time_at(offset, view.readable);
+        let find = move || log.append_time_at(offset, watermarks.readable);
         let found = executor::read(&*self.executor, find).await.map_err(storage)?;
         found.map_err(|err| self.read_error(offset, &err))
     }
@@ -175,7 +176,7 @@ impl Partition {
     fn read_error(&self, offset: Offset, err: &log::Error) -> ReadError {
         match err.kind() {
             log::ErrorKind::Corrupt => {
-                Suspect::tell(&self.suspects, self.replica.group, err);
+                Suspect::report(&self.suspects, self.replica.group, err);
                 ReadError::Corrupt(err.to_string())
             }
             // Retention may have deleted the segment between the range check and the read.

@@ -31,7 +31,7 @@ use tracing::{info, warn};
 
 use super::Replica;
 use crate::config::Vote;
-use crate::executor::{self, Executor};
+use crate::environment::executor::{self, Executor};
 use crate::link::wire;
 
 /// The first pause between two polls of the other voters. It doubles up to the maximum.
@@ -95,9 +95,9 @@ impl Replica {
             let responses = self.poll_voters(&others).await;
             reports.extend(responses.clone());
             if let Some(position) = sufficient_position(term, &others, &reports) {
-                self.owed.lower_requirement(position);
+                self.barrier.lower_requirement(position);
             }
-            let Some(required) = self.owed.unmet_requirement(&self.log) else {
+            let Some(required) = self.barrier.unmet_requirement(&self.log) else {
                 info!(group = %self.group, "replica lost no committed entry with its torn tail");
                 return Some(());
             };
@@ -111,7 +111,7 @@ impl Replica {
                     "voting again without verifying a torn tail: if the tail was corrupted rather \
                      than torn, acked records that only the unreachable brokers hold may be lost"
                 );
-                self.owed.lower_requirement(None);
+                self.barrier.lower_requirement(None);
                 return Some(());
             }
             sleep(pause).await;
@@ -134,7 +134,7 @@ impl Replica {
         let mut request = VoteRequest::new(Vote::new(0, self.me), None);
         request.leadership_transfer = true;
         let poll = async |voter: NodeId| {
-            let reply = self.ask_pre_vote(voter, &request).await?;
+            let reply = self.request_pre_vote(voter, &request).await?;
             let vote = reply.vote.filter(|vote| vote.committed && vote.node == voter.to_u64());
             let leads = vote.map(|vote| Term(vote.term));
             Some((voter, Report { last: reply.last.map(wire::position_in), leads }))

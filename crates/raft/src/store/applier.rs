@@ -4,10 +4,9 @@
 //! (`StartPoint`) of the state at that point. A restart loads the newest checkpoint and reapplies
 //! the entries after it. Checkpoints also serve as Raft snapshots (Raft paper, section 7).
 
-use std::fmt;
-use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
@@ -20,17 +19,16 @@ use tidelog_types::{LogIndex, LogPosition, Offset, canary, failpoint};
 use tokio::sync::oneshot;
 use tracing::debug;
 
+use super::log_store::LogStore;
+use super::{disk_space, membership_codec};
 use crate::config::{
     Entry, LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, log_id, position,
 };
-use crate::executor::Executor;
-use crate::membership;
-use crate::space;
-use crate::store::log_store::LogStore;
+use crate::environment::executor::Executor;
 
 /// How long to wait for the scrubber to deal with a corrupt checkpoint. The wait is bounded because
 /// that may never happen for the metadata or for a sole replica.
-const START_PATIENCE: Duration = Duration::from_secs(5);
+const CHECKPOINT_REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A deterministic state machine that the applier drives.
 pub(crate) trait Machine: Send + Sync + 'static {
@@ -116,7 +114,7 @@ impl Applier {
 
     fn restore(&mut self, start: &StartPoint) -> io::Result<()> {
         let mut rest = &start.machine[..];
-        self.membership = membership::decode_stored(&mut rest).map_err(io::Error::other)?;
+        self.membership = membership_codec::decode_stored(&mut rest).map_err(io::Error::other)?;
         self.machine.restore(rest)?;
         self.machine.publish();
         self.applied = start.frontier.last;
@@ -126,7 +124,7 @@ impl Applier {
 
     /// Serializes the membership and the state machine for a checkpoint.
     pub(crate) fn encode(&self) -> Bytes {
-        let membership = membership::encode_stored(&self.membership);
+        let membership = membership_codec::encode_stored(&self.membership);
         let machine = self.machine.encode();
         let mut bytes = BytesMut::with_capacity(membership.len() + machine.len());
         bytes.put_slice(&membership);
@@ -178,7 +176,7 @@ impl Applier {
 pub(crate) fn as_snapshot(start: StartPoint) -> io::Result<Option<Snapshot>> {
     let Some(last) = start.frontier.last else { return Ok(None) };
     let membership =
-        membership::decode_stored(&mut &start.machine[..]).map_err(io::Error::other)?;
+        membership_codec::decode_stored(&mut &start.machine[..]).map_err(io::Error::other)?;
     let meta = SnapshotMeta { last_log_id: Some(log_id(last)), last_membership: membership };
     Ok(Some(Snapshot { meta, snapshot: start }))
 }
@@ -265,7 +263,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             Err(err) if !matches!(err, Error::Gone { .. }) => Err(err),
             _ => log.reset(installed.clone()).map(|()| false),
         };
-        let held = space::run(&*self.executor, self.log.group(), install).await?;
+        let held = disk_space::retry_while_full(&*self.executor, self.log.group(), install).await?;
         if held {
             // openraft treats the snapshot's position as durable once this returns.
             let (done, flushed) = oneshot::channel();
@@ -299,7 +297,7 @@ async fn retained_start(
     store: &LogStore,
     wanted: Option<LogIndex>,
 ) -> io::Result<Option<StartPoint>> {
-    let found = store.read(START_PATIENCE, move |log| find_start(log, wanted)).await?;
+    let found = store.read(CHECKPOINT_REPAIR_TIMEOUT, move |log| find_start(log, wanted)).await?;
     found.map_err(io::Error::other)
 }
 

@@ -4,12 +4,11 @@ use std::io;
 
 use openraft::EntryPayload;
 use smallvec::smallvec;
-use tidelog_log as log;
-use tidelog_log::Kind;
+use tidelog_log::{self as log, Kind};
 use tidelog_types::Timestamp;
 
+use super::membership_codec;
 use crate::config::{Entry, Payload, Proposal, Records};
-use crate::membership;
 
 /// Converts an entry for appending. Its records must be in memory, as they are when proposed or
 /// received.
@@ -29,7 +28,7 @@ pub(crate) fn into_new(entry: Entry) -> io::Result<log::NewEntry> {
         // The log raises an append time to that of the previous entry, so zero means "unchanged".
         EntryPayload::Blank => new(Kind::Blank, Timestamp(0), 0, smallvec![]),
         EntryPayload::Membership(members) => {
-            new(Kind::Membership, Timestamp(0), 0, smallvec![membership::encode(&members)])
+            new(Kind::Membership, Timestamp(0), 0, smallvec![membership_codec::encode(&members)])
         }
         EntryPayload::Normal(Proposal::Command { append_time, body }) => {
             new(Kind::Command, append_time, 0, smallvec![body])
@@ -50,7 +49,7 @@ pub(crate) fn from_log(stored: log::Entry) -> io::Result<Entry> {
         Kind::Blank => EntryPayload::Blank,
         Kind::Membership => {
             let body = single(&stored.body)?;
-            EntryPayload::Membership(membership::decode(&body).map_err(io::Error::other)?)
+            EntryPayload::Membership(membership_codec::decode(&body).map_err(io::Error::other)?)
         }
         Kind::Command => EntryPayload::Normal(Proposal::Command {
             append_time: header.append_time,

@@ -1,36 +1,35 @@
 //! Implements openraft's log storage on one Raft group's log and the node's vote journal.
 
-use std::fmt;
-use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use std::{fmt, io};
 
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader};
-use tidelog_log as log;
-use tidelog_log::{Log, VotesLog};
+use tidelog_log::{self as log, Log, VotesLog};
 use tidelog_types::{GroupId, LogIndex, canary, failpoint};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
-use super::entry;
-use crate::bulk::Bulk;
+use super::suspect::Suspect;
+use super::{disk_space, entry};
 use crate::config::{Entry, LogId, TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
-use crate::executor::{self, Executor};
-use crate::node::Suspect;
-use crate::quiescence::Quiescence;
-use crate::space;
+use crate::environment::executor::{self, Executor};
+use crate::throttle::background::BackgroundThrottle;
 
 /// The maximum bytes of entries in one append request. A request always fits at least one entry.
 const REPLICATION_BYTES_MAX: usize = 1024 * 1024;
 
 /// How often a corrupt read is retried while it waits for a repair.
-const MENDED_CHECK: Duration = Duration::from_millis(200);
+const REPAIR_CHECK: Duration = Duration::from_millis(200);
 
 /// The maximum bytes of entries read at a time for applying, so that a restart doesn't load a whole
 /// log at once.
 const APPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Called with `true` when openraft starts to wait for the disk, and with `false` when it is done.
+type DiskWaitHook = Box<dyn Fn(bool) + Send + Sync>;
 
 /// The log storage of one Raft group. Clones read the same log.
 #[derive(Clone)]
@@ -40,12 +39,12 @@ pub(crate) struct LogStore {
     votes: Arc<VotesLog>,
     executor: Arc<dyn Executor>,
     suspects: mpsc::Sender<Suspect>,
-    bulk: Arc<Bulk>,
+    background: Arc<BackgroundThrottle>,
     damage: Arc<OnceLock<String>>,
     /// Becomes true when the replica is closing, which aborts any wait.
     closing: watch::Receiver<bool>,
     /// Used to stop the replica's timers while openraft waits for the disk.
-    pub(crate) timers: Arc<OnceLock<Arc<Quiescence>>>,
+    pub(crate) timers: Arc<OnceLock<DiskWaitHook>>,
 }
 
 impl fmt::Debug for LogStore {
@@ -61,11 +60,11 @@ impl LogStore {
         votes: Arc<VotesLog>,
         executor: Arc<dyn Executor>,
         suspects: mpsc::Sender<Suspect>,
-        bulk: Arc<Bulk>,
+        background: Arc<BackgroundThrottle>,
         closing: watch::Receiver<bool>,
     ) -> Self {
         let (damage, timers) = (Arc::default(), Arc::default());
-        Self { group, log, votes, executor, suspects, bulk, damage, closing, timers }
+        Self { group, log, votes, executor, suspects, background, damage, closing, timers }
     }
 
     /// Returns the log and the executor that reads it.
@@ -75,7 +74,7 @@ impl LogStore {
 
     /// Waits for a write, which a full disk can delay indefinitely. Fails if the replica closes
     /// first.
-    async fn written(&mut self, done: Completion) -> io::Result<()> {
+    async fn wait_for_write(&mut self, done: Completion) -> io::Result<()> {
         let closes = async {
             // The sender was dropped, so no close signal will come.
             if self.closing.wait_for(|closing| *closing).await.is_err() {
@@ -98,20 +97,20 @@ impl LogStore {
         if !canary!(VoteOvertakesAppend) {
             let (done, flushed) = oneshot::channel();
             self.log.after_flush(notify(done));
-            self.written(flushed).await?;
+            self.wait_for_write(flushed).await?;
         }
 
         failpoint!("replica", "vote", Before);
         let (done, saved) = oneshot::channel();
         self.votes.save_vote(self.group, stored_vote(vote), notify(done));
-        self.written(saved).await?;
+        self.wait_for_write(saved).await?;
         failpoint!("replica", "vote", After);
         Ok(())
     }
 
     /// Reads the entries in `range` for applying, without their record batches. Returns only a
     /// prefix of a large range.
-    async fn heads(&self, range: Range<LogIndex>) -> io::Result<Vec<Entry>> {
+    async fn read_headers(&self, range: Range<LogIndex>) -> io::Result<Vec<Entry>> {
         if let Some(entries) = self.log.in_memory(range.clone(), APPLY_BYTES_MAX) {
             return entries.into_iter().map(entry::from_log).collect();
         }
@@ -120,12 +119,12 @@ impl LogStore {
             let entries = log.entries(range, APPLY_BYTES_MAX);
             entries.map(|entries| entries.into_iter().map(entry::from_log).collect())
         });
-        read.await?.map_err(|err| self.refused(err))?
+        read.await?.map_err(|err| self.storage_error(err))?
     }
 
     /// Converts a log error for openraft. It keeps only the message, so we remember corruption
     /// separately.
-    fn refused(&self, err: log::Error) -> io::Error {
+    fn storage_error(&self, err: log::Error) -> io::Error {
         if err.is_damage() {
             // Keep only the first corruption.
             let _ = self.damage.set(err.to_string());
@@ -139,7 +138,7 @@ impl LogStore {
     }
 
     /// Reads the entries in `range` for replication, including their record batches.
-    async fn whole(&self, range: Range<LogIndex>) -> io::Result<Vec<Entry>> {
+    async fn read_whole(&self, range: Range<LogIndex>) -> io::Result<Vec<Entry>> {
         if let Some(entries) = self.log.in_memory(range.clone(), REPLICATION_BYTES_MAX) {
             return entries.into_iter().map(entry::from_log).collect();
         }
@@ -152,14 +151,14 @@ impl LogStore {
     /// whole log.
     async fn load(&self, range: Range<LogIndex>) -> io::Result<Vec<log::Entry>> {
         let load = move |log: &Log| log.load(range.clone(), REPLICATION_BYTES_MAX);
-        self.read(Duration::MAX, load).await?.map_err(|err| self.refused(err))
+        self.read(Duration::MAX, load).await?.map_err(|err| self.storage_error(err))
     }
 
     /// Runs a disk read. On corruption, notifies the scrubber and retries until the data is
-    /// repaired, `patience` has elapsed or the replica closes.
+    /// repaired, `wait_max` has elapsed or the replica closes.
     pub(super) async fn read<T: Send + 'static>(
         &self,
-        patience: Duration,
+        wait_max: Duration,
         read: impl Fn(&Log) -> Result<T, log::Error> + Clone + Send + 'static,
     ) -> io::Result<Result<T, log::Error>> {
         let begun = Instant::now();
@@ -167,11 +166,11 @@ impl LogStore {
             let (log, read) = (Arc::clone(&self.log), read.clone());
             match executor::run(&*self.executor, move || read(&log)).await? {
                 Err(err) if err.is_damage() => {
-                    Suspect::tell(&self.suspects, self.group, &err);
-                    if *self.closing.borrow() || begun.elapsed() >= patience {
+                    Suspect::report(&self.suspects, self.group, &err);
+                    if *self.closing.borrow() || begun.elapsed() >= wait_max {
                         return Ok(Err(err));
                     }
-                    sleep(MENDED_CHECK).await;
+                    sleep(REPAIR_CHECK).await;
                 }
                 found => return Ok(found),
             }
@@ -188,7 +187,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let mut entries: Vec<Entry> = Vec::new();
         while entries.len() < (wanted.end.0.saturating_sub(wanted.start.0)) as usize {
             let from = wanted.start.plus(entries.len() as u64);
-            let more = self.heads(from..wanted.end).await?;
+            let more = self.read_headers(from..wanted.end).await?;
             if more.is_empty() {
                 break;
             }
@@ -198,7 +197,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.whole(LogIndex(start)..LogIndex(end)).await
+        self.read_whole(LogIndex(start)..LogIndex(end)).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -241,7 +240,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let timers = Arc::clone(&self.timers);
-        standing_still(&timers, self.write_vote(vote)).await
+        with_timers_stopped(&timers, self.write_vote(vote)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -270,7 +269,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let log = Arc::clone(&self.log);
         let at = executor::run(&*self.executor, move || log.position_of(commit.index))
             .await?
-            .map_err(|err| self.refused(err))?;
+            .map_err(|err| self.storage_error(err))?;
         // A power loss may have erased that entry, and a different entry at the same index may be
         // uncommitted.
         Ok(at.filter(|at| *at == commit).max(start).map(log_id))
@@ -282,7 +281,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: Send,
     {
         let entries = entries.into_iter().map(entry::into_new).collect::<io::Result<Vec<_>>>()?;
-        self.bulk.note_write(self.group, bytes_of_records(&entries));
+        self.background.record_write(self.group, bytes_of_records(&entries));
         let done: log::Done = Box::new(move |result| {
             failpoint!("replica", "append", After);
             callback.io_completed(result.map_err(|err| io::Error::new(err.kind(), err)));
@@ -296,8 +295,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let log = Arc::clone(&self.log);
         let last = last.map(|id| LogIndex(id.index));
         failpoint!("replica", "truncate", Before);
-        let cut = space::run(&*self.executor, self.group, move || log.truncate_after(last));
-        standing_still(&self.timers, cut).await?;
+        let cut = disk_space::retry_while_full(&*self.executor, self.group, move || {
+            log.truncate_after(last)
+        });
+        with_timers_stopped(&self.timers, cut).await?;
         failpoint!("replica", "truncate", After);
         Ok(())
     }
@@ -319,11 +320,14 @@ fn bytes_of_records(entries: &[log::NewEntry]) -> usize {
 }
 
 /// Stops the replica's timers while openraft waits for `work`.
-async fn standing_still<T>(timers: &OnceLock<Arc<Quiescence>>, work: impl Future<Output = T>) -> T {
+async fn with_timers_stopped<T>(
+    timers: &OnceLock<DiskWaitHook>,
+    work: impl Future<Output = T>,
+) -> T {
     let timers = timers.get();
-    timers.inspect(|timers| timers.wait_for_disk(true));
+    timers.inspect(|hook| hook(true));
     let done = work.await;
-    timers.inspect(|timers| timers.wait_for_disk(false));
+    timers.inspect(|hook| hook(false));
     done
 }
 

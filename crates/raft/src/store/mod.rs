@@ -8,10 +8,13 @@
 //! disk or a corrupt segment can be fixed, so in those cases the store waits instead of failing.
 
 pub(crate) mod applier;
+pub(crate) mod disk_space;
 pub(crate) mod entry;
 pub(crate) mod log_store;
 pub(crate) mod machines;
+pub(crate) mod membership_codec;
 #[cfg(test)]
 mod order;
 #[cfg(test)]
 mod suite;
+pub(crate) mod suspect;

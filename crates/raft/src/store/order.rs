@@ -13,9 +13,9 @@ use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
 use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term};
 
 use super::log_store::LogStore;
-use crate::bulk::{Bulk, BulkLimits};
 use crate::config::{Entry, Payload, Vote, log_id};
-use crate::executor::InlineExecutor;
+use crate::environment::executor::InlineExecutor;
+use crate::throttle::background::{BackgroundLimits, BackgroundThrottle};
 
 const GROUP: GroupId = GroupId::METADATA;
 
@@ -49,7 +49,7 @@ impl Fixture {
             Arc::clone(&votes),
             Arc::new(InlineExecutor),
             tokio::sync::mpsc::channel(1).0,
-            Bulk::new(BulkLimits::default()),
+            BackgroundThrottle::new(BackgroundLimits::default()),
             tokio::sync::watch::channel(false).1,
         );
         steps.run();

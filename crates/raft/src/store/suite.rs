@@ -19,22 +19,21 @@ use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMach
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{LogState, RaftLogReader, RaftSnapshotBuilder, StorageError};
 use tempfile::TempDir;
-use tidelog_log as log;
 use tidelog_log::disk::{Disk, OsDisk};
 use tidelog_log::flusher::ThreadFlusher;
 use tidelog_log::sim::SimDisk;
-use tidelog_log::{CacheBudget, Frontier, Log, StartPoint, VotesLog};
+use tidelog_log::{self as log, CacheBudget, Frontier, Log, StartPoint, VotesLog};
 use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term};
 use tokio::sync::watch;
 
 use super::applier::{Applier, as_snapshot};
 use super::log_store::LogStore;
 use super::machines::{MetadataMachine, Progress};
-use crate::bulk::{Bulk, BulkLimits};
 use crate::config::{
     Entry, LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, Vote, log_id,
 };
-use crate::executor::{Executor, ThreadExecutor};
+use crate::environment::executor::{Executor, ThreadExecutor};
+use crate::throttle::background::{BackgroundLimits, BackgroundThrottle};
 
 /// The suite starts some logs above index 0, but ours start at 0 and have no gaps. This wrapper
 /// pads such a log with no-op entries and hides them.
@@ -204,7 +203,7 @@ impl StoreBuilder<TypeConfig, Padded, Pointed, ()> for Builder {
             votes,
             executor,
             tokio::sync::mpsc::channel(1).0,
-            Bulk::new(BulkLimits::default()),
+            BackgroundThrottle::new(BackgroundLimits::default()),
             tokio::sync::watch::channel(false).1,
         );
         let machine = MetadataMachine::new(

@@ -76,8 +76,8 @@ async fn who_has_lost_power_elects_nobody_who_lacks_what_it_acked() {
     assert!(!cluster.partition(behind).leadership().borrow().ready);
 
     cluster.restart(leader).await;
-    let refilled = cluster.restart_damaged(powerless).await;
-    assert!(refilled.entries > 0, "{refilled:?}");
+    let copied = cluster.restart_damaged(powerless).await;
+    assert!(copied.entries > 0, "{copied:?}");
     all_hold(&cluster, last + 3).await;
     produce(&cluster, last + 3..last + 5).await;
     all_hold(&cluster, last + 5).await;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use tidelog_raft::{Founding, Partition, PartitionConfig, PendingAppend, ReadPause};
+use tidelog_raft::{Bootstrap, Partition, PartitionConfig, PendingAppend, ReadPause};
 use tidelog_types::batch::Info;
 use tidelog_types::{GroupId, NodeId, Offset, PartitionId};
 use tokio::time::{Instant, timeout};
 
-use crate::cluster::{Cluster, PATIENCE, Timings, batch, until};
+use crate::cluster::{Cluster, TIMEOUT, Timings, batch, until};
 
 const NODE: NodeId = NodeId::new(1, 1);
 
@@ -34,7 +34,7 @@ fn entries(partition: &Partition) -> u64 {
 async fn neighbour(cluster: &Cluster) -> Partition {
     let (node, group) =
         (&cluster.running[&NODE].node, GroupId::new(cluster.group.topic, PartitionId(1)));
-    let opened = node.open_partition(group, &[NODE], PartitionConfig::default(), Founding::Leads);
+    let opened = node.open_partition(group, &[NODE], PartitionConfig::default(), Bootstrap::Leads);
     let partition = opened.await.unwrap();
     until("it leads", || partition.leadership().borrow().ready).await;
     partition
@@ -57,7 +57,7 @@ async fn a_hot_partition_has_one_full_entry_on_its_way_beside_light_writes_and_l
     let alone: Vec<_> = (1..9).map(|sequence| enqueue(hot, sequence, &heavy())).collect();
     until("all are on their way", || entries(hot) == before + 4).await;
     cluster.valve(NODE).release();
-    timeout(PATIENCE, try_join_all(alone)).await.unwrap().unwrap();
+    timeout(TIMEOUT, try_join_all(alone)).await.unwrap().unwrap();
 
     cluster.valve(NODE).hold();
     let began = Instant::now();
@@ -68,7 +68,7 @@ async fn a_hot_partition_has_one_full_entry_on_its_way_beside_light_writes_and_l
     write_lightly(&quiet, 1).await;
     assert!(entries(hot) == before + 5 || began.elapsed() >= LIGHT_FOR);
     cluster.valve(NODE).release();
-    let appended = timeout(PATIENCE, try_join_all(beside)).await.unwrap().unwrap();
+    let appended = timeout(TIMEOUT, try_join_all(beside)).await.unwrap().unwrap();
     assert!(appended.iter().map(|it| it.base_offset.0).eq(9..17));
 }
 
@@ -84,7 +84,7 @@ async fn reads_from_files_are_small_and_paid_for_beside_light_writes() {
     let stored = cluster.partition(cluster.leader().await);
     let read = async || {
         let mut pause = ReadPause::default();
-        let read = stored.read_giving_way(&mut pause, Offset::ZERO, 1 << 20).await.unwrap();
+        let read = stored.read_throttled(&mut pause, Offset::ZERO, 1 << 20).await.unwrap();
         (read.batches.len(), pause != ReadPause::default())
     };
     assert_eq!(read().await, (3, false));
@@ -115,7 +115,7 @@ async fn a_trim_overtakes_the_batches_that_are_held_back() {
     let is_alone = entries(hot) == before + 2;
     assert!(is_alone || began.elapsed() >= LIGHT_FOR, "batches have slipped in behind the trim");
     cluster.valve(NODE).release();
-    timeout(PATIENCE, trim).await.unwrap().unwrap().unwrap();
-    timeout(PATIENCE, try_join_all(held)).await.unwrap().unwrap();
-    assert_eq!(hot.now().progress.log_start, Offset(1));
+    timeout(TIMEOUT, trim).await.unwrap().unwrap().unwrap();
+    timeout(TIMEOUT, try_join_all(held)).await.unwrap().unwrap();
+    assert_eq!(hot.watermarks().progress.log_start, Offset(1));
 }

@@ -13,8 +13,8 @@ use tidelog_log::sim::{CrashPlan, SimDisk};
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_server::RaftServiceServer;
 use tidelog_raft::{
-    Clock, DiskSpace, Environment, Error, Founding, Introduce, MemberError, MemberStep, Node,
-    NodeConfig, Partition, PartitionConfig, PendingAppend, ProposeError, Refilled, Scrubbing,
+    Bootstrap, Clock, DiskSpace, Environment, Error, Introduce, MemberError, MemberStep, Node,
+    NodeConfig, Partition, PartitionConfig, PendingAppend, ProposeError, RepairStats, ScrubConfig,
     SystemClock, Target, ThreadExecutor,
 };
 use tidelog_types::batch::{Builder, Codec, Info, NewRecord};
@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::world::{Dialer, Valve, Wires, World};
 
 /// The timeout for anything that a test waits for.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The id of the test cluster.
 pub(crate) const CLUSTER_ID: &str = "test-cluster";
@@ -53,7 +53,7 @@ pub(crate) struct Running {
 pub(crate) struct Cluster {
     pub(crate) dir: TempDir,
     pub(crate) group: GroupId,
-    founders: BTreeSet<NodeId>,
+    initial_voters: BTreeSet<NodeId>,
     addresses: BTreeMap<NodeId, SocketAddr>,
     pub(crate) running: BTreeMap<NodeId, Running>,
     pub(crate) worlds: BTreeMap<NodeId, World>,
@@ -75,7 +75,7 @@ pub(crate) struct Cluster {
     /// When set, reading a clock panics.
     pub(crate) clocks_break: Arc<AtomicBool>,
     /// Off by default, because most tests trigger scrubbing themselves.
-    scrubbing: Scrubbing,
+    scrubbing: ScrubConfig,
 }
 
 /// A clock that is ahead by some milliseconds, and that can be made to panic.
@@ -122,7 +122,7 @@ impl Cluster {
     async fn spares(nodes: u32, learn_rate_max: Option<u64>) -> Self {
         let (dir, config) = (TempDir::new().unwrap(), PartitionConfig::default());
         let mut cluster = Self::reserved_in(nodes, config, dir, World::real, Timings::Usual).await;
-        cluster.founders.retain(|node| node.broker.0 <= 3);
+        cluster.initial_voters.retain(|node| node.broker.0 <= 3);
         cluster.learn_rate_max = learn_rate_max;
         cluster.start_all().await;
         cluster
@@ -136,11 +136,11 @@ impl Cluster {
 
     /// Starts three nodes with small segments, on simulated disks.
     pub(crate) async fn of_small_segments() -> Self {
-        Self::scrubbing(Scrubbing { rate_max: 0, ..Scrubbing::default() }).await
+        Self::scrubbing(ScrubConfig { rate_max: 0, ..ScrubConfig::default() }).await
     }
 
     /// Like [`Self::of_small_segments`], with periodic scrubbing.
-    pub(crate) async fn scrubbing(scrubbing: Scrubbing) -> Self {
+    pub(crate) async fn scrubbing(scrubbing: ScrubConfig) -> Self {
         let config = PartitionConfig { segment_bytes: 4 * 1024, ..PartitionConfig::default() };
         let (dir, timings) = (TempDir::new().unwrap(), Timings::Usual);
         let mut cluster = Self::reserved_in(3, config, dir, World::simulated, timings).await;
@@ -172,17 +172,17 @@ impl Cluster {
             PartitionConfig { durability: Durability::Replicated, ..PartitionConfig::default() };
         let (dir, timings) = (TempDir::new().unwrap(), Timings::Usual);
         let mut cluster = Self::reserved_in(nodes, config, dir, World::simulated, timings).await;
-        cluster.founders.retain(|node| node.broker.0 <= 3);
+        cluster.initial_voters.retain(|node| node.broker.0 <= 3);
         cluster.start_all().await;
         cluster
     }
 
     /// Starts `nodes` nodes with one partition on the first three. The partition quiesces as early
     /// as possible.
-    pub(crate) async fn of_light_sleep(nodes: u32) -> Self {
+    pub(crate) async fn quiescing(nodes: u32) -> Self {
         let (dir, config) = (TempDir::new().unwrap(), PartitionConfig::default());
         let mut cluster = Self::reserved_in(nodes, config, dir, World::real, Timings::Usual).await;
-        cluster.founders.retain(|node| node.broker.0 <= 3);
+        cluster.initial_voters.retain(|node| node.broker.0 <= 3);
         cluster.sleep_after = Some(Duration::from_millis(200));
         cluster.start_all().await;
         cluster
@@ -209,12 +209,12 @@ impl Cluster {
     /// Starts the nodes that were reserved.
     pub(crate) async fn start_all(&mut self) {
         for node in self.reserved.keys().copied().collect::<Vec<_>>() {
-            let founding = match node == NodeId::new(1, 1) {
-                true => Founding::Leads,
-                false if self.founders.contains(&node) => Founding::Follows,
-                false => Founding::Over,
+            let bootstrap = match node == NodeId::new(1, 1) {
+                true => Bootstrap::Leads,
+                false if self.initial_voters.contains(&node) => Bootstrap::Follows,
+                false => Bootstrap::Over,
             };
-            self.open(node, founding).await;
+            self.open(node, bootstrap).await;
         }
         let all = self.ids();
         until("all nodes know that all others live", || {
@@ -236,14 +236,14 @@ impl Cluster {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             reserved.insert(NodeId::new(broker, 1), listener);
         }
-        let founders = reserved.keys().copied().collect();
+        let initial_voters = reserved.keys().copied().collect();
         let addresses =
             reserved.iter().map(|(node, it)| (*node, it.local_addr().unwrap())).collect();
         let (running, worlds, wires) = (BTreeMap::new(), BTreeMap::new(), Wires::default());
         let mut cluster = Self {
             dir,
             group,
-            founders,
+            initial_voters,
             addresses,
             running,
             worlds,
@@ -257,7 +257,7 @@ impl Cluster {
             clean_every: None,
             clocks: BTreeMap::new(),
             clocks_break: Arc::default(),
-            scrubbing: Scrubbing { rate_max: 0, ..Scrubbing::default() },
+            scrubbing: ScrubConfig { rate_max: 0, ..ScrubConfig::default() },
         };
         for node in cluster.reserved.keys() {
             let data = cluster.data(*node);
@@ -271,41 +271,41 @@ impl Cluster {
         self.dir.path().join(id.broker.to_string())
     }
 
-    /// Starts a node, with `founding` as its part in the partition's bootstrap.
-    pub(crate) async fn open(&mut self, id: NodeId, founding: Founding) {
+    /// Starts a node, with `bootstrap` as its part in the partition's bootstrap.
+    pub(crate) async fn open(&mut self, id: NodeId, bootstrap: Bootstrap) {
         let (node, server) = self.open_node(id).await;
-        let partition = self.open_partition(&node, founding).await.unwrap();
+        let partition = self.open_partition(&node, bootstrap).await.unwrap();
         self.running.insert(id, Running { node, partition, server });
     }
 
     /// Restarts a node whose replica is corrupt, checks that it is quarantined, then repairs and
     /// opens it. Returns how much was copied.
-    pub(crate) async fn restart_damaged(&mut self, id: NodeId) -> Refilled {
+    pub(crate) async fn restart_damaged(&mut self, id: NodeId) -> RepairStats {
         let (node, server) = self.open_node(id).await;
-        let refused = self.open_partition(&node, Founding::Over).await;
+        let refused = self.open_partition(&node, Bootstrap::Over).await;
         assert!(matches!(refused, Err(Error::Quarantined { .. })), "{refused:?}");
-        let (refilled, partition) = self.refill(&node).await;
+        let (copied, partition) = self.repair(&node).await;
         self.running.insert(id, Running { node, partition, server });
-        refilled
+        copied
     }
 
     /// Restarts a node whose replica is quarantined, fences the `lost` nodes, and catches the
     /// replica up.
     pub(crate) async fn restart_without(&mut self, id: NodeId, lost: &BTreeSet<NodeId>) {
         let (node, server) = self.open_node(id).await;
-        let refused = self.open_partition(&node, Founding::Over).await;
+        let refused = self.open_partition(&node, Bootstrap::Over).await;
         assert!(matches!(refused, Err(Error::Quarantined { .. })), "{refused:?}");
-        node.shut_out(lost).await.unwrap();
-        let (_, partition) = self.refill(&node).await;
+        node.fence_nodes(lost).await.unwrap();
+        let (_, partition) = self.repair(&node).await;
         self.running.insert(id, Running { node, partition, server });
     }
 
     /// Restarts a node, and repairs its replica if it is quarantined.
-    pub(crate) async fn restart_or_refill(&mut self, id: NodeId) {
+    pub(crate) async fn restart_or_repair(&mut self, id: NodeId) {
         let (node, server) = self.open_node(id).await;
-        let partition = match self.open_partition(&node, Founding::Over).await {
+        let partition = match self.open_partition(&node, Bootstrap::Over).await {
             Ok(partition) => partition,
-            Err(Error::Quarantined { is_repairable: true, .. }) => self.refill(&node).await.1,
+            Err(Error::Quarantined { is_repairable: true, .. }) => self.repair(&node).await.1,
             Err(err) => panic!("{err}"),
         };
         self.running.insert(id, Running { node, partition, server });
@@ -313,27 +313,27 @@ impl Cluster {
 
     /// Restarts a node on a simulated disk that has no space for records until the test raises its
     /// `limit`.
-    pub(crate) async fn restart_without_room(&mut self, id: NodeId) {
+    pub(crate) async fn restart_without_space(&mut self, id: NodeId) {
         self.worlds[&id].sim.as_ref().unwrap().limit(u64::MAX / 4);
         let free_min = std::mem::replace(&mut self.free_min, u64::MAX);
         let (node, server) = self.open_node(id).await;
         self.free_min = free_min;
         until("it knows", || node.space() == DiskSpace::VeryLow).await;
-        let partition = self.open_partition(&node, Founding::Over).await.unwrap();
+        let partition = self.open_partition(&node, Bootstrap::Over).await.unwrap();
         self.running.insert(id, Running { node, partition, server });
     }
 
     /// Restarts a node whose corrupt replica cannot be repaired. Returns the last repair error.
     pub(crate) async fn stays_out(&mut self, id: NodeId) -> String {
         let (node, server) = self.open_node(id).await;
-        let refused = self.open_partition(&node, Founding::Over).await;
+        let refused = self.open_partition(&node, Bootstrap::Over).await;
         assert!(matches!(refused, Err(Error::Quarantined { .. })), "{refused:?}");
         let voters: Vec<NodeId> = self.addresses.keys().copied().collect();
         let mut why = String::new();
         // Wait longer than an election would take.
         let until = Instant::now() + Duration::from_secs(4);
         while Instant::now() < until {
-            why = node.refill(self.group, &voters).await.unwrap_err().to_string();
+            why = node.repair(self.group, &voters).await.unwrap_err().to_string();
             sleep(Duration::from_millis(50)).await;
         }
         server.abort();
@@ -343,32 +343,32 @@ impl Cluster {
     }
 
     /// Quarantines a running node's replica, repairs it and reopens it.
-    pub(crate) async fn step_out(&mut self, id: NodeId) -> Refilled {
+    pub(crate) async fn quarantine(&mut self, id: NodeId) -> RepairStats {
         let Running { node, partition, server } = self.running.remove(&id).unwrap();
         drop(partition);
-        assert!(node.step_out(self.group).await.unwrap());
-        let (refilled, partition) = self.refill(&node).await;
+        assert!(node.quarantine(self.group).await.unwrap());
+        let (copied, partition) = self.repair(&node).await;
         self.running.insert(id, Running { node, partition, server });
-        refilled
+        copied
     }
 
-    async fn refill(&self, node: &Node) -> (Refilled, Partition) {
+    async fn repair(&self, node: &Node) -> (RepairStats, Partition) {
         // Use the initial voters, since a broker's metadata may miss the latest membership change.
-        let voters: Vec<NodeId> = self.founders.iter().copied().collect();
-        let deadline = Instant::now() + PATIENCE;
-        let refilled = loop {
-            match node.refill(self.group, &voters).await {
-                Ok(refilled) => break refilled,
+        let voters: Vec<NodeId> = self.initial_voters.iter().copied().collect();
+        let deadline = Instant::now() + TIMEOUT;
+        let copied = loop {
+            match node.repair(self.group, &voters).await {
+                Ok(copied) => break copied,
                 Err(err) => assert!(Instant::now() < deadline, "{err}"),
             }
             sleep(Duration::from_millis(20)).await;
         };
-        (refilled, self.open_partition(node, Founding::Over).await.unwrap())
+        (copied, self.open_partition(node, Bootstrap::Over).await.unwrap())
     }
 
-    async fn open_partition(&self, node: &Node, founding: Founding) -> Result<Partition, Error> {
-        let voters: Vec<NodeId> = self.founders.iter().copied().collect();
-        node.open_partition(self.group, &voters, self.config, founding).await
+    async fn open_partition(&self, node: &Node, bootstrap: Bootstrap) -> Result<Partition, Error> {
+        let voters: Vec<NodeId> = self.initial_voters.iter().copied().collect();
+        node.open_partition(self.group, &voters, self.config, bootstrap).await
     }
 
     async fn open_node(&mut self, id: NodeId) -> (Node, JoinHandle<()>) {
@@ -412,7 +412,7 @@ impl Cluster {
         config.clean_every = self.clean_every.unwrap_or(config.clean_every);
         (config.election_min, config.election_max) = match self.timings {
             Timings::Usual => (Duration::from_millis(1_000), Duration::from_millis(1_500)),
-            Timings::Patient => (PATIENCE, PATIENCE * 2),
+            Timings::Patient => (TIMEOUT, TIMEOUT * 2),
         };
         let node = Node::open(config, env).await.unwrap();
         let service = RaftServiceServer::new(node.service(Arc::new(Nobody)))
@@ -458,7 +458,7 @@ impl Cluster {
     /// Shuts a node down cleanly, and then cuts its machine's power.
     pub(crate) async fn stop_and_cut_power(&mut self, id: NodeId) {
         let stopped = self.running.remove(&id).unwrap();
-        stopped.node.shutdown(PATIENCE).await;
+        stopped.node.shutdown(TIMEOUT).await;
         stopped.server.abort();
         // The listener must be closed before the others redial.
         let _ = stopped.server.await;
@@ -480,13 +480,13 @@ impl Cluster {
         let mut nodes = Vec::new();
         for id in ids {
             let (node, server) = self.open_node(*id).await;
-            let refused = self.open_partition(&node, Founding::Over).await;
+            let refused = self.open_partition(&node, Bootstrap::Over).await;
             assert!(matches!(refused, Err(Error::Quarantined { .. })), "{refused:?}");
             nodes.push((node, server));
         }
         let this = &*self;
         let opened = nodes.into_iter().map(|(node, server)| async move {
-            let (_, partition) = this.refill(&node).await;
+            let (_, partition) = this.repair(&node).await;
             Running { node, partition, server }
         });
         let opened = futures_util::future::join_all(opened).await;
@@ -503,13 +503,13 @@ impl Cluster {
 
     /// Restarts a node with its existing data.
     pub(crate) async fn restart(&mut self, id: NodeId) {
-        self.open(id, Founding::Over).await;
+        self.open(id, Bootstrap::Over).await;
     }
 
     /// Restarts a node with its existing data. Fails if its replica is quarantined.
     pub(crate) async fn try_restart(&mut self, id: NodeId) -> Result<(), Error> {
         let (node, server) = self.open_node(id).await;
-        let partition = self.open_partition(&node, Founding::Over).await?;
+        let partition = self.open_partition(&node, Bootstrap::Over).await?;
         self.running.insert(id, Running { node, partition, server });
         Ok(())
     }
@@ -519,12 +519,12 @@ impl Cluster {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         self.addresses.insert(id, listener.local_addr().unwrap());
         self.reserved.insert(id, listener);
-        self.open(id, Founding::Over).await;
+        self.open(id, Bootstrap::Over).await;
     }
 
     /// Waits for a ready leader and returns it.
     pub(crate) async fn leader(&self) -> NodeId {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             for (id, running) in &self.running {
                 if running.partition.leadership().borrow().ready {
@@ -545,7 +545,7 @@ impl Cluster {
     pub(crate) async fn move_to(&self, brokers: &[u32]) {
         let voters = brokers.iter().map(|id| NodeId::new(*id, 1)).collect();
         let target = Target { voters, ..Target::default() };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let leader = self.partition(self.leader().await);
             let term = leader.leadership().borrow().term;
@@ -564,17 +564,17 @@ impl Cluster {
     }
 
     /// Deletes the replica of a node that was removed from the Raft group.
-    pub(crate) async fn give_up(&mut self, id: NodeId) {
+    pub(crate) async fn delete_replica(&mut self, id: NodeId) {
         let leader = self.partition(self.leader().await).raft_status();
         let released = leader.committed.unwrap().index;
-        self.running[&id].node.give_up(self.group, released).await.unwrap();
+        self.running[&id].node.delete_replica(self.group, released).await.unwrap();
         assert!(!self.running[&id].node.holds(self.group));
     }
 
     /// Recreates a deleted replica, as a broker would after stale metadata or a new assignment.
-    pub(crate) async fn take_up(&mut self, id: NodeId, founding: Founding) {
+    pub(crate) async fn take_up(&mut self, id: NodeId, bootstrap: Bootstrap) {
         let node = self.running[&id].node.clone();
-        let partition = self.open_partition(&node, founding).await.unwrap();
+        let partition = self.open_partition(&node, bootstrap).await.unwrap();
         self.running.get_mut(&id).unwrap().partition = partition;
     }
 
@@ -608,11 +608,11 @@ impl Cluster {
     pub(crate) async fn produce(&self, sequence: i32, records: &[String]) -> Offset {
         let batch = batch(sequence, records);
         let info = Info::read(&batch).unwrap();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let leader = self.leader().await;
             let partition = &self.running[&leader].partition;
-            match timeout(PATIENCE, partition.produce(batch.clone(), info)).await.unwrap() {
+            match timeout(TIMEOUT, partition.produce(batch.clone(), info)).await.unwrap() {
                 Ok(appended) => return appended.base_offset,
                 Err(ProposeError::Rejected(code)) => panic!("rejected: {code}"),
                 Err(err) => {
@@ -626,8 +626,8 @@ impl Cluster {
     /// Reads a node's records from the log start to `until`, as text.
     pub(crate) async fn read(&self, id: NodeId, until: Offset) -> Vec<String> {
         let partition = &self.running[&id].partition;
-        let mut view = partition.view();
-        timeout(PATIENCE, view.wait_for(|view| view.readable >= until)).await.unwrap().unwrap();
+        let mut view = partition.watch_watermarks();
+        timeout(TIMEOUT, view.wait_for(|view| view.readable >= until)).await.unwrap().unwrap();
         let mut records = Vec::new();
         let mut next = Offset::ZERO;
         while next < until {
@@ -653,9 +653,9 @@ impl Cluster {
 
 /// Waits until `check` holds.
 pub(crate) async fn until(what: &str, mut check: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !check() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
         sleep(Duration::from_millis(2)).await;
     }
 }

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tidelog_raft::{CommandError, Coordinator, Founding, PartitionConfig, Role};
+use tidelog_raft::{Bootstrap, CommandError, Coordinator, PartitionConfig, Role};
 use tidelog_state::group::{Command, OffsetChange, Outcome};
 use tidelog_types::{
     ErrorCode, GroupId, GroupName, NodeId, Offset, PartitionId, TopicId, TopicName,
 };
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, TIMEOUT};
 
 async fn coordinators(cluster: &Cluster) -> BTreeMap<NodeId, Coordinator> {
     let id = GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(0));
     let voters: Vec<NodeId> = cluster.running.keys().copied().collect();
     let mut open = BTreeMap::new();
     for (node, running) in &cluster.running {
-        let founding = if *node == voters[0] { Founding::Leads } else { Founding::Follows };
-        let coordinator = running.node.open_coordinator(id, &voters, founding).await.unwrap();
+        let bootstrap = if *node == voters[0] { Bootstrap::Leads } else { Bootstrap::Follows };
+        let coordinator = running.node.open_coordinator(id, &voters, bootstrap).await.unwrap();
         open.insert(*node, coordinator);
     }
     open
@@ -34,7 +34,7 @@ async fn leader(coordinators: &BTreeMap<NodeId, Coordinator>) -> Coordinator {
         if let Some(leader) = coordinators.values().find(leads) {
             return leader.clone();
         }
-        assert!(begun.elapsed() < PATIENCE, "no leader");
+        assert!(begun.elapsed() < TIMEOUT, "no leader");
         sleep(Duration::from_millis(5)).await;
     }
 }
@@ -72,7 +72,7 @@ async fn a_command_that_is_too_large_is_refused_and_harms_no_replica() {
     for coordinator in coordinators.values() {
         let begun = Instant::now();
         while coordinator.group("billing").is_none() {
-            assert!(begun.elapsed() < PATIENCE, "the command does not show on every node");
+            assert!(begun.elapsed() < TIMEOUT, "the command does not show on every node");
             sleep(Duration::from_millis(5)).await;
         }
     }

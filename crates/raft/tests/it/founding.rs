@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tidelog_raft::{Founding, PartitionConfig};
+use tidelog_raft::{Bootstrap, PartitionConfig};
 use tidelog_types::{GroupId, NodeId, Offset, PartitionId, TopicId};
 
 use crate::cluster::{Cluster, until};
@@ -12,11 +12,11 @@ use crate::cluster::{Cluster, until};
 async fn others_found_a_group_whose_first_candidate_died() {
     let (first, second, third) = (NodeId::new(1, 1), NodeId::new(2, 1), NodeId::new(3, 1));
     let mut cluster = Cluster::reserved(3).await;
-    cluster.open(first, Founding::Leads).await;
+    cluster.open(first, Bootstrap::Leads).await;
     cluster.kill(first).await;
 
-    cluster.open(second, Founding::Follows).await;
-    cluster.open(third, Founding::Follows).await;
+    cluster.open(second, Bootstrap::Follows).await;
+    cluster.open(third, Bootstrap::Follows).await;
     cluster.produce(0, &["written without the first".to_owned()]).await;
 
     cluster.restart(first).await;
@@ -31,12 +31,12 @@ async fn others_found_a_group_whose_first_candidate_died() {
 async fn a_voter_that_founds_late_joins_what_is_there() {
     let (first, second, third) = (NodeId::new(1, 1), NodeId::new(2, 1), NodeId::new(3, 1));
     let mut cluster = Cluster::reserved(3).await;
-    cluster.open(second, Founding::Follows).await;
-    cluster.open(third, Founding::Follows).await;
+    cluster.open(second, Bootstrap::Follows).await;
+    cluster.open(third, Bootstrap::Follows).await;
     cluster.produce(0, &["written without the first".to_owned()]).await;
     let led = cluster.leader().await;
 
-    cluster.open(first, Founding::Leads).await;
+    cluster.open(first, Bootstrap::Leads).await;
     assert_eq!(cluster.read(first, Offset(1)).await, ["written without the first"]);
     cluster.produce(1, &["written with it".to_owned()]).await;
     assert_eq!(cluster.leader().await, led, "a late voter deposes nobody");
@@ -52,14 +52,14 @@ async fn of_many_groups_those_that_are_only_founded_sleep_early() {
     let mut cluster = Cluster::reserved(1).await;
     cluster.sleep_after = Some(Duration::from_secs(3_600));
     let me = NodeId::new(1, 1);
-    cluster.open(me, Founding::Leads).await;
+    cluster.open(me, Bootstrap::Leads).await;
     cluster.produce(0, &["used".to_owned()]).await;
 
     let node = &cluster.running[&me].node;
     for partition in 0..UNUSED {
         let group = GroupId::new(TopicId(7 << 100), PartitionId(partition));
         let config = PartitionConfig::default();
-        node.open_partition(group, &[me], config, Founding::Leads).await.unwrap();
+        node.open_partition(group, &[me], config, Bootstrap::Leads).await.unwrap();
     }
     let asleep = || u32::try_from(node.stats().groups_asleep).unwrap();
     until("the unused groups sleep", || asleep() >= UNUSED).await;

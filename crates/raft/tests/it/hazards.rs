@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tidelog_raft::{DiskSpace, Founding, PartitionConfig, ProposeError, Role};
+use tidelog_raft::{Bootstrap, DiskSpace, PartitionConfig, ProposeError, Role};
 use tidelog_types::batch::Info;
 use tidelog_types::{GroupId, NodeId, Offset, PartitionId, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Cluster, PATIENCE, Timings, batch, until};
+use crate::cluster::{Cluster, TIMEOUT, Timings, batch, until};
 
 /// Followers can commit an entry that the leader has not synced. If the leader restarts without it,
 /// it must not resume its old term, where it could write a different entry at the same position.
@@ -30,7 +30,7 @@ async fn leader_that_lost_its_unsynced_tail_does_not_lead_its_old_term_again() {
     }
     cluster.restart(leader).await;
     let mut back = cluster.partition(leader).leadership();
-    let now = *timeout(PATIENCE, back.wait_for(|now| now.term >= term)).await.unwrap().unwrap();
+    let now = *timeout(TIMEOUT, back.wait_for(|now| now.term >= term)).await.unwrap().unwrap();
     assert_ne!(now.role, Role::Leader, "it leads again without its last record");
     let others: BTreeSet<NodeId> = cluster.worlds.keys().copied().collect();
     for id in others {
@@ -55,7 +55,7 @@ async fn transfer_to_a_dead_voter_ends_and_writes_go_on() {
     let moved = cluster.partition(leader).transfer_leader(target);
     // Either the transfer is rejected, or the target's death was not known yet and the third node
     // takes over.
-    let moved = timeout(PATIENCE, moved).await.expect("it ends");
+    let moved = timeout(TIMEOUT, moved).await.expect("it ends");
     cluster.produce(1, &["record 1".to_owned()]).await;
     let now = cluster.leader().await;
     assert_ne!(now, target);
@@ -82,7 +82,7 @@ async fn transfer_to_a_voter_that_falls_silent_is_ended_by_another_one() {
     // The failure timeout is long, so the target still counts as alive when the transfer begins.
     cluster.silence(target);
     let moved = cluster.partition(leader).transfer_leader(target);
-    let moved = timeout(PATIENCE, moved).await.expect("it ends");
+    let moved = timeout(TIMEOUT, moved).await.expect("it ends");
     cluster.produce(1, &["record 1".to_owned()]).await;
     assert_eq!(cluster.leader().await, third);
     moved.expect("leadership has moved, if not to whom it was meant for");
@@ -136,8 +136,8 @@ async fn all_groups_share_one_connection_per_ordered_pair_of_nodes() {
         for (id, running) in cluster.running.iter().rev() {
             let config = PartitionConfig::default();
             let first = *id == voters[0];
-            let founding = if first { Founding::Leads } else { Founding::Follows };
-            let opened = running.node.open_partition(group, &voters, config, founding);
+            let bootstrap = if first { Bootstrap::Leads } else { Bootstrap::Follows };
+            let opened = running.node.open_partition(group, &voters, config, bootstrap);
             replicas.push(opened.await.unwrap());
         }
         until("the group has a leader", || {

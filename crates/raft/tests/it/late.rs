@@ -1,7 +1,7 @@
 //! Late and duplicated messages between brokers, which a single TCP connection never produces.
 
-use tidelog_proto::v1::raft_request::Body as Ask;
-use tidelog_proto::v1::raft_response::Body as Answer;
+use tidelog_proto::v1::raft_request::Body as RequestBody;
+use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
 use tidelog_proto::v1::{
     AppendRequest, ExchangeRequest, RaftEntry, RaftLogId, RaftRequest, RaftVote, StreamHello,
@@ -11,14 +11,14 @@ use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tonic::transport::Endpoint;
 
-use crate::cluster::{CLUSTER_ID, Cluster, PATIENCE, Timings, batch, until};
+use crate::cluster::{CLUSTER_ID, Cluster, TIMEOUT, Timings, batch, until};
 
 fn wire(at: LogPosition) -> RaftLogId {
     RaftLogId { term: at.term.0, index: at.index.0 }
 }
 
 /// Builds an append request from `leader` in `term`, with one records entry after `prev`.
-fn append(leader: NodeId, term: Term, prev: LogPosition, at: LogPosition, n: usize) -> Ask {
+fn append(leader: NodeId, term: Term, prev: LogPosition, at: LogPosition, n: usize) -> RequestBody {
     let entry = RaftEntry {
         term: at.term.0,
         index: at.index.0,
@@ -27,7 +27,7 @@ fn append(leader: NodeId, term: Term, prev: LogPosition, at: LogPosition, n: usi
         parts: vec![batch(n as i32, &[text(n)])],
         ..RaftEntry::default()
     };
-    Ask::Append(AppendRequest {
+    RequestBody::Append(AppendRequest {
         acked: None,
         vote: Some(RaftVote { term: term.0, node: leader.to_u64(), committed: true }),
         prev: Some(wire(prev)),
@@ -41,7 +41,7 @@ fn text(n: usize) -> String {
 }
 
 /// Sends `ask` to `to` on a new connection and returns the response.
-async fn ask(cluster: &Cluster, from: NodeId, to: NodeId, ask: Ask) -> Answer {
+async fn ask(cluster: &Cluster, from: NodeId, to: NodeId, ask: RequestBody) -> ResponseBody {
     let (cluster_id, address) = (CLUSTER_ID.to_owned(), String::new());
     let hello = StreamHello { cluster_id, from: from.to_u64(), to: to.to_u64(), address };
     let group = cluster.group.to_bytes().to_vec().into();
@@ -53,7 +53,7 @@ async fn ask(cluster: &Cluster, from: NodeId, to: NodeId, ask: Ask) -> Answer {
     let channel = Endpoint::from_shared(cluster.address(to)).unwrap().connect().await.unwrap();
     let mut client = RaftServiceClient::new(channel);
     let mut answers = client.exchange(messages).await.unwrap().into_inner();
-    let answer = timeout(PATIENCE, answers.next()).await.unwrap().unwrap().unwrap();
+    let answer = timeout(TIMEOUT, answers.next()).await.unwrap().unwrap().unwrap();
     answer.responses.into_iter().next().unwrap().body.unwrap()
 }
 
@@ -81,13 +81,13 @@ async fn late_and_repeated_appends_change_nothing() {
     // A duplicate from the current leader must not truncate the entries that followed it.
     let repeated = append(leader, term, places[1], places[2], 1);
     let answer = ask(&cluster, leader, to, repeated).await;
-    assert!(matches!(answer, Answer::Append(_)), "{answer:?}");
+    assert!(matches!(answer, ResponseBody::Append(_)), "{answer:?}");
     // An append from a deposed leader, at an index that it never wrote.
     let end = last(to);
     let behind = LogPosition { term: old_term, index: end.index.next() };
     let late = append(old, old_term, places[3], behind, 3);
     let answer = ask(&cluster, old, to, late).await;
-    assert!(matches!(answer, Answer::HigherVote(_)), "{answer:?}");
+    assert!(matches!(answer, ResponseBody::HigherVote(_)), "{answer:?}");
 
     assert_eq!(last(to), end);
     let all: Vec<String> = (0..4).map(text).collect();

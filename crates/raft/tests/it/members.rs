@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tidelog_raft::{Founding, MemberError, MemberStep, PartitionConfig, Role, Target};
+use tidelog_raft::{Bootstrap, MemberError, MemberStep, PartitionConfig, Role, Target};
 use tidelog_types::{GroupId, LogIndex, NodeId, Offset, PartitionId, Term, TopicId};
 use tokio::time::{Instant, sleep};
 
@@ -52,18 +52,18 @@ async fn replicas_move_one_by_one_and_all_at_once_under_load() {
     let mut cluster = Cluster::with_spares(5).await;
     let mut count = move_under_load(&cluster, 0, &[1, 2, 4]).await;
     all_hold(&cluster, &[1, 2, 4], count).await;
-    cluster.give_up(node(3)).await;
+    cluster.delete_replica(node(3)).await;
     // This also removes the leader.
     count = move_under_load(&cluster, count, &[4, 5]).await;
     all_hold(&cluster, &[4, 5], count).await;
     for gone in [1, 2] {
-        cluster.give_up(node(gone)).await;
+        cluster.delete_replica(node(gone)).await;
     }
     // Shrink to one replica, then grow back onto nodes that had deleted theirs.
     count = move_under_load(&cluster, count, &[5]).await;
-    cluster.give_up(node(4)).await;
+    cluster.delete_replica(node(4)).await;
     for back in [1, 3] {
-        cluster.take_up(node(back), Founding::Over).await;
+        cluster.take_up(node(back), Bootstrap::Over).await;
     }
     count = move_under_load(&cluster, count, &[1, 3, 5]).await;
     all_hold(&cluster, &[1, 3, 5], count).await;
@@ -98,11 +98,11 @@ async fn who_gave_a_replica_up_is_no_founder_any_more() {
     cluster.produce(0, &records(1)).await;
     cluster.move_to(&[1, 4, 5]).await;
     for gone in [2, 3] {
-        cluster.give_up(node(gone)).await;
+        cluster.delete_replica(node(gone)).await;
     }
     // These two are a majority of the initial voters.
-    cluster.take_up(node(2), Founding::Leads).await;
-    cluster.take_up(node(3), Founding::Follows).await;
+    cluster.take_up(node(2), Bootstrap::Leads).await;
+    cluster.take_up(node(3), Bootstrap::Follows).await;
     // Wait longer than their first election and an election timeout would take.
     sleep(Duration::from_secs(2)).await;
     for gone in [2, 3] {
@@ -126,8 +126,8 @@ async fn who_comes_back_empty_elects_nobody_who_missed_that_it_left() {
     cluster.kill(node(behind)).await;
     cluster.move_to(&[leader.broker.0, behind, 4]).await;
     cluster.produce(1, &["record 1".to_owned()]).await;
-    cluster.give_up(node(leaves)).await;
-    cluster.take_up(node(leaves), Founding::Over).await;
+    cluster.delete_replica(node(leaves)).await;
+    cluster.take_up(node(leaves), Bootstrap::Over).await;
 
     cluster.kill(leader).await;
     cluster.kill(node(4)).await;
@@ -156,7 +156,7 @@ async fn giving_up_what_was_never_there_is_no_error() {
     let cluster = Cluster::start(1, PartitionConfig::default()).await;
     let never = GroupId::new(TopicId(0xbeef << 100), PartitionId(7));
     for _ in 0..2 {
-        cluster.running[&node(1)].node.give_up(never, LogIndex(7)).await.unwrap();
+        cluster.running[&node(1)].node.delete_replica(never, LogIndex(7)).await.unwrap();
     }
     assert!(!cluster.running[&node(1)].node.holds(never));
 }

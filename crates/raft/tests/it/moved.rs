@@ -1,6 +1,6 @@
 //! A node that comes back at another address.
 
-use tidelog_raft::Founding;
+use tidelog_raft::Bootstrap;
 use tidelog_types::{NodeId, Offset};
 
 use crate::cluster::{Cluster, until};
@@ -12,8 +12,8 @@ async fn a_node_that_moved_is_found_by_those_that_it_calls() {
     let mut cluster = Cluster::reserved(3).await;
     let nodes = [1, 2, 3].map(|broker| NodeId::new(broker, 1));
     for node in nodes {
-        let founding = if node == nodes[0] { Founding::Leads } else { Founding::Follows };
-        cluster.open(node, founding).await;
+        let bootstrap = if node == nodes[0] { Bootstrap::Leads } else { Bootstrap::Follows };
+        cluster.open(node, bootstrap).await;
     }
     let leader = cluster.leader().await;
     let moved = *nodes.iter().find(|node| **node != leader).unwrap();

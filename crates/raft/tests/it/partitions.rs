@@ -10,7 +10,7 @@ use tidelog_raft::{Clock, Configs, PartitionConfig, SystemClock};
 use tidelog_types::{GroupId, NodeId, Offset};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Cluster, PATIENCE, Timings, until};
+use crate::cluster::{Cluster, TIMEOUT, Timings, until};
 
 fn text(n: usize) -> String {
     format!("record {n}")
@@ -97,7 +97,7 @@ async fn leadership_moves_on_request_and_writes_go_on() {
         cluster.produce(sequence, &[text(sequence as usize)]).await;
         sequence += 1;
         let moved = cluster.running[&leader].partition.transfer_leader(to);
-        timeout(PATIENCE, moved).await.unwrap().unwrap();
+        timeout(TIMEOUT, moved).await.unwrap().unwrap();
         cluster.produce(sequence, &[text(sequence as usize)]).await;
         sequence += 1;
     }
@@ -113,19 +113,19 @@ async fn leadership_is_not_handed_to_a_dead_node_and_writes_do_not_stop() {
     let leader = cluster.leader().await;
     let dead = *cluster.ids().iter().find(|id| **id != leader).unwrap();
     cluster.kill(dead).await;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while cluster.running[&leader].node.live().contains(&dead) {
         assert!(Instant::now() < deadline, "nobody noticed");
         sleep(Duration::from_millis(5)).await;
     }
     let partition = cluster.running[&leader].partition.clone();
     let before = *partition.leadership().borrow();
-    let refused = timeout(PATIENCE, partition.transfer_leader(dead)).await.unwrap().unwrap_err();
+    let refused = timeout(TIMEOUT, partition.transfer_leader(dead)).await.unwrap().unwrap_err();
     assert!(refused.to_string().contains("not alive"), "{refused}");
     // The first attempt succeeds, because openraft never began the transfer.
     let batch = crate::cluster::batch(1, &[text(1)]);
     let info = tidelog_types::batch::Info::read(&batch).unwrap();
-    timeout(PATIENCE, partition.produce(batch, info)).await.unwrap().unwrap();
+    timeout(TIMEOUT, partition.produce(batch, info)).await.unwrap().unwrap();
     let now = *partition.leadership().borrow();
     assert_eq!((now.term, now.leader), (before.term, Some(leader)));
 }
@@ -142,13 +142,14 @@ async fn the_room_of_a_batch_is_free_once_it_is_written_though_nobody_waits_for_
     assert_eq!(pending.await.unwrap().base_offset, Offset(0));
 }
 
-/// Brokers report a failed replica as `KAFKA_STORAGE_ERROR`, which would blame the disk for a shutdown.
+/// Brokers report a failed replica as `KAFKA_STORAGE_ERROR`, which would blame the disk for a
+/// shutdown.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_orderly_shutdown_is_not_a_failure() {
     let cluster = Cluster::start(1, PartitionConfig::default()).await;
     let leader = cluster.leader().await;
     let partition = cluster.partition(leader).clone();
-    cluster.running[&leader].node.shutdown(PATIENCE).await;
+    cluster.running[&leader].node.shutdown(TIMEOUT).await;
     until("the engine has ended", || partition.leadership().has_changed().is_err()).await;
     assert_eq!(partition.raft_status().stopped, None);
 }
@@ -173,7 +174,7 @@ async fn batches_that_claim_more_records_than_an_entry_can_count_stop_nobody() {
     let pending: Vec<_> =
         (0..40).map(|_| partition.enqueue(claims.clone(), info, ()).unwrap()).collect();
     for (n, outcome) in (0..).zip(pending) {
-        let appended = timeout(PATIENCE, outcome).await.expect("it is answered").unwrap();
+        let appended = timeout(TIMEOUT, outcome).await.expect("it is answered").unwrap();
         assert_eq!(appended.base_offset, Offset(n * i32::MAX as u64));
     }
 }
@@ -189,8 +190,10 @@ async fn a_leader_whose_clock_is_days_off_stamps_records_with_the_time_of_the_ot
         cluster.clocks.insert(odd, off);
         cluster.start_all().await;
         let node = |id: &NodeId| &cluster.running[id].node;
-        until("all know", || cluster.ids().iter().all(|id| node(id).clocks_off() == [odd].into()))
-            .await;
+        until("all know", || {
+            cluster.ids().iter().all(|id| node(id).skewed_clocks() == [odd].into())
+        })
+        .await;
         // With only one other node's report, the clock is suspect but not yet corrected.
         until("it is outvoted", || (node(&odd).now().0 - SystemClock.now().0).abs() < DAYS).await;
         let leader = cluster.leader().await;
@@ -223,7 +226,7 @@ async fn a_node_tells_that_one_of_its_tasks_panicked() {
     let node = cluster.running.values().next().unwrap().node.clone();
     assert!(node.panicked().now_or_never().is_none());
     cluster.clocks_break.store(true, Ordering::Relaxed);
-    let reason = timeout(PATIENCE, node.panicked()).await.unwrap();
+    let reason = timeout(TIMEOUT, node.panicked()).await.unwrap();
     assert!(reason.contains("the clock is broken"), "{reason}");
 }
 
@@ -247,7 +250,7 @@ async fn what_waits_behind_a_lost_quorum_is_told_to_try_elsewhere() {
     }
     let queued = pending.split_off(20);
     for outcome in queued {
-        let outcome = timeout(PATIENCE, outcome).await.expect("it is answered").unwrap_err();
+        let outcome = timeout(TIMEOUT, outcome).await.expect("it is answered").unwrap_err();
         let now = partition.raft_status();
         assert_eq!(outcome, tidelog_raft::ProposeError::Retry, "{before:?}, now {now:?}");
     }
@@ -267,16 +270,16 @@ async fn follower_behind_the_log_start_gets_a_start_point_and_what_is_retained()
     let leader = cluster.leader().await;
     let partition = cluster.running[&leader].partition.clone();
     partition.trim(Offset(150)).await.unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while partition.raft_status().purged.is_none() {
         assert!(Instant::now() < deadline, "nothing was purged");
         cluster.running[&leader].node.clean_now().await;
         sleep(Duration::from_millis(20)).await;
     }
     cluster.restart(behind).await;
-    let mut view = cluster.running[&behind].partition.view();
+    let mut view = cluster.running[&behind].partition.watch_watermarks();
     let caught_up = view.wait_for(|view| view.readable >= Offset(200));
-    timeout(PATIENCE, caught_up).await.unwrap().unwrap();
+    timeout(TIMEOUT, caught_up).await.unwrap().unwrap();
     let read = cluster.running[&behind].partition.read(Offset(150), 1 << 20).await.unwrap();
     assert_eq!(read.next, Offset(200));
 }
@@ -336,11 +339,11 @@ async fn nothing_is_trimmed_by_what_a_leader_was_told_once() {
         for _ in 0..3 {
             node.clean_now().await;
         }
-        assert_eq!(partition.now().progress.log_start, Offset::ZERO, "{newest:?}");
+        assert_eq!(partition.watermarks().progress.log_start, Offset::ZERO, "{newest:?}");
     }
     *told.0.lock().unwrap() = Some(old);
     node.clean_now().await;
-    assert!(partition.now().progress.log_start > Offset::ZERO);
+    assert!(partition.watermarks().progress.log_start > Offset::ZERO);
 }
 
 /// A new leader must trust a clock that shows the oldest segment's expiry, a full `retention` after
@@ -365,7 +368,7 @@ async fn a_new_leader_trims_at_its_first_look_what_has_just_expired() {
     let (node, partition) = (&cluster.running[&id].node, cluster.partition(id));
     node.set_configs(Arc::new(Told(Mutex::new(Some(config)))));
     node.clean_now().await;
-    assert!(partition.now().progress.log_start > Offset::ZERO);
+    assert!(partition.watermarks().progress.log_start > Offset::ZERO);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

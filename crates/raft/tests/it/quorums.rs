@@ -5,7 +5,7 @@ use tidelog_raft::{ProposeError, Role};
 use tidelog_types::{LogIndex, NodeId};
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, PATIENCE, Timings, until};
+use crate::cluster::{Cluster, TIMEOUT, Timings, until};
 
 /// Reproduces openraft#1802. openraft kept its voters sorted by progress but failed to re-sort one
 /// that advanced past the quorum, and so counted two of five as a majority.
@@ -53,7 +53,7 @@ async fn entry_on_two_of_five_disks_is_not_committed_in_whatever_order_they_sync
 
     let mut acks = pending.into_iter();
     for ack in acks.by_ref().take(3) {
-        timeout(PATIENCE, ack).await.unwrap().unwrap();
+        timeout(TIMEOUT, ack).await.unwrap().unwrap();
     }
     assert_eq!(status().committed.map(|at| at.index), at(3), "three of five have synced so far");
     let mut unacked: Vec<_> = acks.collect();
@@ -62,7 +62,7 @@ async fn entry_on_two_of_five_disks_is_not_committed_in_whatever_order_they_sync
     // The third of five disks completes a quorum for the remaining entries.
     sync(first, 6).await;
     for ack in unacked {
-        timeout(PATIENCE, ack).await.unwrap().unwrap();
+        timeout(TIMEOUT, ack).await.unwrap().unwrap();
     }
     cluster.ids().iter().for_each(|id| cluster.valve(*id).release());
 }
@@ -82,11 +82,11 @@ async fn leader_without_a_quorum_confirms_no_read_and_ceases_to_serve() {
     }
     // Read immediately, well within any lease.
     let partition = cluster.partition(leader);
-    let read = timeout(PATIENCE, partition.linearize()).await.unwrap();
+    let read = timeout(TIMEOUT, partition.linearize()).await.unwrap();
     assert!(matches!(read, Err(ProposeError::NotLeader { .. })), "{read:?}");
 
     let mut leadership = partition.leadership();
-    let silent = timeout(PATIENCE, leadership.wait_for(|now| !now.ready)).await;
+    let silent = timeout(TIMEOUT, leadership.wait_for(|now| !now.ready)).await;
     let now = *silent.expect("it ceases to serve").unwrap();
     assert_eq!(now.role, Role::Leader, "the engine itself has not stepped down");
 }
@@ -111,7 +111,7 @@ async fn replica_whose_fsync_failed_stops_and_is_no_part_of_a_quorum() {
     let pending = cluster.enqueue(leader, 2).await;
     // That is far longer than an ack would take.
     let mut leadership = cluster.partition(leader).leadership();
-    timeout(PATIENCE, leadership.wait_for(|now| !now.ready)).await.unwrap().unwrap();
+    timeout(TIMEOUT, leadership.wait_for(|now| !now.ready)).await.unwrap().unwrap();
     assert!(pending.now_or_never().is_none(), "acked by one disk of three");
     let committed = cluster.partition(leader).raft_status().committed.unwrap().index;
     assert!(committed <= end && committed > LogIndex::ZERO, "{committed:?}");

@@ -42,12 +42,12 @@ async fn two_of_five(cluster: &mut Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_three_goes_on_with_all_that_it_holds() {
     let mut cluster = Cluster::reserved(3).await;
-    for (broker, founding) in [
-        (1, tidelog_raft::Founding::Leads),
-        (2, tidelog_raft::Founding::Follows),
-        (3, tidelog_raft::Founding::Follows),
+    for (broker, bootstrap) in [
+        (1, tidelog_raft::Bootstrap::Leads),
+        (2, tidelog_raft::Bootstrap::Follows),
+        (3, tidelog_raft::Bootstrap::Follows),
     ] {
-        cluster.open(node(broker), founding).await;
+        cluster.open(node(broker), bootstrap).await;
     }
     cluster.produce(0, &text(&["a", "b"])).await;
     cluster.read(node(1), Offset(2)).await;
@@ -55,7 +55,7 @@ async fn one_of_three_goes_on_with_all_that_it_holds() {
     cluster.kill(node(3)).await;
     let (survivor, group) = (cluster.running[&node(1)].node.clone(), cluster.group);
     misses(&survivor, &[2, 3]).await;
-    let before = survivor.standing(group).unwrap();
+    let before = survivor.log_status(group).unwrap();
 
     let refused = survivor.recover(group, Term(0)).await.unwrap_err();
     assert_eq!(
@@ -63,7 +63,7 @@ async fn one_of_three_goes_on_with_all_that_it_holds() {
         "the Raft group still has a quorum",
         "nobody was declared lost"
     );
-    survivor.shut_out(&nodes(&[2, 3])).await.unwrap();
+    survivor.fence_nodes(&nodes(&[2, 3])).await.unwrap();
     let at = survivor.recover(group, Term(0)).await.unwrap();
     assert_eq!(at.index, before.last.unwrap().index.next());
     assert!(at.term > before.term);
@@ -90,7 +90,7 @@ async fn who_was_lost_and_comes_back_is_told_and_changes_nothing() {
     cluster.kill(node(3)).await;
     let (survivor, group) = (cluster.running[&node(1)].node.clone(), cluster.group);
     misses(&survivor, &[2, 3]).await;
-    survivor.shut_out(&nodes(&[2, 3])).await.unwrap();
+    survivor.fence_nodes(&nodes(&[2, 3])).await.unwrap();
     survivor.recover(group, Term(0)).await.unwrap();
     cluster.produce(1, &text(&["after the loss"])).await;
     let term = cluster.partition(node(1)).raft_status().leadership.term;
@@ -99,7 +99,7 @@ async fn who_was_lost_and_comes_back_is_told_and_changes_nothing() {
         cluster.restart(node(broker)).await;
     }
     for broker in [2, 3] {
-        let mut told = cluster.running[&node(broker)].node.cast_out();
+        let mut told = cluster.running[&node(broker)].node.fenced_by_peer();
         let told = told.wait_for(Option::is_some).await.unwrap().clone().unwrap();
         assert!(told.contains("was declared lost for good"), "{told}");
     }
@@ -117,10 +117,10 @@ async fn others_that_are_left_learn_from_the_one_that_goes_on() {
     two_of_five(&mut cluster).await;
     let (first, group) = (cluster.running[&node(1)].node.clone(), cluster.group);
     let lost = nodes(&[3, 4, 5]);
-    first.shut_out(&lost).await.unwrap();
+    first.fence_nodes(&lost).await.unwrap();
     let other = first.survey(node(2), &lost, Some(HELD), &[group]).await.unwrap()[&group];
     assert_eq!(cluster.running[&node(2)].node.lost(), lost, "the other shuts them out too");
-    let ahead = other.last > first.standing(group).unwrap().last;
+    let ahead = other.last > first.log_status(group).unwrap().last;
     let (goes_on, above) = if ahead { (2, Term(0)) } else { (1, other.term) };
     let survivor = cluster.running[&node(goes_on)].node.clone();
     survivor.recover(group, above).await.unwrap();
@@ -141,22 +141,22 @@ async fn of_two_that_could_go_on_one_does() {
     let lost = nodes(&[3, 4, 5]);
     let of = |broker| cluster.running[&node(broker)].node.clone();
     let (first, second) = (of(1), of(2));
-    let turn = first.take_turn(HELD).unwrap();
-    assert!(first.take_turn(HELD).unwrap_err().to_string().contains("already running"));
+    let turn = first.lock_recovery(HELD).unwrap();
+    assert!(first.lock_recovery(HELD).unwrap_err().to_string().contains("already running"));
     first.survey(node(2), &lost, Some(HELD), &[]).await.unwrap();
     let busy = "broker 1 is running an unsafe recovery; wait for it to finish";
-    assert_eq!(second.take_turn(HELD).unwrap_err().to_string(), busy);
+    assert_eq!(second.lock_recovery(HELD).unwrap_err().to_string(), busy);
     assert_eq!(second.survey(node(1), &lost, Some(HELD), &[]).await.unwrap_err().to_string(), busy);
     drop(turn);
     first.survey(node(2), &lost, Some(Duration::ZERO), &[]).await.unwrap();
-    drop(second.take_turn(HELD).unwrap());
+    drop(second.lock_recovery(HELD).unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_who_answers_is_lost() {
     let cluster = Cluster::start(3, tidelog_raft::PartitionConfig::default()).await;
     let first = &cluster.running[&node(1)].node;
-    let refused = first.shut_out(&nodes(&[2, 3])).await.unwrap_err();
+    let refused = first.fence_nodes(&nodes(&[2, 3])).await.unwrap_err();
     assert_eq!(
         refused.to_string(),
         "broker 2 is not lost: broker 1 can still reach it; stop it first"

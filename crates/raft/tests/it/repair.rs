@@ -10,11 +10,11 @@ use tidelog_log::dump;
 use tidelog_log::flusher::InlineFlusher;
 use tidelog_log::sim::{Action, Fault, SimDisk};
 use tidelog_log::{Vote, VotesLog};
-use tidelog_raft::Scrubbing;
+use tidelog_raft::ScrubConfig;
 use tidelog_types::{NodeId, Offset, Term};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, PATIENCE, Timings, until};
+use crate::cluster::{Cluster, TIMEOUT, Timings, until};
 
 /// The minimum number of records that a test starts with.
 const RECORDS_MIN: usize = 50;
@@ -116,7 +116,7 @@ async fn rot_in_closed_segments_is_mended_while_the_group_goes_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rot_is_found_and_mended_without_anybody_asking() {
-    let (cluster, count) = written_to(Cluster::scrubbing(Scrubbing::default()).await).await;
+    let (cluster, count) = written_to(Cluster::scrubbing(ScrubConfig::default()).await).await;
     let id = *cluster.ids().first().unwrap();
     flip(&cluster, id, &segments(&cluster, id)[1]);
     until("it is mended", || cluster.running[&id].node.stats().damage_repaired == 1).await;
@@ -126,7 +126,7 @@ async fn rot_is_found_and_mended_without_anybody_asking() {
 /// The retry of a repair must not wait for a slow scrub pass.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_nobody_helps_with_is_mended_later_while_reading_goes_on() {
-    let all_the_time = Scrubbing { every: Duration::from_millis(1), ..Scrubbing::default() };
+    let all_the_time = ScrubConfig { every: Duration::from_millis(1), ..ScrubConfig::default() };
     let (mut cluster, count) = written_to(Cluster::scrubbing(all_the_time).await).await;
     let id = *cluster.ids().first().unwrap();
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|other| *other != id).collect();
@@ -172,13 +172,13 @@ async fn a_replica_whose_last_segment_rots_steps_out_and_comes_back() {
     for id in cluster.ids() {
         let file = segments(&cluster, id).pop().unwrap();
         flip(&cluster, id, &file);
-        let mut outs = cluster.running[&id].node.stepping_out().unwrap();
+        let mut outs = cluster.running[&id].node.quarantine_requests().unwrap();
         let report = scrub(&cluster, id).await;
         assert_eq!(report.stepped_out.len(), 1, "{id}: {report:?}");
-        let out = timeout(PATIENCE, outs.recv()).await.unwrap().unwrap();
+        let out = timeout(TIMEOUT, outs.recv()).await.unwrap().unwrap();
         assert_eq!(out.group, cluster.group);
-        let refilled = cluster.step_out(id).await;
-        assert!(refilled.entries > 0, "{id}: {refilled:?}");
+        let copied = cluster.quarantine(id).await;
+        assert!(copied.entries > 0, "{id}: {copied:?}");
         let all = cluster.read(id, Offset(count as u64)).await;
         assert_eq!(all, records(count), "on node {id}");
     }
@@ -204,7 +204,7 @@ async fn a_leader_that_cannot_read_its_last_segment_to_a_follower_steps_out() {
     }
     let leader = cluster.leader().await;
     let last = segments(&cluster, leader).pop().unwrap().to_string_lossy().into_owned();
-    let mut outs = cluster.running[&leader].node.stepping_out().unwrap();
+    let mut outs = cluster.running[&leader].node.quarantine_requests().unwrap();
     disk(&cluster, leader).fail(Fault {
         action: Action::Read,
         path: last,
@@ -212,10 +212,10 @@ async fn a_leader_that_cannot_read_its_last_segment_to_a_follower_steps_out() {
         times: u64::MAX,
     });
     cluster.restart(follower).await;
-    let out = timeout(PATIENCE, outs.recv()).await.unwrap().unwrap();
+    let out = timeout(TIMEOUT, outs.recv()).await.unwrap().unwrap();
     assert_eq!(out.group, cluster.group);
     disk(&cluster, leader).heal();
-    cluster.step_out(leader).await;
+    cluster.quarantine(leader).await;
     for id in cluster.ids() {
         assert_eq!(cluster.read(id, Offset(count as u64)).await, records(count), "on node {id}");
     }
@@ -238,8 +238,8 @@ async fn a_replica_that_recovery_refuses_is_filled_up_from_its_leader() {
         }
         cluster.produce(sequence as i32, &[record(sequence)]).await;
         sequence += 1;
-        let refilled = cluster.restart_damaged(id).await;
-        assert!(refilled.entries > 0, "{id}: {refilled:?}");
+        let copied = cluster.restart_damaged(id).await;
+        assert!(copied.entries > 0, "{id}: {copied:?}");
         let stats = cluster.running[&id].node.stats();
         assert_eq!((stats.damage_found, stats.damage_repaired), (1, 1), "on node {id}");
         let seen = cluster.read(id, Offset(sequence as u64)).await;
@@ -344,7 +344,7 @@ async fn a_replica_whose_disk_was_set_back_elects_nobody_who_lacks_what_it_acked
     let (before, count) = and_more(&cluster, forgetful, count).await;
     cluster.kill(forgetful).await;
     set_back(&mut cluster, forgetful, before);
-    cluster.restart_without_room(forgetful).await;
+    cluster.restart_without_space(forgetful).await;
     // Heartbeats still arrive, and tell it what it has lost.
     until("it knows", || cluster.partition(forgetful).raft_status().lost.is_some()).await;
     cluster.kill(leader).await;
@@ -374,8 +374,8 @@ async fn a_replica_that_voted_for_a_later_term_is_filled_up_too() {
     votes.save_vote(cluster.group, later, Box::new(|saved| saved.unwrap()));
     drop(votes);
 
-    let refilled = cluster.restart_damaged(id).await;
-    assert!(refilled.entries > 0, "{refilled:?}");
+    let copied = cluster.restart_damaged(id).await;
+    assert!(copied.entries > 0, "{copied:?}");
     goes_on(&cluster, count).await;
     let leads = cluster.partition(cluster.leader().await).leadership().borrow().term;
     assert!(leads > later.term, "a promise that was made stands: {leads:?}");
@@ -447,7 +447,7 @@ async fn damage_that_only_the_engine_meets_takes_the_replica_out_too() {
     for file in &all[..all.len() - 1] {
         cluster.kill(id).await;
         flip(&cluster, id, file);
-        cluster.restart_or_refill(id).await;
+        cluster.restart_or_repair(id).await;
         scrub(&cluster, id).await;
         // The repair may come from the refill, this scrub pass, or an earlier reader.
         let repaired = || cluster.running[&id].node.stats().damage_repaired;
@@ -506,7 +506,7 @@ async fn a_replica_that_cannot_save_its_leaders_vote_takes_no_entry() {
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
     let (id, heir) = (others[0], others[1]);
     let (node, disk) = (&cluster.running[&id].node, disk(&cluster, id));
-    assert!(node.step_out(cluster.group).await.unwrap());
+    assert!(node.quarantine(cluster.group).await.unwrap());
     let held = || {
         let last = segments(&cluster, id).pop().unwrap();
         let entries = dump::segment(&disk, &last).unwrap().filter_map(|entry| entry.ok()?.ok());
@@ -521,7 +521,7 @@ async fn a_replica_that_cannot_save_its_leaders_vote_takes_no_entry() {
     tidelog_log::disk::replace(&disk, &mark, b"behind").unwrap();
     disk.fail(Fault { action: Action::Write, path: "votes".into(), after: 0, times: u64::MAX });
     for _ in 0..2 {
-        node.refill(cluster.group, &[leader, heir, id]).await.unwrap_err();
+        node.repair(cluster.group, &[leader, heir, id]).await.unwrap_err();
     }
     assert_eq!(held(), before);
 }
@@ -547,7 +547,7 @@ async fn a_node_that_knows_of_nobody_calls_back_who_has_called() {
     cluster.restart(caller).await;
     let node = &cluster.running[&id].node;
     until("it is found", || {
-        node.call_back();
+        node.connect_to_callers();
         node.live().contains(&caller)
     })
     .await;

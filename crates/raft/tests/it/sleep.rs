@@ -7,7 +7,7 @@ use tidelog_raft::Role;
 use tidelog_types::{NodeId, Offset};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, PATIENCE, until};
+use crate::cluster::{Cluster, TIMEOUT, until};
 
 /// Longer than any lease and any election timeout of these clusters.
 const LONG: Duration = Duration::from_secs(4);
@@ -24,7 +24,7 @@ fn terms(cluster: &Cluster) -> BTreeSet<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_group_sleeps_under_its_leader_and_takes_the_next_write_at_once() {
-    let cluster = Cluster::of_light_sleep(3).await;
+    let cluster = Cluster::quiescing(3).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;
     // A quorum has the record, but the third replica may only now hear from its leader.
@@ -42,7 +42,7 @@ async fn an_idle_group_sleeps_under_its_leader_and_takes_the_next_write_at_once(
 
     // The first attempt succeeds: it is not rejected for an expired lease.
     let pending = cluster.enqueue(leader, 1).await;
-    timeout(PATIENCE, pending).await.unwrap().unwrap();
+    timeout(TIMEOUT, pending).await.unwrap().unwrap();
     assert_eq!(terms(&cluster), term);
     for id in cluster.ids() {
         assert_eq!(cluster.read(id, Offset(2)).await, ["record 0", "record 1"]);
@@ -52,7 +52,7 @@ async fn an_idle_group_sleeps_under_its_leader_and_takes_the_next_write_at_once(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_that_need_a_quorum_get_one_of_a_sleeping_group() {
-    let cluster = Cluster::of_light_sleep(3).await;
+    let cluster = Cluster::quiescing(3).await;
     let leader = cluster.leader().await;
     sleeps(&cluster).await;
     sleep(LONG).await;
@@ -61,7 +61,7 @@ async fn reads_that_need_a_quorum_get_one_of_a_sleeping_group() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sleeping_group_has_a_new_leader_as_soon_as_its_own_dies() {
-    let mut cluster = Cluster::of_light_sleep(3).await;
+    let mut cluster = Cluster::quiescing(3).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;
     sleeps(&cluster).await;
@@ -77,7 +77,7 @@ async fn a_sleeping_group_has_a_new_leader_as_soon_as_its_own_dies() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_comes_back_wakes_its_group_and_deposes_nobody() {
-    let mut cluster = Cluster::of_light_sleep(3).await;
+    let mut cluster = Cluster::quiescing(3).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;
     let follower = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -95,14 +95,14 @@ async fn a_follower_that_comes_back_wakes_its_group_and_deposes_nobody() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sleeping_leader_that_is_cut_off_ceases_to_serve_and_another_leads() {
-    let cluster = Cluster::of_light_sleep(3).await;
+    let cluster = Cluster::quiescing(3).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;
     sleeps(&cluster).await;
     sleep(LONG).await;
     cluster.silence(leader);
     let mut leadership = cluster.partition(leader).leadership();
-    let unready = timeout(PATIENCE, leadership.wait_for(|now| !now.ready)).await;
+    let unready = timeout(TIMEOUT, leadership.wait_for(|now| !now.ready)).await;
     let now = *unready.expect("it ceases to serve").unwrap();
     assert_eq!(now.role, Role::Leader, "the engine itself has not stepped down");
     until("another one leads", || {
@@ -114,7 +114,7 @@ async fn a_sleeping_leader_that_is_cut_off_ceases_to_serve_and_another_leads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sleeping_group_can_be_handed_over_and_moved() {
-    let cluster = Cluster::of_light_sleep(4).await;
+    let cluster = Cluster::quiescing(4).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;
     let members: Vec<NodeId> = cluster.ids().into_iter().filter(|id| id.broker.0 <= 3).collect();

@@ -3,7 +3,7 @@
 use tidelog_types::NodeId;
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, PATIENCE, until};
+use crate::cluster::{Cluster, TIMEOUT, until};
 
 const ME: NodeId = NodeId::new(1, 1);
 const FREE_MIN: u64 = 1 << 30;
@@ -26,7 +26,7 @@ async fn with_spares() -> Cluster {
             }
         }
     };
-    timeout(PATIENCE, keep).await.expect("a file is kept");
+    timeout(TIMEOUT, keep).await.expect("a file is kept");
     cluster
 }
 
@@ -40,6 +40,6 @@ async fn they_go_when_the_disk_runs_low() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn they_go_with_an_orderly_stop() {
     let cluster = with_spares().await;
-    cluster.running[&ME].node.shutdown(PATIENCE).await;
+    cluster.running[&ME].node.shutdown(TIMEOUT).await;
     assert!(!has_spares(&cluster));
 }

@@ -1,0 +1,104 @@
+//! Runs blocking work, such as disk reads, truncation and deletion, outside the async runtime.
+//!
+//! We don't use tokio's blocking pool, because it would stop simulated time under a paused clock.
+
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::{fmt, io};
+
+use tokio::sync::oneshot;
+
+/// A piece of blocking work.
+pub type Job = Box<dyn FnOnce() + Send>;
+
+/// Runs blocking work outside the async runtime.
+pub trait Executor: Send + Sync + fmt::Debug + 'static {
+    /// Runs `job` soon, in no particular order.
+    fn run(&self, job: Job);
+}
+
+/// Runs `work` on `executor` and waits for its result. Cancelling the wait does not cancel the
+/// work.
+///
+/// # Errors
+/// The work panicked, or the executor has stopped.
+pub async fn run<T: Send + 'static>(
+    executor: &dyn Executor,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    // The work must run even if the caller has stopped waiting.
+    submit(executor, |done| drop(done.send(work()))).await
+}
+
+/// Like [`run`], but for work without side effects, which is skipped if the caller has stopped
+/// waiting. On a slow disk, readers time out and retry, and their abandoned reads would delay the
+/// others.
+pub(crate) async fn read<T: Send + 'static>(
+    executor: &dyn Executor,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let job = |done: oneshot::Sender<T>| {
+        if !done.is_closed() {
+            // The caller may stop waiting while the work runs.
+            drop(done.send(work()));
+        }
+    };
+    submit(executor, job).await
+}
+
+/// Runs `job` and waits for the result that it sends.
+async fn submit<T: Send + 'static>(
+    executor: &dyn Executor,
+    job: impl FnOnce(oneshot::Sender<T>) + Send + 'static,
+) -> io::Result<T> {
+    let (done, result) = oneshot::channel();
+    executor.run(Box::new(move || job(done)));
+    result.await.map_err(|_| io::Error::other("blocking work panicked or its executor stopped"))
+}
+
+/// A fixed number of threads that share one queue.
+#[derive(Debug)]
+pub struct ThreadExecutor {
+    queue: mpsc::Sender<Job>,
+}
+
+impl ThreadExecutor {
+    /// Starts `threads` threads; they end when the executor is dropped.
+    ///
+    /// # Errors
+    /// The operating system cannot create a thread.
+    pub fn new(threads: usize) -> io::Result<Self> {
+        let (queue, jobs) = mpsc::channel::<Job>();
+        let jobs = Arc::new(Mutex::new(jobs));
+        for number in 0..threads {
+            let jobs = Arc::clone(&jobs);
+            std::thread::Builder::new().name(format!("cold-{number}")).spawn(move || {
+                loop {
+                    let job = jobs.lock().unwrap_or_else(PoisonError::into_inner).recv();
+                    let Ok(job) = job else { return };
+                    // Keep the thread alive after a panic. The job's caller gets an error.
+                    let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
+                }
+            })?;
+        }
+        Ok(Self { queue })
+    }
+}
+
+impl Executor for ThreadExecutor {
+    fn run(&self, job: Job) {
+        // This cannot fail, because the threads outlive the sender. If it did, dropping the job
+        // would give its caller an error.
+        let _ = self.queue.send(job);
+    }
+}
+
+/// Runs each job immediately on the calling thread. For simulations, where disk I/O takes no real
+/// time.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct InlineExecutor;
+
+impl Executor for InlineExecutor {
+    fn run(&self, job: Job) {
+        job();
+    }
+}

@@ -1,0 +1,42 @@
+//! A node's external dependencies: the clock, threads, network and disk.
+//!
+//! Each is behind a trait, so that a simulation can run a whole cluster deterministically on one
+//! thread.
+
+pub(crate) mod clock;
+pub(crate) mod connector;
+pub(crate) mod executor;
+pub(crate) mod ticker;
+
+use std::sync::Arc;
+
+use tidelog_log as log;
+
+use self::clock::Clock;
+use self::connector::Connector;
+use self::executor::Executor;
+
+/// Everything that a node needs from the outside world. A simulation replaces all of it.
+#[derive(Clone)]
+pub struct Environment {
+    /// The file system.
+    pub disk: Arc<dyn log::disk::Disk>,
+    /// Writes and syncs logs.
+    pub flusher: Arc<dyn log::flusher::Flusher>,
+    /// Runs blocking work, such as reads of data that is not cached.
+    pub executor: Arc<dyn Executor>,
+    /// The wall clock.
+    pub clock: Arc<dyn Clock>,
+    /// The source of random numbers.
+    pub entropy: Arc<dyn Fn() -> u64 + Send + Sync>,
+    /// Connects to other brokers.
+    pub connector: Arc<dyn Connector>,
+    /// The operating system's boot id. A change means that the page cache was lost.
+    pub boot: String,
+}
+
+impl std::fmt::Debug for Environment {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Environment").finish_non_exhaustive()
+    }
+}

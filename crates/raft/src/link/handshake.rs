@@ -1,0 +1,81 @@
+//! The handshake in which brokers exchange identities. It runs before the Raft node exists, so it
+//! uses a connection of its own.
+
+use std::io;
+use std::time::Duration;
+
+use tidelog_proto::v1;
+use tidelog_proto::v1::raft_service_client::RaftServiceClient;
+use tidelog_types::{BrokerId, FeatureLevel, FeatureLevels, Incarnation};
+use tokio::time::timeout;
+
+use super::channel;
+use crate::environment::connector::Connector;
+
+/// How long a broker may take to respond.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The identity that a broker reports in the handshake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerIdentity {
+    /// The broker's id.
+    pub broker: BrokerId,
+    /// The broker's incarnation, or `None` if it has none yet.
+    pub incarnation: Option<Incarnation>,
+    /// The broker's cluster, or `None` if it has not joined one.
+    pub cluster_id: Option<String>,
+    /// The broker's configured initial brokers, as `id@address`.
+    pub initial_brokers: Vec<String>,
+    /// The brokers that are registered in its cluster.
+    pub known_brokers: Vec<BrokerId>,
+    /// Whether its cluster has removed the calling broker or knows a later incarnation of the
+    /// caller.
+    pub removed: bool,
+    /// The feature levels that the broker supports.
+    pub levels: FeatureLevels,
+    /// The feature level of its cluster, or `None` if the broker may not know the current one.
+    pub feature_level: Option<FeatureLevel>,
+}
+
+/// Sends our identity to the broker at `address` and returns that broker's identity.
+///
+/// # Errors
+/// The broker is unreachable or does not respond within a second.
+pub async fn handshake(
+    connector: &dyn Connector,
+    address: &str,
+    me: &PeerIdentity,
+) -> io::Result<PeerIdentity> {
+    let request = v1::IntroduceRequest {
+        broker_id: me.broker.0,
+        cluster_id: me.cluster_id.clone().unwrap_or_default(),
+        initial_brokers: me.initial_brokers.clone(),
+        incarnation: me.incarnation.map_or(0, |incarnation| incarnation.0),
+    };
+    let ask = async {
+        let channel = channel::open(connector, address).await?;
+        let response = RaftServiceClient::new(channel).introduce(request).await;
+        response.map(tonic::Response::into_inner).map_err(io::Error::other)
+    };
+    let response = timeout(TIMEOUT, ask).await.map_err(|_| {
+        io::Error::new(io::ErrorKind::TimedOut, "the broker did not respond within 1 s")
+    })??;
+    Ok(PeerIdentity {
+        broker: BrokerId(response.broker_id),
+        incarnation: (response.incarnation > 0).then_some(Incarnation(response.incarnation)),
+        cluster_id: (!response.cluster_id.is_empty()).then_some(response.cluster_id),
+        initial_brokers: response.initial_brokers,
+        known_brokers: response.known_brokers.into_iter().map(BrokerId).collect(),
+        removed: response.removed,
+        // A version that reports neither bound predates feature levels.
+        levels: FeatureLevels {
+            min: level(response.feature_level_min).unwrap_or_default(),
+            max: level(response.feature_level_max).unwrap_or_default(),
+        },
+        feature_level: level(response.feature_level),
+    })
+}
+
+fn level(reported: u32) -> Option<FeatureLevel> {
+    (reported > 0).then_some(FeatureLevel(reported))
+}

@@ -1,0 +1,118 @@
+//! Tracks the coalesced heartbeats between this node and its peers. All Raft groups share the
+//! tracker, so a heartbeat that repeats the previous list needs no work per Raft group.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{PoisonError, RwLock};
+
+use tidelog_types::NodeId;
+use tokio::time::Instant;
+
+/// When each peer last responded to or sent a coalesced heartbeat, and a count of local quiescence
+/// changes.
+#[derive(Debug, Default)]
+pub(crate) struct HeartbeatTracker {
+    answered: RwLock<BTreeMap<NodeId, Instant>>,
+    heard: RwLock<BTreeMap<NodeId, Heard>>,
+    change_count: AtomicU64,
+}
+
+/// A leader's latest list id, and when its last heartbeat arrived.
+#[derive(Clone, Copy, Debug)]
+struct Heard {
+    list: u64,
+    at: Instant,
+    /// The change count when all listed Raft groups were found quiesced. `None` if one was awake.
+    quiesced: Option<u64>,
+}
+
+impl HeartbeatTracker {
+    /// Records that a local replica has quiesced or woken.
+    pub(crate) fn record_change(&self) {
+        self.change_count.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// The number of times that a local replica has quiesced or woken.
+    pub(crate) fn change_count(&self) -> u64 {
+        self.change_count.load(Ordering::SeqCst)
+    }
+
+    /// Records that `node` responded to the heartbeat that was sent at `sent`.
+    pub(crate) fn record_response(&self, node: NodeId, sent: Instant) {
+        self.answered.write().unwrap_or_else(PoisonError::into_inner).insert(node, sent);
+    }
+
+    /// Returns the send time of the latest heartbeat that `node` responded to.
+    pub(crate) fn last_response(&self, node: NodeId) -> Option<Instant> {
+        self.answered.read().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
+    }
+
+    /// Records a full list from `leader`. `all_quiesced` says whether all listed Raft groups are
+    /// quiesced here, and `change_count` is the change count from before they were checked.
+    pub(crate) fn record_list(
+        &self,
+        leader: NodeId,
+        list: u64,
+        all_quiesced: bool,
+        change_count: u64,
+    ) {
+        // If the count has changed, a Raft group may have woken just after it was checked.
+        let quiesced =
+            (all_quiesced && self.change_count() == change_count).then_some(change_count);
+        let heard = Heard { list, at: Instant::now(), quiesced };
+        self.heard.write().unwrap_or_else(PoisonError::into_inner).insert(leader, heard);
+    }
+
+    /// Records that `leader` repeated `list`. Returns `false` if the list is unknown or a local
+    /// replica has changed since, in which case the leader must send it in full.
+    pub(crate) fn repeat_list(&self, leader: NodeId, list: u64) -> bool {
+        let mut heard = self.heard.write().unwrap_or_else(PoisonError::into_inner);
+        let holds =
+            |heard: &&mut Heard| heard.list == list && heard.quiesced == Some(self.change_count());
+        let Some(heard) = heard.get_mut(&leader).filter(holds) else { return false };
+        heard.at = Instant::now();
+        true
+    }
+
+    /// Returns when the last heartbeat for `list` arrived, if that is the leader's latest list.
+    pub(crate) fn heard(&self, leader: NodeId, list: u64) -> Option<Instant> {
+        let heard = self.heard.read().unwrap_or_else(PoisonError::into_inner);
+        heard.get(&leader).filter(|heard| heard.list == list).map(|heard| heard.at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_list_holds_until_a_group_stirs() {
+        let (heartbeats, leader) = (HeartbeatTracker::default(), NodeId::new(2, 1));
+        assert!(!heartbeats.repeat_list(leader, 1), "no list was sent yet");
+        heartbeats.record_list(leader, 1, true, heartbeats.change_count());
+        advance(Duration::from_secs(1)).await;
+        assert!(heartbeats.repeat_list(leader, 1) && !heartbeats.repeat_list(leader, 2));
+        assert_eq!(heartbeats.heard(leader, 1), Some(Instant::now()));
+        assert_eq!(heartbeats.heard(leader, 2), None);
+        let heard = Instant::now();
+        heartbeats.record_change();
+        advance(Duration::from_secs(1)).await;
+        assert!(!heartbeats.repeat_list(leader, 1));
+        assert_eq!(heartbeats.heard(leader, 1), Some(heard));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_list_with_a_group_that_is_awake_or_wakes_meanwhile_is_not_repeated() {
+        let (heartbeats, leader) = (HeartbeatTracker::default(), NodeId::new(2, 1));
+        heartbeats.record_list(leader, 1, false, heartbeats.change_count());
+        assert!(!heartbeats.repeat_list(leader, 1));
+        let before = heartbeats.change_count();
+        heartbeats.record_change();
+        heartbeats.record_list(leader, 2, true, before);
+        assert!(!heartbeats.repeat_list(leader, 2));
+    }
+}

@@ -1,0 +1,274 @@
+//! The set of other brokers that this node connects to.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tidelog_proto::v1::StreamHello;
+use tidelog_types::{NodeId, Timestamp};
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::Instant;
+
+use super::fence::Fence;
+use super::peer::{Peer, PeerStatus, Probing};
+use super::reachability::Reachability;
+use crate::environment::connector::Connector;
+use crate::throttle::learners::LearnerThrottle;
+
+/// The maximum number of remembered callers that are not in the broker registry.
+const UNREGISTERED_MAX: usize = 1024;
+
+/// The status of every peer.
+pub(crate) type Liveness = BTreeMap<NodeId, PeerStatus>;
+
+/// This node's peers. Each has a task that maintains its connection.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    me: NodeId,
+    cluster_id: String,
+    /// The address that this node advertises.
+    address: String,
+    connector: Arc<dyn Connector>,
+    probing: Probing,
+    /// Throttles replication to learners.
+    pub(crate) learner_throttle: LearnerThrottle,
+    pub(crate) reachability: Arc<Reachability>,
+    known: Mutex<Known>,
+    liveness: watch::Sender<Liveness>,
+    deaths: mpsc::UnboundedSender<NodeId>,
+    /// The nodes that were declared lost. This node never connects to them.
+    fence: Arc<Fence>,
+    /// The reason, if a peer has fenced this node.
+    fenced_by_peer: watch::Sender<Option<String>>,
+    /// Incremented when a peer's clock jumps or the set of brokers changes.
+    clock_changes: Arc<AtomicU64>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    peers: BTreeMap<NodeId, Arc<Peer>>,
+    addresses: BTreeMap<NodeId, String>,
+    /// The advertised addresses of callers that are not in the broker registry.
+    unregistered: BTreeMap<NodeId, String>,
+    tasks: JoinSet<()>,
+}
+
+/// Reaps finished tasks, and returns the panic message if one of them panicked.
+pub(crate) fn panic_among(tasks: &mut JoinSet<()>) -> Option<String> {
+    let mut ended = std::iter::from_fn(|| tasks.try_join_next());
+    ended.find_map(|ended| ended.err().filter(JoinError::is_panic).map(|err| err.to_string()))
+}
+
+impl Peers {
+    /// Creates an empty set. The receiver yields a node id for every peer failure.
+    pub(crate) fn new(
+        me: NodeId,
+        cluster_id: String,
+        address: String,
+        connector: Arc<dyn Connector>,
+        probing: Probing,
+        learner_throttle: LearnerThrottle,
+        fence: Arc<Fence>,
+    ) -> (Arc<Self>, mpsc::UnboundedReceiver<NodeId>) {
+        let known = Mutex::new(Known::default());
+        let liveness = watch::Sender::new(Liveness::new());
+        // A peer sends at most a few events per probe or reconnect, and the receiver handles each
+        // without awaiting, so the queue stays about as short as the list of peers.
+        let (deaths, died) = mpsc::unbounded_channel();
+        let fenced_by_peer = watch::Sender::new(None);
+        let peers = Self {
+            me,
+            cluster_id,
+            address,
+            connector,
+            probing,
+            learner_throttle,
+            // A live node reports with every probe, so this spans several reports.
+            reachability: Arc::new(Reachability::new(me, probing.every + probing.missed)),
+            known,
+            liveness,
+            deaths,
+            fence,
+            fenced_by_peer,
+            clock_changes: Arc::default(),
+        };
+        (Arc::new(peers), died)
+    }
+
+    /// Returns the peer for `node`. The first call starts its task.
+    pub(crate) fn get(self: &Arc<Self>, node: NodeId) -> Arc<Peer> {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(peer) = known.peers.get(&node) {
+            return Arc::clone(peer);
+        }
+        let hello = StreamHello {
+            cluster_id: self.cluster_id.clone(),
+            from: self.me.to_u64(),
+            to: node.to_u64(),
+            address: self.address.clone(),
+        };
+        let peer = Peer::new(
+            hello,
+            node,
+            self.deaths.clone(),
+            self.fenced_by_peer.clone(),
+            Arc::clone(&self.clock_changes),
+            Arc::clone(&self.reachability),
+        );
+        peer.set_address(self.address(&known, node));
+        known.peers.insert(node, Arc::clone(&peer));
+        known.tasks.spawn(Arc::clone(&peer).run(Arc::clone(&self.connector), self.probing));
+        known.tasks.spawn(follow(peer.status(), node, self.liveness.clone()));
+        peer
+    }
+
+    /// Returns the panic message if a peer's task has panicked.
+    pub(crate) fn panicked(&self) -> Option<String> {
+        panic_among(&mut self.known.lock().unwrap_or_else(PoisonError::into_inner).tasks)
+    }
+
+    /// Whether `leader` has failed since it was last `heard`. Silence counts after about half the
+    /// failure timeout, so that this node agrees with a follower that detected the failure first.
+    pub(crate) fn has_lost(self: &Arc<Self>, leader: NodeId, heard: Option<Instant>) -> bool {
+        let Probing { every, missed, .. } = self.probing;
+        self.get(leader).is_gone(heard, (missed / 2).max(every * 2))
+    }
+
+    /// Sets the brokers' addresses. Peers that are not listed lose their address.
+    pub(crate) fn set_addresses(self: &Arc<Self>, addresses: BTreeMap<NodeId, String>) {
+        let others: Vec<NodeId> =
+            addresses.keys().copied().filter(|node| *node != self.me).collect();
+        {
+            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            known.addresses = addresses;
+            self.clock_changes.fetch_add(1, Ordering::Relaxed);
+            for (node, peer) in &known.peers {
+                peer.set_address(self.address(&known, *node));
+            }
+        }
+        for node in others {
+            // Connect now, so that the peer's liveness is known before a Raft group needs it.
+            self.get(node);
+        }
+    }
+
+    /// Returns a node's address, or `None` if it is unknown or fenced.
+    fn address(&self, known: &Known, node: NodeId) -> Option<String> {
+        known.addresses.get(&node).filter(|_| !self.fence.is_fenced(node)).cloned()
+    }
+
+    /// Closes the connections to fenced nodes.
+    pub(crate) fn disconnect_fenced(&self) {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        for (_, peer) in known.peers.iter().filter(|(node, _)| self.fence.is_fenced(**node)) {
+            peer.set_address(None);
+            peer.close();
+        }
+    }
+
+    /// Watches for a peer to report that it has fenced this node, and gives the reason.
+    pub(crate) fn fenced_by_peer(&self) -> watch::Receiver<Option<String>> {
+        self.fenced_by_peer.subscribe()
+    }
+
+    /// Records the address that a calling node advertised. It is tried in addition to the
+    /// registered address, which may be stale: a broker that has moved cannot register its new
+    /// address until the metadata leader can reach it.
+    pub(crate) fn record_caller(&self, node: NodeId, address: &str) {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(peer) = known.peers.get(&node) {
+            peer.set_advertised(address);
+        }
+        if !known.addresses.contains_key(&node) && known.unregistered.len() < UNREGISTERED_MAX {
+            known.unregistered.insert(node, address.to_owned());
+        }
+    }
+
+    /// Adds the addresses of unregistered callers to the known addresses.
+    pub(crate) fn connect_to_callers(self: &Arc<Self>) {
+        let addresses = {
+            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let unregistered = std::mem::take(&mut known.unregistered);
+            unregistered.into_iter().chain(known.addresses.clone()).collect()
+        };
+        self.set_addresses(addresses);
+    }
+
+    /// Watches the status of every peer.
+    pub(crate) fn liveness(&self) -> watch::Receiver<Liveness> {
+        self.liveness.subscribe()
+    }
+
+    /// Returns the live peers and this node.
+    pub(crate) fn live(&self) -> BTreeSet<NodeId> {
+        let liveness = self.liveness.borrow();
+        let live = liveness.iter().filter(|(_, status)| **status == PeerStatus::Live);
+        live.map(|(node, _)| *node).chain([self.me]).collect()
+    }
+
+    /// Returns the live peers whose disk is nearly full.
+    pub(crate) fn low_on_space(&self) -> BTreeSet<NodeId> {
+        self.live_and(Peer::is_low_on_space)
+    }
+
+    /// Returns the live peers that are unfit to lead.
+    pub(crate) fn unfit_to_lead(&self) -> BTreeSet<NodeId> {
+        self.live_and(Peer::is_unfit_to_lead)
+    }
+
+    fn live_and(&self, is_wanted: fn(&Peer) -> bool) -> BTreeSet<NodeId> {
+        let live = self.live();
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let wanted = known.peers.iter().filter(|(_, peer)| is_wanted(peer));
+        wanted.map(|(node, _)| *node).filter(|node| live.contains(node)).collect()
+    }
+
+    /// Estimates the other brokers' wall clocks from their last reports, even if they are down.
+    /// Removed brokers and old incarnations are excluded, so that a wrong clock doesn't count
+    /// twice.
+    pub(crate) fn clocks(&self) -> BTreeMap<NodeId, Timestamp> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let members = known.peers.iter().filter(|(node, _)| known.addresses.contains_key(node));
+        members.filter_map(|(node, peer)| Some((*node, peer.clock()?))).collect()
+    }
+
+    /// Returns a counter that changes when [`Peers::clocks`] changes by more than the elapsed time.
+    pub(crate) fn clock_changes(&self) -> u64 {
+        self.clock_changes.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether each live peer supports coalesced heartbeats, for those that have reported
+    /// it.
+    pub(crate) fn coalescing_support(&self) -> BTreeMap<NodeId, bool> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let support =
+            |(node, peer): (&NodeId, &Arc<Peer>)| Some((*node, peer.supports_coalescing()?));
+        known.peers.iter().filter_map(support).collect()
+    }
+
+    /// Stops the peers' tasks and closes every connection.
+    pub(crate) fn close(&self) {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.tasks.abort_all();
+        for peer in known.peers.values() {
+            peer.close();
+        }
+    }
+}
+
+async fn follow(
+    mut status: watch::Receiver<PeerStatus>,
+    node: NodeId,
+    all: watch::Sender<Liveness>,
+) {
+    loop {
+        let now = *status.borrow_and_update();
+        all.send_modify(|liveness| {
+            liveness.insert(node, now);
+        });
+        if status.changed().await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! The client and server of the `ReadLog` call, which copies log entries to a replica that is being
+//! repaired.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::stream::StreamExt;
+use smallvec::SmallVec;
+use tidelog_log::{self as log, Kind, Log, NewEntry, StartPoint};
+use tidelog_proto::v1;
+use tidelog_proto::v1::raft_service_client::RaftServiceClient;
+use tidelog_types::{GroupId, LogIndex, LogPosition, Offset, Term, Timestamp};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::time::timeout;
+use tonic::{Status, Streaming};
+
+use super::peer::Peer;
+use super::server::{RequestHandler, SNAPSHOT_BYTES_MAX};
+use super::wire;
+use crate::config::Vote;
+use crate::environment::executor::{self, Executor};
+
+/// The maximum bytes of entries or checkpoint data in one message. A message always fits at least
+/// one entry.
+const MESSAGE_BYTES: usize = 1024 * 1024;
+
+/// The maximum size of a received message: the largest entry plus its envelope.
+const MESSAGE_BYTES_MAX: usize = super::MESSAGE_BYTES_MAX;
+
+/// The number of messages that the server reads ahead of the client.
+const MESSAGES_AHEAD: usize = 2;
+
+/// The timeout for the first response, since the server's disk may hang. A longer timeout delays
+/// asking another replica, so the repair takes longer.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The timeout for each later message, which may be a 16 MiB entry on a slow link.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+async fn within<T>(wait_max: Duration, message: impl Future<Output = T>) -> Result<T, Status> {
+    let late = |_| Status::deadline_exceeded("timed out while reading the log of another replica");
+    timeout(wait_max, message).await.map_err(late)
+}
+
+/// The sending end of a response stream.
+type ResponseSender = mpsc::Sender<Result<v1::ReadLogResponse, Status>>;
+
+/// Serves one call from `log`, holding `permit` until the response is sent. A request without an
+/// end index needs a `handler`, to confirm that this replica is the leader.
+pub(super) fn serve(
+    handler: Option<Arc<dyn RequestHandler>>,
+    log: Arc<Log>,
+    executor: Arc<dyn Executor>,
+    permit: OwnedSemaphorePermit,
+    request: &v1::ReadLogRequest,
+) -> mpsc::Receiver<Result<v1::ReadLogResponse, Status>> {
+    let (from, until) = (LogIndex(request.from), request.until.map(LogIndex));
+    let (sender, response) = mpsc::channel(MESSAGES_AHEAD);
+    tokio::spawn(async move {
+        let _permit = permit;
+        if let Err(status) = send(handler.as_deref(), &log, &executor, from, until, &sender).await {
+            // The caller may have disconnected.
+            let _ = sender.send(Err(status)).await;
+        }
+    });
+    response
+}
+
+async fn send(
+    handler: Option<&dyn RequestHandler>,
+    log: &Arc<Log>,
+    executor: &Arc<dyn Executor>,
+    from: LogIndex,
+    until: Option<LogIndex>,
+    to: &ResponseSender,
+) -> Result<(), Status> {
+    let vote = match handler.filter(|_| until.is_none()) {
+        Some(handler) => Some(handler.confirm().await.map_err(Status::failed_precondition)?),
+        None => None,
+    };
+    // Read the log's end after confirming leadership, so that it covers every entry committed so
+    // far.
+    let (first, last) = (log.first_index(), log.frontier().next_index());
+    let end = until.map_or(last, |until| until.min(last));
+    let start =
+        if first > from && until.is_none() { oldest_start(log, executor).await? } else { None };
+    let bytes = start.as_ref().map(StartPoint::encode).unwrap_or_default();
+    let header = v1::ReadLogHeader {
+        vote: vote.as_ref().map(wire::vote_out),
+        start_bytes: bytes.len() as u64,
+        end: end.0,
+        compacted_to: log.compacted().to.0,
+        first: first.0,
+    };
+    let header = v1::ReadLogResponse { header: Some(header), ..v1::ReadLogResponse::default() };
+    let gone = |_| Status::cancelled("the caller disconnected");
+    to.send(Ok(header)).await.map_err(gone)?;
+    for part in bytes.chunks(MESSAGE_BYTES) {
+        let start = bytes.slice_ref(part);
+        let part = v1::ReadLogResponse { start, ..v1::ReadLogResponse::default() };
+        to.send(Ok(part)).await.map_err(gone)?;
+    }
+    let mut next = start.map_or(from, |start| start.index);
+    while next < end {
+        let entries = load(log, executor, next..end).await?;
+        let Some(last) = entries.last() else {
+            return Err(Status::aborted("the log was truncated during the read"));
+        };
+        next = LogIndex(last.index + 1);
+        let message = v1::ReadLogResponse { entries, ..v1::ReadLogResponse::default() };
+        to.send(Ok(message)).await.map_err(gone)?;
+    }
+    Ok(())
+}
+
+async fn oldest_start(
+    log: &Arc<Log>,
+    executor: &Arc<dyn Executor>,
+) -> Result<Option<StartPoint>, Status> {
+    let log = Arc::clone(log);
+    let read = executor::run(&**executor, move || log.oldest_start()).await;
+    read?.map_err(|err| Status::internal(err.to_string()))
+}
+
+async fn load(
+    log: &Arc<Log>,
+    executor: &Arc<dyn Executor>,
+    range: Range<LogIndex>,
+) -> Result<Vec<v1::RaftEntry>, Status> {
+    let log = Arc::clone(log);
+    let read = executor::run(&**executor, move || {
+        let entries = log.load(range, MESSAGE_BYTES)?;
+        entries.into_iter().map(entry_out).collect::<Result<_, log::Error>>()
+    });
+    read.await?.map_err(|err| match err {
+        // The caller must be able to tell purged entries from other failures.
+        log::Error::Purged { .. } => Status::out_of_range(err.to_string()),
+        _ => Status::internal(err.to_string()),
+    })
+}
+
+fn entry_out(entry: log::Entry) -> Result<v1::RaftEntry, log::Error> {
+    let header = entry.header;
+    Ok(v1::RaftEntry {
+        term: header.position.term.0,
+        index: header.position.index.0,
+        kind: match entry.original {
+            Some(_) => wire::COMPACTED,
+            None => u32::from(header.kind as u8),
+        },
+        append_time: header.append_time.0,
+        ordinal: header.ordinal,
+        chain: Some(header.chain),
+        parts: entry.body.load()?.into_vec(),
+        original: entry.original.iter().flatten().map(wire::part_out).collect(),
+    })
+}
+
+/// Converts a received entry. It is unverified until the log checks its chained checksum.
+fn entry_in(entry: v1::RaftEntry) -> Result<NewEntry, Status> {
+    let malformed = || Status::data_loss("malformed entry");
+    let original = wire::original_in(&entry);
+    let kind = match original {
+        Some(_) => Some(Kind::Records),
+        None => u8::try_from(entry.kind).ok().and_then(Kind::from_number),
+    };
+    let kind = kind.ok_or_else(malformed)?;
+    Ok(NewEntry {
+        position: LogPosition { term: Term(entry.term), index: LogIndex(entry.index) },
+        kind,
+        append_time: Timestamp(entry.append_time),
+        ordinal: entry.ordinal,
+        body: entry.parts.into_iter().collect::<SmallVec<[Bytes; 1]>>(),
+        expect_chain: Some(entry.chain.ok_or_else(malformed)?),
+        original,
+    })
+}
+
+/// A stream of log entries from another replica.
+pub(crate) struct LogStream {
+    /// The leader's vote, if the request had no end index.
+    pub(crate) vote: Option<Vote>,
+    /// The checkpoint at which the entries start, if the requested ones were already purged.
+    pub(crate) start: Option<StartPoint>,
+    /// The first index of the source log.
+    pub(crate) first: LogIndex,
+    /// The index after the last entry.
+    pub(crate) end: LogIndex,
+    /// The offset up to which the source log is compacted.
+    pub(crate) compacted_to: Offset,
+    stream: Streaming<v1::ReadLogResponse>,
+}
+
+impl LogStream {
+    /// Requests the entries `from..until` of `group` from `peer`. Without `until`, the peer must be
+    /// the leader and sends the rest of its log.
+    pub(crate) async fn open(
+        peer: &Peer,
+        group: GroupId,
+        from: LogIndex,
+        until: Option<LogIndex>,
+    ) -> Result<Self, Status> {
+        let node = peer.node();
+        let connection = peer.connection();
+        let connection = connection
+            .ok_or_else(|| Status::unavailable(format!("no connection to node {node}")))?;
+        let mut client =
+            RaftServiceClient::new(connection.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let request = v1::ReadLogRequest {
+            hello: Some(peer.hello()),
+            group: group.to_bytes().to_vec().into(),
+            from: from.0,
+            until: until.map(|until| until.0),
+        };
+        let mut stream = within(OPEN_TIMEOUT, client.read_log(request)).await??.into_inner();
+        let first =
+            within(OPEN_TIMEOUT, stream.next()).await?.transpose()?.and_then(|first| first.header);
+        let header = first.ok_or_else(|| Status::data_loss("the response has no header"))?;
+        let malformed = |err: &dyn std::fmt::Display| Status::data_loss(err.to_string());
+        let vote = header.vote.map(|vote| wire::vote_in(Some(vote))).transpose();
+        let start = read_start(&mut stream, header.start_bytes).await?;
+        Ok(Self {
+            vote: vote.map_err(|err| malformed(&err))?,
+            start,
+            first: LogIndex(header.first),
+            end: LogIndex(header.end),
+            compacted_to: Offset(header.compacted_to),
+            stream,
+        })
+    }
+
+    /// Returns the next entries, or `None` at the end of the stream.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<NewEntry>>, Status> {
+        let Some(message) = within(MESSAGE_TIMEOUT, self.stream.next()).await?.transpose()? else {
+            return Ok(None);
+        };
+        message.entries.into_iter().map(entry_in).collect::<Result<_, _>>().map(Some)
+    }
+}
+
+async fn read_start(
+    stream: &mut Streaming<v1::ReadLogResponse>,
+    bytes: u64,
+) -> Result<Option<StartPoint>, Status> {
+    if bytes == 0 {
+        return Ok(None);
+    }
+    if bytes > SNAPSHOT_BYTES_MAX {
+        return Err(Status::data_loss("the checkpoint is too large"));
+    }
+    let mut start = BytesMut::new();
+    while (start.len() as u64) < bytes {
+        let part = within(MESSAGE_TIMEOUT, stream.next()).await?.transpose()?;
+        let part = part.filter(|part| !part.start.is_empty());
+        let part = part.ok_or_else(|| Status::data_loss("the checkpoint is incomplete"))?;
+        start.extend_from_slice(&part.start);
+    }
+    let start = StartPoint::decode(&start.freeze());
+    start.map(Some).map_err(|err| Status::data_loss(err.to_string()))
+}

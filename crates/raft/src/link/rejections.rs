@@ -1,0 +1,67 @@
+//! Tracks which voters rejected a replica's pre-vote. openraft doesn't report this, so a pre-vote
+//! that failed would look the same as one that is still in progress.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tidelog_types::NodeId;
+
+/// The voters that rejected a pre-vote or could not be reached.
+#[derive(Debug, Default)]
+pub(crate) struct PreVoteRejections(Mutex<BTreeSet<NodeId>>);
+
+impl PreVoteRejections {
+    pub(super) fn record(&self, voter: NodeId) {
+        self.voters().insert(voter);
+    }
+
+    /// Forgets all rejections. Call this before starting a new pre-vote.
+    pub(crate) fn clear(&self) {
+        self.voters().clear();
+    }
+
+    /// Whether the `live` voters that have not rejected the pre-vote are too few for a majority.
+    pub(crate) fn leave_no_majority(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        live: &BTreeSet<NodeId>,
+    ) -> bool {
+        let rejected = self.voters();
+        let may_agree = voters.intersection(live).filter(|voter| !rejected.contains(voter));
+        may_agree.count() <= voters.len() / 2
+    }
+
+    fn voters(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_silent_is_not_waited_for() {
+        let [me, silent, late] = [1, 2, 3].map(|broker| NodeId::new(broker, 1));
+        let (voters, live, rejections) =
+            ([me, silent, late].into(), [me, late].into(), PreVoteRejections::default());
+        assert!(!rejections.leave_no_majority(&voters, &live));
+        rejections.record(late);
+        assert!(rejections.leave_no_majority(&voters, &live));
+    }
+
+    #[test]
+    fn a_majority_is_possible_until_half_have_refused() {
+        for (count, needed) in [(2, 1), (3, 2), (4, 2), (5, 3)] {
+            let voters = (1..=count).map(|broker| NodeId::new(broker, 1)).collect();
+            let rejections = PreVoteRejections::default();
+            for broker in 1..=needed {
+                assert!(!rejections.leave_no_majority(&voters, &voters), "{broker} of {count}");
+                rejections.record(NodeId::new(broker, 1));
+            }
+            assert!(rejections.leave_no_majority(&voters, &voters), "{count}");
+            rejections.clear();
+            assert!(!rejections.leave_no_majority(&voters, &voters), "{count}");
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Bootstraps a Raft group: its initial membership and its first election.
+//!
+//! Each voter writes the initial membership to its own log before it starts. The entry and its
+//! position are the same on all voters, as if a leader had replicated it. Any majority can
+//! therefore elect a leader, even if other voters crash during the bootstrap.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, iter};
+
+use openraft::{EntryPayload, Membership};
+use tidelog_log::{Log, NewEntry};
+use tidelog_types::{LogPosition, NodeId};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tracing::debug;
+
+use crate::config::Entry;
+use crate::replica::Replica;
+use crate::store::entry;
+
+/// A node's part in bootstrapping a Raft group when it opens its replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bootstrap {
+    /// The bootstrap is over. The Raft group has had a leader, and the replica gets its entries by
+    /// replication.
+    Over,
+    /// The Raft group is being created. The node writes the initial membership if its log is empty.
+    Follows,
+    /// Like `Follows`, but the node also starts the first election without waiting for a timeout.
+    Leads,
+}
+
+/// The delay after the first election attempt, while the other voters open their replicas. It
+/// doubles with each attempt.
+const FIRST_ELECTION_PAUSE: Duration = Duration::from_millis(20);
+
+/// The number of quick attempts at the first election.
+const FIRST_ELECTION_TRIES: u32 = 6;
+
+/// How long a newly opened replica waits for a leader before it campaigns: the initial wait, the
+/// extra wait per voter with a lower id, and the maximum. The wait doubles each time, because a new
+/// attempt aborts an election that is merely slow.
+const LEADERLESS_FIRST: Duration = Duration::from_secs(1);
+const LEADERLESS_STEP: Duration = Duration::from_millis(200);
+const LEADERLESS_MAX: Duration = Duration::from_secs(8);
+
+/// Builds the first entry of every initial voter's log.
+pub(super) fn first_membership(voters: BTreeSet<NodeId>) -> io::Result<NewEntry> {
+    let nodes: BTreeMap<NodeId, ()> = voters.iter().map(|node| (*node, ())).collect();
+    let members = Membership::new(vec![voters], nodes).map_err(io::Error::other)?;
+    entry::into_new(Entry::at(LogPosition::default(), EntryPayload::Membership(members)))
+}
+
+/// Appends the `first` entry to a log that has never had an entry, and waits for the fsync.
+pub(super) async fn write_if_missing(log: &Arc<Log>, first: NewEntry) -> io::Result<()> {
+    if log.frontier().last.is_some() || log.purged().is_some() {
+        return Ok(());
+    }
+    let (done, written) = oneshot::channel();
+    let done = Box::new(move |result| drop(done.send(result)));
+    // Fail on a full disk instead of waiting. Our caller blocks other work, and will retry.
+    log.be_patient(false);
+    log.append(vec![first], done).map_err(io::Error::other)?;
+    let written = written.await.map_err(|_| io::Error::other("flusher stopped"))?;
+    written.map_err(|err| io::Error::new(err.kind(), err))?;
+    log.be_patient(true);
+    Ok(())
+}
+
+/// Campaigns in the first election until there is a leader. Pre-vote avoids using up terms while
+/// the other voters are still opening their replicas.
+pub(super) async fn run_first_election(replica: Replica) {
+    campaign(&replica, iter::once(Duration::ZERO), || true).await;
+    let pauses = (1..FIRST_ELECTION_TRIES).map(|tried| FIRST_ELECTION_PAUSE * (1 << (tried - 1)));
+    // Retry quickly only if the pre-vote failed. When many Raft groups bootstrap at once, responses
+    // are slow, and a new attempt would abort an election that is about to succeed.
+    campaign(&replica, pauses, || replica.pre_vote_failed()).await;
+    // A busy node may open its replica much later.
+    campaign_while_leaderless(replica).await;
+}
+
+/// Campaigns until there is a leader. When all voters restart together, no leader failure triggers
+/// a fast failover, and the election timeouts are long.
+pub(super) async fn campaign_while_leaderless(replica: Replica) {
+    let before = replica.voters().iter().take_while(|voter| **voter != replica.me).count();
+    let first = LEADERLESS_FIRST + LEADERLESS_STEP * before as u32;
+    let pauses = iter::successors(Some(first), |pause| Some((*pause * 2).min(LEADERLESS_MAX)));
+    campaign(&replica, pauses, || true).await;
+}
+
+/// Starts a pre-vote after each pause, if `wants` returns true, until there is a leader.
+async fn campaign(
+    replica: &Replica,
+    pauses: impl Iterator<Item = Duration>,
+    wants: impl Fn() -> bool,
+) {
+    let mut leadership = replica.leadership.clone();
+    for pause in pauses {
+        let elected = leadership.wait_for(|now| now.leader.is_some());
+        if timeout(pause, elected).await.is_ok() {
+            return;
+        }
+        // A candidate that we just voted for may already have won. Another election would depose
+        // it.
+        if !wants() || replica.may_campaign().is_err() || replica.is_electing() {
+            continue;
+        }
+        replica.rejections.clear();
+        if let Err(err) = replica.raft.trigger().elect(true).await {
+            debug!(group = %replica.group, %err, "cannot start an election");
+            return;
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! Drives log compaction.
+//!
+//! A partition's leader advances the compaction goal, which is replicated state. Each replica then
+//! compacts its own log up to the goal. A node compacts one log at a time, at a limited rate.
+//!
+//! The retention period of tombstones starts only after every replica has reported that it
+//! compacted past them. A replica that is down or lagging therefore keeps tombstones from being
+//! removed, so it can never miss a deletion.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tidelog_log::{self as log, CompactLimits, CompactReport, CompactStep, Compacted, Log};
+use tidelog_state::partition::{Closed, Command, CompactionPolicy, Goal};
+use tidelog_types::{LogIndex, NodeId, Offset, Timestamp};
+use tokio::time::{sleep, timeout};
+use tracing::{debug, info, warn};
+
+use super::{Kind, Shared};
+use crate::environment::executor;
+use crate::link::read_log::LogStream;
+use crate::partition::Partition;
+use crate::partition::settings::LatestConfigs;
+use crate::store::suspect::Suspect;
+
+/// The number of bytes read per step.
+const STEP_BYTES: usize = 512 * 1024;
+
+/// The maximum decompressed size of a batch that compaction rewrites. Larger batches are left
+/// unchanged. A pass uses about three times this much memory, plus its key map.
+pub const COMPACT_DECOMPRESS_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// After the log has been idle for this long, the leader appends an entry so that replicas can roll
+/// their active segments.
+const IDLE: Duration = Duration::from_secs(30);
+
+/// How long the leader waits for a replica to report its progress, or for a new goal to commit.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The settings of log compaction.
+#[derive(Clone, Copy, Debug)]
+pub struct CompactionConfig {
+    /// The maximum bytes per second that compaction reads. 0 disables compaction.
+    pub rate_max: u64,
+    /// The maximum size of the key map in bytes. If the keys don't fit, the log is read more than
+    /// once.
+    pub keys_bytes_max: usize,
+}
+
+impl Default for CompactionConfig {
+    fn default() -> Self {
+        Self { rate_max: 50 * 1024 * 1024, keys_bytes_max: 64 * 1024 * 1024 }
+    }
+}
+
+/// Whether all replicas of a partition have compacted up to an offset.
+enum ReplicaProgress {
+    /// All of them have.
+    Compacted,
+    /// At least one has not.
+    Lagging,
+    /// Some replicas could not be asked.
+    Unknown,
+}
+
+/// The bytes and records that compaction has removed since the node started.
+#[derive(Debug, Default)]
+pub(super) struct Counters {
+    pub(super) bytes: AtomicU64,
+    pub(super) records: AtomicU64,
+}
+
+/// Runs compaction until the node stops.
+pub(super) async fn compact(shared: Arc<Shared>) {
+    if shared.config.compacting.rate_max == 0 {
+        return std::future::pending().await;
+    }
+    loop {
+        sleep(shared.config.clean_every).await;
+        let hosted: Vec<_> = shared.groups().values().cloned().collect();
+        let configs = shared.latest_configs();
+        for group in hosted {
+            let Kind::Partition(partition) = &group.kind else { continue };
+            if let Some(policy) = partition.config().compaction {
+                shared.lead_compaction(partition, &policy, &configs).await;
+            }
+            // Do this even if compaction was turned off since: every replica must reach a committed
+            // goal.
+            if partition.progress.borrow().compaction.to > Offset::ZERO {
+                shared.compact_log(partition).await;
+            }
+        }
+    }
+}
+
+impl Shared {
+    /// Advances the partition's compaction goal if that is due. Does nothing on a follower.
+    async fn lead_compaction(
+        &self,
+        partition: &Partition,
+        policy: &CompactionPolicy,
+        configs: &LatestConfigs,
+    ) {
+        let Some(now) = partition.cleaned_at() else { return };
+        let state = partition.progress.borrow().compaction;
+        let to = state.due(policy, now, &closed(&partition.replica.log));
+        let mature_to = match state.to_mature() {
+            Some(to) => match self.has_compacted(partition, to).await {
+                ReplicaProgress::Compacted => Some(to),
+                // A replica may be waiting for one more entry to roll its active segment. An idle
+                // topic won't get one, so append a goal that changes nothing.
+                ReplicaProgress::Lagging if is_idle(&partition.replica.log, now) => {
+                    Some(Offset::ZERO)
+                }
+                ReplicaProgress::Lagging | ReplicaProgress::Unknown => None,
+            },
+            None => None,
+        };
+        let tombstones_to = state.tombstones_due(policy, now);
+        if to.is_none() && mature_to.is_none() && tombstones_to.is_none() {
+            return;
+        }
+        // Compaction is irreversible, so check the policy against the latest metadata.
+        if configs.of(partition).await.is_none_or(|configs| configs.compaction != Some(*policy)) {
+            return;
+        }
+        let or_zero = Option::unwrap_or_default;
+        let goal = Goal {
+            to: or_zero(to),
+            mature_to: or_zero(mature_to),
+            tombstones_to: or_zero(tombstones_to),
+        };
+        let group = partition.group();
+        match timeout(REQUEST_TIMEOUT, partition.command(Command::Compact(goal))).await {
+            Ok(Ok(())) => debug!(%group, ?goal, "advanced the compaction goal"),
+            // The next round retries, on this leader or the next.
+            Ok(Err(err)) => debug!(%group, %err, "cannot advance the compaction goal"),
+            Err(_) => debug!(%group, "timed out while advancing the compaction goal"),
+        }
+    }
+
+    /// Checks whether every replica has compacted its log up to `to`.
+    async fn has_compacted(&self, partition: &Partition, to: Offset) -> ReplicaProgress {
+        if !partition.config().is_settled {
+            return ReplicaProgress::Unknown;
+        }
+        // Like the followers, the leader may be waiting for an entry to roll its active segment.
+        if partition.replica.log.compacted().to < to {
+            return ReplicaProgress::Lagging;
+        }
+        let status = partition.raft_status();
+        let others: BTreeSet<NodeId> = status.voters.into_iter().chain(status.learners).collect();
+        // Don't wait for a dead replica, which would delay the compaction of all other partitions.
+        if !others.is_subset(&self.peers.live()) {
+            return ReplicaProgress::Unknown;
+        }
+        for node in others.into_iter().filter(|node| *node != self.config.node) {
+            let peer = self.peers.get(node);
+            // Request an empty range, because we only need the response header.
+            let (from, until) = (LogIndex::ZERO, Some(LogIndex::ZERO));
+            let asked = LogStream::open(&peer, partition.group(), from, until);
+            match timeout(REQUEST_TIMEOUT, asked).await {
+                Ok(Ok(reading)) if reading.compacted_to >= to => {}
+                Ok(Ok(_)) => return ReplicaProgress::Lagging,
+                Ok(Err(_)) | Err(_) => return ReplicaProgress::Unknown,
+            }
+        }
+        ReplicaProgress::Compacted
+    }
+
+    /// Compacts a partition's closed segments up to its committed goal.
+    async fn compact_log(&self, partition: &Partition) {
+        let log = Arc::clone(&partition.replica.log);
+        let state = partition.progress.borrow().compaction;
+        log.roll_below(state.to);
+        let done = log.compacted();
+        let closed_to = log.segments().last().map_or(Offset::ZERO, |last| last.base_offset);
+        let to = state.to.min(closed_to).max(done.to);
+        let tombstones_to = state.tombstones_to.min(to).max(done.tombstones_to);
+        let goal = Compacted { to, tombstones_to };
+        if goal == done {
+            return;
+        }
+        let group = log.group();
+        match self.run_pass(log, goal).await {
+            Ok(report) => {
+                self.compacted.bytes.fetch_add(report.freed, Ordering::Relaxed);
+                self.compacted.records.fetch_add(report.removed, Ordering::Relaxed);
+                let CompactReport { read, freed, removed: records, .. } = report;
+                info!(%group, offset = %to, records, read, bytes = freed, "log was compacted");
+            }
+            // The log was truncated, purged or repaired during the pass. The next round starts
+            // over.
+            Err(err) if err.kind() == log::ErrorKind::Retry => {}
+            Err(err) => {
+                Suspect::report(&self.scrubber.suspects(), group, &err);
+                warn!(%group, %err, "compaction failed");
+            }
+        }
+    }
+
+    async fn run_pass(&self, log: Arc<Log>, goal: Compacted) -> Result<CompactReport, log::Error> {
+        let config = self.config.compacting;
+        let limits = CompactLimits {
+            keys_bytes_max: config.keys_bytes_max,
+            inflate_bytes_max: COMPACT_DECOMPRESS_BYTES_MAX,
+        };
+        let mut pass = log::Compaction::new(log, goal, limits);
+        loop {
+            let step = move || {
+                let stepped = pass.step(STEP_BYTES);
+                (pass, stepped)
+            };
+            let stepped = executor::run(&*self.env.executor, step).await;
+            let (back, stepped) = stepped.map_err(log::Error::io("compact", "log"))?;
+            pass = back;
+            match stepped? {
+                CompactStep::Over(report) => return Ok(report),
+                CompactStep::Read(bytes) => {
+                    sleep(Duration::from_secs_f64(bytes as f64 / config.rate_max as f64)).await;
+                }
+            }
+        }
+    }
+}
+
+/// Whether nothing has been appended for `IDLE`.
+fn is_idle(log: &Log, now: Timestamp) -> bool {
+    let idle = now.0.saturating_sub(log.frontier().append_time.0);
+    idle >= i64::try_from(IDLE.as_millis()).unwrap_or(i64::MAX)
+}
+
+fn closed(log: &Log) -> Vec<Closed> {
+    let mut segments = log.segments();
+    // The last segment is the active one.
+    segments.pop();
+    let closed = segments.into_iter().map(|segment| Closed {
+        end: segment.end_offset,
+        bytes: segment.bytes,
+        append_time: segment.append_time,
+    });
+    closed.collect()
+}
+
+/// Rolls the active segment if it is older than the topic's configuration allows.
+pub(super) async fn roll(shared: &Shared, partition: &Partition, now: Timestamp) {
+    let config = partition.config();
+    let lag_max = config.compaction.and_then(|policy| policy.lag_max);
+    let age = lag_max.map_or(config.segment_age, |lag| lag.min(config.segment_age));
+    let log = Arc::clone(&partition.replica.log);
+    if !log.may_roll_after(age, now) {
+        return;
+    }
+    let roll = move || log.roll_after(age, now);
+    match executor::run(&*shared.env.executor, roll).await {
+        Ok(Ok(())) => {}
+        Ok(Err(err)) => debug!(group = %partition.group(), %err, "cannot roll the active segment"),
+        Err(err) => debug!(group = %partition.group(), %err, "cannot roll the active segment"),
+    }
+}

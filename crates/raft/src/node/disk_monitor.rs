@@ -1,0 +1,209 @@
+//! Monitors the disk's free space and detects a hanging disk.
+//!
+//! When space is low, the node rejects records so that reads, deletions, metadata changes and
+//! consumer groups keep working. There are two thresholds, so that a leader stops before its
+//! followers do. Below `free_min`, the node rejects batches from producers. Below half of it, the
+//! node also rejects records from leaders.
+//!
+//! Other programs can still fill the disk. Writes that fail for lack of space then wait in memory
+//! and are retried at every check.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_log::VotesLog;
+use tidelog_log::disk::Disk;
+use tidelog_log::flusher::Flusher;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tracing::{error, info, warn};
+
+use crate::environment::executor::{self, Executor};
+use crate::environment::ticker::Ticker;
+use crate::store::disk_space::DiskSpace;
+
+/// The interval between checks. With a longer interval, more is written before low space is
+/// noticed, and blocked writes are retried later.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The interval between checks while there is enough space and the node is not writing. Only other
+/// programs can fill the disk then.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The timeout of a free space query, which a hanging disk may never answer.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The disk counts as hanging when a write or fsync takes this long. If this is too short, leaders
+/// move whenever a busy disk stalls. If it is too long, their partitions stay unavailable.
+const HANGS_AFTER: Duration = Duration::from_secs(5);
+
+/// The oldest unfinished flush, and since when it has been the oldest.
+struct Oldest {
+    number: Option<u64>,
+    since: Instant,
+}
+
+impl Oldest {
+    /// Records the current oldest flush, and returns whether the disk hangs.
+    fn update(&mut self, number: Option<u64>) -> bool {
+        if number.is_none() || number != self.number {
+            *self = Self { number, since: Instant::now() };
+        }
+        self.since.elapsed() >= HANGS_AFTER
+    }
+}
+
+/// The disk to monitor, and what the monitor needs.
+#[derive(Debug)]
+pub(crate) struct DiskMonitor {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) executor: Arc<dyn Executor>,
+    pub(crate) dir: PathBuf,
+    /// The minimum free space in bytes. 0 disables the thresholds.
+    pub(crate) free_min: u64,
+    /// Tracks the writes that are in progress or waiting for space.
+    pub(crate) votes: Arc<VotesLog>,
+    pub(crate) flusher: Arc<dyn Flusher>,
+    /// Publishes the free bytes.
+    pub(crate) free: watch::Sender<Option<u64>>,
+    pub(crate) ticker: Ticker,
+}
+
+/// Monitors the disk until the node stops.
+pub(crate) async fn monitor_disk(monitor: DiskMonitor, space: watch::Sender<DiskSpace>) {
+    let DiskMonitor { disk, executor, dir, free_min, votes, flusher, free: published, ticker } =
+        monitor;
+    let (mut was_logged, mut free) = (false, u64::MAX);
+    let mut oldest = Oldest { number: None, since: Instant::now() };
+    let mut pending = None;
+    loop {
+        let idle_until = ticker.after(Instant::now(), IDLE_CHECK_INTERVAL);
+        let written = votes.stats().synced_bytes();
+        let query = || {
+            let (disk, path) = (Arc::clone(&disk), dir.clone());
+            Box::pin(executor::run(&*executor, move || disk.free_bytes(&path)))
+        };
+        // Keep at most one query outstanding, because each one that hangs blocks a thread.
+        match timeout(RESPONSE_TIMEOUT, pending.get_or_insert_with(query)).await {
+            // Keep the previous value. A hanging disk is detected through its writes.
+            Err(_) => {}
+            Ok(Err(_)) => return,
+            Ok(Ok(answer)) => {
+                pending = None;
+                match answer {
+                    Ok(bytes) => {
+                        (was_logged, free) = (false, bytes);
+                        published.send_replace(Some(bytes));
+                    }
+                    Err(err) if !was_logged => {
+                        was_logged = true;
+                        let dir = dir.display();
+                        error!(%err, %dir, "cannot query the free disk space");
+                    }
+                    Err(_) => {}
+                }
+            }
+        }
+        let before = *space.borrow();
+        let waiting = votes.room().awaited_by();
+        let now = match oldest.update(votes.underway().oldest()) {
+            true => DiskSpace::Hangs,
+            false => level(before, free, free_min, waiting),
+        };
+        if space.send_if_modified(|known| std::mem::replace(known, now) != now) {
+            log_change(before, now, free, free_min, waiting);
+        }
+        votes.room().try_again(&*flusher);
+        let is_idle = || {
+            now == DiskSpace::Enough
+                && votes.stats().synced_bytes() == written
+                && votes.underway().oldest().is_none()
+                && votes.room().awaited_by() == 0
+        };
+        ticker.tick(CHECK_INTERVAL).await;
+        while is_idle() && Instant::now() < idle_until {
+            ticker.tick(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// Classifies the disk by its `free` bytes and the number of logs `waiting` for space. To avoid
+/// flapping, the state improves only when free space is 10% above the threshold.
+fn level(before: DiskSpace, free: u64, free_min: u64, waiting: usize) -> DiskSpace {
+    if waiting > 0 {
+        return DiskSpace::Full;
+    }
+    let at = |bytes: u64| match bytes {
+        bytes if bytes >= free_min => DiskSpace::Enough,
+        bytes if bytes >= free_min / 2 => DiskSpace::Low,
+        _ => DiskSpace::VeryLow,
+    };
+    let now = at(free);
+    if now < before { at(free / 11 * 10).min(before) } else { now }
+}
+
+fn log_change(before: DiskSpace, now: DiskSpace, free_bytes: u64, free_min: u64, waiting: usize) {
+    match now {
+        DiskSpace::Hangs => {
+            error!(
+                timeout = ?HANGS_AFTER, "the disk hangs: a write timed out, so leadership is moving to other brokers"
+            );
+        }
+        DiskSpace::Full => {
+            error!(free_bytes, waiting, "the disk is full: writes are waiting for free space");
+        }
+        DiskSpace::Enough if before == DiskSpace::Hangs => info!("the disk is responding again"),
+        DiskSpace::Enough => info!(free_bytes, free_min, "the disk has enough free space again"),
+        DiskSpace::Low if before == DiskSpace::Enough => {
+            error!(free_bytes, free_min, "the disk is nearly full: rejecting produce requests");
+        }
+        DiskSpace::Low => {
+            warn!(free_bytes, free_min, "free disk space has grown but is still below the minimum")
+        }
+        DiskSpace::VeryLow => {
+            error!(
+                free_bytes,
+                free_min,
+                "the disk is nearly full: rejecting produce requests and replicated records"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whoever_finds_no_room_is_believed() {
+        assert_eq!(level(DiskSpace::Enough, 5_000, 1_000, 1), DiskSpace::Full);
+        assert_eq!(level(DiskSpace::Enough, 5_000, 0, 1), DiskSpace::Full);
+        assert_eq!(level(DiskSpace::Full, 0, 0, 0), DiskSpace::Enough);
+        assert_eq!(level(DiskSpace::Full, 1_050, 1_000, 0), DiskSpace::Low);
+        assert_eq!(level(DiskSpace::Full, 5_000, 1_000, 0), DiskSpace::Enough);
+    }
+
+    #[test]
+    fn it_gets_worse_at_once_and_better_with_a_margin() {
+        use DiskSpace::{Enough, Low, VeryLow};
+        let steps = [
+            (1_000, Enough),
+            (999, Low),
+            (1_000, Low),
+            (1_099, Low),
+            (1_100, Enough),
+            (499, VeryLow),
+            (549, VeryLow),
+            (550, Low),
+            (500, Low),
+            (499, VeryLow),
+            (5_000, Enough),
+        ];
+        let mut now = Enough;
+        for (free, expected) in steps {
+            now = level(now, free, 1_000, 0);
+            assert_eq!(now, expected, "with {free} free");
+        }
+    }
+}

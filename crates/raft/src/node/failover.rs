@@ -1,0 +1,92 @@
+//! Moves leadership when a peer fails or the local disk fills up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tidelog_types::NodeId;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tracing::info;
+
+use super::{Kind, Shared};
+use crate::link::peer::PeerStatus;
+use crate::replica::Member;
+use crate::store::disk_space::DiskSpace;
+
+/// How long each voter waits for the previous one to take over, so that they don't split the vote.
+/// The delay grows with the number of leaderless Raft groups, because their elections compete for
+/// CPU.
+const TAKE_OVER_STEP: Duration = Duration::from_millis(120);
+const TAKE_OVER_STEP_EACH: Duration = Duration::from_millis(2);
+const TAKE_OVER_STEP_MAX: Duration = Duration::from_secs(1);
+
+/// The interval between attempts to transfer leadership away from a full disk.
+const HAND_OVER_EVERY: Duration = Duration::from_millis(500);
+
+/// Starts a failover for the affected Raft groups whenever a peer dies.
+pub(super) async fn follow_deaths(shared: Arc<Shared>, mut died: mpsc::UnboundedReceiver<NodeId>) {
+    while let Some(dead) = died.recv().await {
+        let groups = take_over(&shared);
+        if groups > 0 {
+            info!(node = %dead, groups, "peer failed: starting failover");
+        }
+    }
+}
+
+/// Starts a failover in every Raft group that has no leader, and returns their number.
+fn take_over(shared: &Shared) -> usize {
+    let mut leaderless = shared.members();
+    leaderless.retain(|member| member.misses_leader());
+    let step = TAKE_OVER_STEP + TAKE_OVER_STEP_EACH * leaderless.len() as u32;
+    let step = step.min(TAKE_OVER_STEP_MAX);
+    let taking_over: Vec<_> = leaderless.iter().map(|member| member.take_over(step)).collect();
+    tokio::spawn(join_all(taking_over));
+    leaderless.len()
+}
+
+/// When a peer returns, resumes replication to it without a backoff, and retries elections that
+/// lacked its vote.
+pub(super) async fn follow_returns(shared: Arc<Shared>) {
+    let mut liveness = shared.peers.liveness();
+    let mut before: BTreeMap<NodeId, PeerStatus> = BTreeMap::new();
+    while liveness.changed().await.is_ok() {
+        let now = liveness.borrow_and_update().clone();
+        let is_back = |(node, status): &(&NodeId, &PeerStatus)| {
+            **status == PeerStatus::Live && before.get(node) != Some(&PeerStatus::Live)
+        };
+        let back: Vec<NodeId> = now.iter().filter(is_back).map(|(node, _)| *node).collect();
+        for node in &back {
+            join_all(shared.members().iter().map(|member| member.peer_returned(*node))).await;
+        }
+        if !back.is_empty() {
+            take_over(&shared);
+        }
+        before = now;
+    }
+}
+
+/// While the disk is full or hangs, transfers leadership of the metadata and coordinator Raft
+/// groups to healthy nodes. Their followers keep committing, so entries would pile up in this
+/// node's memory. The broker moves partition leaders itself, at an earlier threshold.
+pub(super) async fn hand_over_when_full(shared: Arc<Shared>) {
+    let mut space = shared.space.subscribe();
+    while space.wait_for(|space| *space >= DiskSpace::Full).await.is_ok() {
+        let unfit = shared.peers.unfit_to_lead();
+        let healthy: BTreeSet<_> = shared.peers.live().difference(&unfit).copied().collect();
+        let commands: Vec<_> = {
+            let groups = shared.groups();
+            let of_commands = groups.values().filter(|it| !matches!(it.kind, Kind::Partition(_)));
+            of_commands.map(|hosted| Arc::clone(&hosted.member)).collect()
+        };
+        let hand_over = |member: Arc<dyn Member>| {
+            let (shared, healthy) = (Arc::clone(&shared), &healthy);
+            async move { member.hand_over(healthy, &*shared).await }
+        };
+        // Don't cancel a transfer: the leader would keep rejecting writes. Each has its own
+        // timeout.
+        join_all(commands.into_iter().map(hand_over)).await;
+        sleep(HAND_OVER_EVERY).await;
+    }
+}

@@ -1,0 +1,215 @@
+//! Sends coalesced heartbeats: one message to each peer covers all quiesced Raft groups that this
+//! node leads.
+//!
+//! A heartbeat lists those Raft groups under a list id. As long as no Raft group quiesces or wakes,
+//! later heartbeats repeat only the id, so their cost doesn't depend on the number of Raft groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_proto::v1;
+use tidelog_proto::v1::raft_request::Body as RequestBody;
+use tidelog_proto::v1::raft_response::Body as ResponseBody;
+use tidelog_types::{GroupId, NodeId, Term};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::Shared;
+use crate::replica::Member;
+use crate::replica::quiescence::idle::QuiesceAfter;
+use crate::replica::quiescence::leader::IdleLeader;
+
+/// The interval between coalesced heartbeats.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long to wait for a response before sending the same peer another heartbeat.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Scan all Raft groups every this many heartbeats, even if none has changed. The scan quiesces
+/// idle ones and wakes those that have lost contact with their leader or quorum.
+const SCAN_EVERY_HEARTBEATS: u32 = 4;
+
+/// The maximum number of consecutive heartbeats that repeat only the list id. The next one sends
+/// the full list.
+const REPEATS_MAX: u32 = 19;
+
+/// On a node with this many Raft groups, a newly bootstrapped one quiesces early. Otherwise, when
+/// many are created, the heartbeats of the first would delay the last. With fewer Raft groups,
+/// heartbeats are cheap and a first write is likely to follow soon.
+const MANY_GROUPS: usize = 100;
+
+/// How long such a new Raft group must be idle. A write that was already waiting reaches the log
+/// within this time.
+const UNUSED_AFTER: Duration = Duration::from_millis(100);
+
+/// A heartbeat that was sent, and its response.
+struct Sent {
+    node: NodeId,
+    at: Instant,
+    list: u64,
+    /// The listed Raft groups, in order. Empty if the heartbeat only repeated the list id.
+    groups: Vec<(Arc<dyn Member>, Term)>,
+    /// `None` if the peer did not respond in time.
+    reply: Option<v1::BeatReply>,
+}
+
+/// Whether each live peer supports coalesced heartbeats.
+type Support = BTreeMap<NodeId, bool>;
+
+/// The state of the lists that were last sent to the peers.
+#[derive(Default)]
+struct Lists {
+    /// The list id.
+    list: u64,
+    /// The tracker's change count before the lists were built.
+    change_count: u64,
+    support: Support,
+    /// For each peer that got a list, whether its last response said that all listed Raft groups
+    /// are quiesced.
+    quiesced: BTreeMap<NodeId, bool>,
+    repeats: u32,
+}
+
+impl Lists {
+    /// Whether rebuilding the lists would produce the same ones.
+    fn holds(&self, change_count: u64, support: &Support) -> bool {
+        self.repeats < REPEATS_MAX
+            && self.change_count == change_count
+            && self.support == *support
+            && self.quiesced.values().all(|quiesced| *quiesced)
+    }
+
+    /// Returns what to send to each peer: a new list, or an empty one to repeat the previous list.
+    fn next(&mut self, shared: &Shared) -> BTreeMap<NodeId, Due> {
+        let (change_count, support) =
+            (shared.heartbeats.change_count(), shared.peers.coalescing_support());
+        if !self.holds(change_count, &support)
+            || (self.repeats + 1).is_multiple_of(SCAN_EVERY_HEARTBEATS)
+        {
+            let idle_groups = scan(shared, &support);
+            // The scan may have quiesced or woken some Raft groups.
+            if !self.holds(shared.heartbeats.change_count(), &support) {
+                let beats = build_lists(idle_groups, &support);
+                *self = Self {
+                    list: self.list.wrapping_add(1),
+                    change_count,
+                    support,
+                    ..Self::default()
+                };
+                return beats;
+            }
+        }
+        self.repeats += 1;
+        self.quiesced.keys().map(|node| (*node, Due::new())).collect()
+    }
+}
+
+/// Sends coalesced heartbeats until the node stops.
+pub(super) async fn send_heartbeats(shared: Arc<Shared>) {
+    let mut due = Instant::now();
+    let mut sent: JoinSet<Sent> = JoinSet::new();
+    let mut waiting = BTreeSet::new();
+    // Start from the random run id, so that peers don't mistake a list for one from before a
+    // restart.
+    let mut lists = Lists { list: shared.run, repeats: REPEATS_MAX, ..Lists::default() };
+    loop {
+        tokio::select! {
+            biased;
+            Some(done) = sent.join_next() => {
+                let done = done.expect("sending a heartbeat does not panic");
+                waiting.remove(&done.node);
+                let (node, list) = (done.node, done.list);
+                let quiesced = handle_response(&shared, done);
+                if list == lists.list {
+                    lists.quiesced.insert(node, quiesced);
+                }
+            }
+            () = sleep_until(due) => {
+                due = shared.ticker.after(Instant::now(), HEARTBEAT_INTERVAL);
+                for (node, groups) in lists.next(&shared) {
+                    lists.quiesced.insert(node, false);
+                    if waiting.insert(node) {
+                        sent.spawn(send(Arc::clone(&shared), node, lists.list, groups));
+                    }
+                }
+            }
+        }
+    }
+}
+
+type Due = Vec<(Arc<dyn Member>, v1::SleepingGroup)>;
+
+/// The Raft groups that this node leads and that are quiesced or about to be.
+type Idle = Vec<(GroupId, Arc<dyn Member>, IdleLeader)>;
+
+/// Quiesces or wakes each Raft group that is due for it, and returns those to list in heartbeats.
+fn scan(shared: &Shared, support: &Support) -> Idle {
+    let able: BTreeSet<_> =
+        support.iter().filter(|(_, says)| **says).map(|(node, _)| *node).collect();
+    let mut idle_groups = Idle::new();
+    let groups = shared.groups();
+    let after = shared.config.sleep_after.map(|used| {
+        let unused = if groups.len() >= MANY_GROUPS { used.min(UNUSED_AFTER) } else { used };
+        QuiesceAfter { used, unused }
+    });
+    for (group, hosted) in groups.iter() {
+        let Some(state) = hosted.member.poll_quiescence(after, &able) else { continue };
+        if state.others.iter().any(|node| support.get(node) == Some(&false)) {
+            // A follower restarted with a version that lacks coalesced heartbeats. It needs regular
+            // ones.
+            hosted.member.wake();
+        } else {
+            idle_groups.push((*group, Arc::clone(&hosted.member), state));
+        }
+    }
+    idle_groups
+}
+
+/// Builds the list for each peer.
+fn build_lists(idle_groups: Idle, support: &Support) -> BTreeMap<NodeId, Due> {
+    let mut beats: BTreeMap<NodeId, Due> = BTreeMap::new();
+    for (group, member, state) in idle_groups {
+        let group = bytes::Bytes::from(group.to_bytes().to_vec());
+        for node in state.others.iter().filter(|node| support.get(node) == Some(&true)) {
+            let (group, term, last) = (group.clone(), state.term.0, state.last.0);
+            let listed = (Arc::clone(&member), v1::SleepingGroup { group, term, last });
+            beats.entry(*node).or_default().push(listed);
+        }
+    }
+    beats
+}
+
+async fn send(shared: Arc<Shared>, node: NodeId, list: u64, due: Due) -> Sent {
+    let at = Instant::now();
+    let (mut groups, mut listed) = (Vec::new(), Vec::new());
+    for (member, group) in due {
+        groups.push((member, Term(group.term)));
+        listed.push(group);
+    }
+    let response = async {
+        let control = shared.peers.get(node).connection()?.control;
+        let beat = control.call(Vec::new(), RequestBody::Beat(v1::Beat { groups: listed, list }));
+        let response = timeout(RESPONSE_TIMEOUT, beat).await.ok()?.ok()?;
+        let Some(ResponseBody::Beat(reply)) = response.body else { return None };
+        Some(reply)
+    };
+    Sent { node, at, list, groups, reply: response.await }
+}
+
+/// Processes a heartbeat response. Returns whether all listed Raft groups are quiesced on the peer.
+fn handle_response(shared: &Shared, sent: Sent) -> bool {
+    let named = !sent.groups.is_empty();
+    let Some(reply) = sent.reply.filter(|reply| named || reply.holds) else { return false };
+    // Wake these before recording the response, which must not confirm their leadership.
+    for index in &reply.awake {
+        if let Some((member, _)) = sent.groups.get(*index as usize) {
+            member.wake();
+        }
+    }
+    shared.heartbeats.record_response(sent.node, sent.at);
+    let awake: BTreeSet<u32> = reply.awake.into_iter().collect();
+    let agreed = (0..).zip(sent.groups).filter(|(index, _)| !awake.contains(index));
+    agreed.for_each(|(_, (member, term))| member.record_agreement(term, sent.node, sent.at));
+    awake.is_empty()
+}

@@ -1,0 +1,46 @@
+//! A node's background maintenance: it cleans logs and flushes the vote journal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::{Kind, Shared, compaction, recycling};
+
+/// The maximum time that each cleaning step may spend on one Raft group.
+const CLEAN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often the vote journal flushes its lazily recorded commit indexes and durable marks.
+const VOTES_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) async fn clean(shared: Arc<Shared>) {
+    loop {
+        sleep(shared.config.clean_every).await;
+        clean_once(&shared).await;
+    }
+}
+
+pub(super) async fn clean_once(shared: &Shared) {
+    let hosted: Vec<_> = shared.groups().values().cloned().collect();
+    let newest = shared.latest_configs();
+    shared.watch_clock();
+    for group in hosted {
+        if let Kind::Partition(partition) = &group.kind
+            && !shared.clocks.is_suspect()
+        {
+            // Use a timeout, so that a partition without a quorum doesn't block the others.
+            let now = shared.env.clock.now();
+            drop(timeout(CLEAN_TIMEOUT, partition.retain(&newest, now)).await);
+            compaction::roll(shared, partition, now).await;
+        }
+        drop(timeout(CLEAN_TIMEOUT, group.member.clean()).await);
+        recycling::age(shared, group.handler.log()).await;
+    }
+}
+
+pub(super) async fn save_votes(shared: Arc<Shared>) {
+    loop {
+        shared.ticker.tick(VOTES_EVERY).await;
+        shared.votes.tick();
+    }
+}

@@ -1,0 +1,379 @@
+//! A broker's Raft node, which hosts all of its replicas and runs the tasks that they share.
+//!
+//! [`Node::open`] starts the tasks below, and the broker then opens each of its [`replicas`]. Every
+//! task covers all Raft groups, so an idle Raft group needs no timers of its own.
+//!
+//! - [`failover`] reacts to peers that fail or return.
+//! - [`heartbeats`] sends the coalesced heartbeats of quiesced Raft groups.
+//! - [`maintenance`] and [`compaction`] clean the logs.
+//! - [`disk_monitor`] watches the free space, and [`recovery`] handles corruption and data loss.
+
+pub(crate) mod bootstrap;
+mod clock_skew;
+pub(crate) mod compaction;
+mod disk_monitor;
+pub(crate) mod error;
+mod failover;
+mod heartbeats;
+mod log_creator;
+mod maintenance;
+pub(crate) mod recovery;
+mod recycling;
+mod replica_locks;
+mod replicas;
+mod services;
+pub(crate) mod settings;
+pub(crate) mod status;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tidelog_log::{self as log, CacheBudget, VotesLog};
+use tidelog_types::{GroupId, NodeId, Timestamp};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tracing::warn;
+
+use self::clock_skew::AgreedClock;
+use self::disk_monitor::DiskMonitor;
+use self::error::Error;
+use self::log_creator::LogCreator;
+use self::recovery::power_loss::CatchUpLogs;
+use self::recovery::scrub::{self, QuarantineRequest, ScrubReport};
+use self::recovery::unsafe_recovery::Recovery;
+use self::replica_locks::ReplicaLocks;
+use self::settings::NodeConfig;
+use crate::coordinator::Coordinator;
+use crate::environment::ticker::Ticker;
+use crate::environment::{Environment, executor};
+use crate::link::fence::Fence;
+use crate::link::heartbeat_tracker::HeartbeatTracker;
+use crate::link::peer::Probing;
+use crate::link::peers::{Peers, panic_among};
+use crate::link::server::{Host, Introduce, RaftServer, RequestHandler};
+use crate::partition::Partition;
+use crate::partition::settings::{Configs, LatestConfigs};
+use crate::replica::Member;
+use crate::store::disk_space::DiskSpace;
+use crate::throttle::Throttle;
+use crate::throttle::background::BackgroundThrottle;
+use crate::throttle::learners::LearnerThrottle;
+
+/// How long a peer may take to accept a request to campaign.
+const CAMPAIGN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A handle to a broker's Raft node. Clones refer to the same node.
+#[derive(Clone, Debug)]
+pub struct Node {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    config: NodeConfig,
+    env: Environment,
+    run: u64,
+    ticker: Ticker,
+    votes: Arc<VotesLog>,
+    /// The nodes that were declared permanently lost.
+    fence: Arc<Fence>,
+    recovery: Recovery,
+    cache: Arc<CacheBudget>,
+    reads: Option<Arc<Throttle>>,
+    background: Arc<BackgroundThrottle>,
+    peers: Arc<Peers>,
+    heartbeats: Arc<HeartbeatTracker>,
+    configs: OnceLock<Arc<dyn Configs>>,
+    groups: RwLock<BTreeMap<GroupId, Arc<Hosted>>>,
+    scrubber: scrub::Scrubber,
+    compacted: compaction::Counters,
+    /// The Raft groups under repair. Two concurrent repairs would corrupt the directory.
+    repairing: Mutex<BTreeSet<GroupId>>,
+    behind: CatchUpLogs,
+    /// Serializes opening, closing and deleting each replica.
+    replica_locks: ReplicaLocks,
+    log_creator: Arc<LogCreator>,
+    stopped: watch::Sender<bool>,
+    /// The state of the disk.
+    space: watch::Sender<DiskSpace>,
+    /// The free bytes on the disk, once known.
+    free: watch::Sender<Option<u64>>,
+    /// The skew-corrected clock that all Raft groups use.
+    clocks: Arc<AgreedClock>,
+    /// Whether the local clock was skewed at the last check.
+    clock_was_skewed: AtomicBool,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+impl fmt::Debug for Shared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The replicas refer back to this struct, so printing them would recurse forever.
+        f.debug_struct("Shared").field("config", &self.config).finish_non_exhaustive()
+    }
+}
+
+/// An open replica.
+#[derive(Debug)]
+struct Hosted {
+    handler: Arc<dyn RequestHandler>,
+    member: Arc<dyn Member>,
+    kind: Kind,
+}
+
+/// The kind of a Raft group, with its public handle.
+#[derive(Debug)]
+enum Kind {
+    Metadata,
+    Partition(Partition),
+    Coordinator(Coordinator),
+}
+
+impl Node {
+    /// Opens the vote journal and starts the node's tasks. The caller then opens each replica.
+    ///
+    /// # Errors
+    /// The vote journal is corrupt or belongs to another node.
+    pub async fn open(config: NodeConfig, mut env: Environment) -> Result<Self, Error> {
+        let ticker = Ticker::from_now();
+        let probing = Probing { every: config.probe, missed: config.probe_missed, ticker };
+        let connector = Arc::clone(&env.connector);
+        let (disk, executor) = (Arc::clone(&env.disk), Arc::clone(&env.executor));
+        let fence = Arc::new(Fence::open(disk, config.data_dir.clone(), executor).await?);
+        let (peers, died) = Peers::new(
+            config.node,
+            config.cluster_id.clone(),
+            config.address.clone().unwrap_or_default(),
+            connector,
+            probing,
+            LearnerThrottle::new(config.learn_rate_max),
+            Arc::clone(&fence),
+        );
+        let clocks = Arc::new(AgreedClock::new(env.clock, Arc::clone(&peers)));
+        env.clock = Arc::clone(&clocks) as _;
+        let (disk, flusher) = (Arc::clone(&env.disk), Arc::clone(&env.flusher));
+        let (path, node) = (config.data_dir.join("votes.log"), config.node);
+        let votes =
+            executor::run(&*env.executor, move || VotesLog::open(disk, path, flusher, node));
+        let votes =
+            votes.await?.map_err(|source| Error::Log { what: "the votes".to_owned(), source })?;
+        let (scrubber, suspects) = scrub::Scrubber::new();
+        let shared = Arc::new(Shared {
+            scrubber,
+            compacted: compaction::Counters::default(),
+            repairing: Mutex::default(),
+            behind: CatchUpLogs::default(),
+            run: (env.entropy)(),
+            ticker,
+            cache: Arc::new(CacheBudget::new(config.tail_cache_bytes as u64)),
+            reads: Throttle::new(config.read_rate_max).map(Arc::new),
+            background: BackgroundThrottle::new(config.bulk),
+            config,
+            env,
+            votes,
+            fence,
+            recovery: Recovery::default(),
+            peers,
+            heartbeats: Arc::default(),
+            configs: OnceLock::new(),
+            groups: RwLock::new(BTreeMap::new()),
+            replica_locks: ReplicaLocks::default(),
+            log_creator: Arc::default(),
+            stopped: watch::Sender::new(false),
+            space: watch::Sender::new(DiskSpace::default()),
+            free: watch::Sender::default(),
+            clocks,
+            clock_was_skewed: AtomicBool::new(false),
+            tasks: Mutex::new(JoinSet::new()),
+        });
+        {
+            let mut tasks = shared.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+            tasks.spawn(failover::follow_deaths(Arc::clone(&shared), died));
+            tasks.spawn(failover::follow_returns(Arc::clone(&shared)));
+            tasks.spawn(maintenance::clean(Arc::clone(&shared)));
+            tasks.spawn(recycling::delete_when_low(Arc::clone(&shared)));
+            tasks.spawn(heartbeats::send_heartbeats(Arc::clone(&shared)));
+            tasks.spawn(compaction::compact(Arc::clone(&shared)));
+            tasks.spawn(maintenance::save_votes(Arc::clone(&shared)));
+            tasks.spawn(failover::hand_over_when_full(Arc::clone(&shared)));
+            tasks.spawn(scrub::scrub(Arc::clone(&shared), suspects));
+            tasks.spawn(disk_monitor::monitor_disk(shared.disk_monitor(), shared.space.clone()));
+        }
+        let node = Self { shared };
+        node.detect_power_loss().await?;
+        Ok(node)
+    }
+
+    /// This node's id.
+    #[must_use]
+    pub fn id(&self) -> NodeId {
+        self.shared.config.node
+    }
+
+    /// The wall-clock time. If this node's clock is far from most other brokers', returns the
+    /// median of all clocks.
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        self.shared.env.clock.now()
+    }
+
+    /// The node's shared ticker. Frequent periodic tasks should use it, so that an idle process
+    /// wakes less often.
+    #[must_use]
+    pub fn ticker(&self) -> Ticker {
+        self.shared.ticker
+    }
+
+    /// The gRPC service for the internal listener.
+    #[must_use]
+    pub fn service(&self, introduce: Arc<dyn Introduce>) -> RaftServer {
+        let shared = &self.shared;
+        let groups: Arc<dyn Host> = Arc::clone(shared) as _;
+        RaftServer::new(
+            shared.config.node,
+            shared.config.cluster_id.clone(),
+            groups,
+            introduce,
+            shared.run,
+            shared.stopped.subscribe(),
+        )
+    }
+
+    /// Sets the source of the latest partition configurations. Without one, each partition uses the
+    /// configuration that it was last given.
+    pub fn set_configs(&self, configs: Arc<dyn Configs>) {
+        // This is called once, at startup.
+        let _ = self.shared.configs.set(configs);
+    }
+
+    /// Sets the addresses of the brokers' internal listeners.
+    pub fn set_addresses(&self, addresses: BTreeMap<NodeId, String>) {
+        self.shared.peers.set_addresses(addresses);
+    }
+
+    /// Takes the queue of corrupt replicas that the caller must quarantine. Only the first call
+    /// returns it.
+    #[must_use]
+    pub fn quarantine_requests(&self) -> Option<mpsc::Receiver<QuarantineRequest>> {
+        self.shared.scrubber.quarantines()
+    }
+
+    /// Scrubs a whole log now, at `rate` bytes per second, and repairs any corruption. Returns
+    /// `None` if the replica is not open.
+    pub async fn scrub(&self, group: GroupId, rate: u64) -> Option<ScrubReport> {
+        self.shared.scrub_group(group, rate).await
+    }
+
+    /// Completes with the reason when one of the node's tasks panics. The task is not restarted, so
+    /// the caller should exit. Cancel safe.
+    pub async fn panicked(&self) -> String {
+        loop {
+            let of_node = {
+                let mut tasks = self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+                panic_among(&mut tasks)
+            };
+            if let Some(reason) = of_node.or_else(|| self.shared.peers.panicked()) {
+                return reason;
+            }
+            self.shared.ticker.tick(PANIC_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Transfers all leaderships and stops the replicas, waiting at most `within`. Then stops the
+    /// node's tasks.
+    pub async fn shutdown(&self, within: Duration) {
+        let members: Vec<_> =
+            self.shared.groups().values().map(|hosted| Arc::clone(&hosted.member)).collect();
+        let live = self.live();
+        let orderly = async {
+            join_all(members.iter().map(|member| member.hand_over(&live, &*self.shared))).await;
+            join_all(members.iter().map(|member| member.stop())).await;
+        };
+        let is_orderly = timeout(within, orderly).await.is_ok();
+        if is_orderly {
+            recycling::delete_all(&self.shared).await;
+        }
+        // Flush the lazily recorded commit indexes and durable marks.
+        self.shared.votes.tick();
+        let logs = self.shared.groups().values().map(|hosted| hosted.handler.log()).collect();
+        self.stop_tasks();
+        if is_orderly {
+            self.record_clean_shutdown(logs).await;
+        } else {
+            warn!("shutdown timed out before all leaderships were transferred");
+        }
+    }
+
+    fn stop_tasks(&self) {
+        self.shared.stopped.send_replace(true);
+        self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
+        self.shared.peers.close();
+        self.shared.groups.write().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    /// Stops without notifying the peers, as in a crash. For tests.
+    #[doc(hidden)]
+    pub async fn abandon(&self) {
+        let members = self.shared.members();
+        self.stop_tasks();
+        join_all(members.iter().map(|member| member.stop())).await;
+    }
+
+    /// Runs one round of log cleaning now. For tests.
+    #[doc(hidden)]
+    pub async fn clean_now(&self) {
+        maintenance::clean_once(&self.shared).await;
+    }
+
+    fn log_config(&self, segment_bytes: u64) -> log::Config {
+        log::Config { segment_bytes, ..log::Config::new(Arc::clone(&self.shared.cache)) }
+    }
+
+    /// The log settings of the metadata and coordinator Raft groups.
+    fn commands_log_config(&self) -> log::Config {
+        self.log_config(self.shared.config.commands_segment_bytes)
+    }
+
+    fn log_env(&self) -> log::Env {
+        log::Env {
+            disk: Arc::clone(&self.shared.env.disk),
+            data: self.shared.config.data_dir.clone(),
+            votes: Arc::clone(&self.shared.votes),
+            flusher: Arc::clone(&self.shared.env.flusher),
+            generations: Arc::clone(&self.shared.env.entropy),
+        }
+    }
+}
+
+/// How often to check whether a task has panicked.
+const PANIC_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Shared {
+    fn disk_monitor(&self) -> DiskMonitor {
+        DiskMonitor {
+            disk: Arc::clone(&self.env.disk),
+            executor: Arc::clone(&self.env.executor),
+            dir: self.config.data_dir.clone(),
+            free_min: self.config.free_min,
+            votes: Arc::clone(&self.votes),
+            flusher: Arc::clone(&self.env.flusher),
+            free: self.free.clone(),
+            ticker: self.ticker,
+        }
+    }
+
+    fn groups(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<GroupId, Arc<Hosted>>> {
+        self.groups.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn latest_configs(&self) -> LatestConfigs {
+        LatestConfigs::new(self.configs.get().cloned())
+    }
+
+    fn members(&self) -> Vec<Arc<dyn Member>> {
+        self.groups().values().map(|hosted| Arc::clone(&hosted.member)).collect()
+    }
+}

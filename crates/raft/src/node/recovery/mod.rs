@@ -1,0 +1,13 @@
+//! Detects and recovers from data loss, from the mildest case to the worst:
+//!
+//! - [`scrub`] finds corruption, and [`repair`] restores the data from other replicas.
+//! - [`power_loss`] catches up replicas that acked entries before syncing them.
+//! - [`unsafe_recovery`] continues from one replica after a majority is permanently lost.
+//!
+//! A replica that is being recovered stays out of its Raft group until its log is complete, so that
+//! it cannot elect a leader that lacks committed entries.
+
+pub(super) mod power_loss;
+pub(crate) mod repair;
+pub(crate) mod scrub;
+pub(crate) mod unsafe_recovery;

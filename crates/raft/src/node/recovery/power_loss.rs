@@ -1,0 +1,340 @@
+//! Recovery after a power loss, for topics that ack writes before fsync.
+//!
+//! Such a replica may have lost entries that it acked. It therefore stays out of its Raft group
+//! until it has copied the rest of the log from a leader that a quorum has confirmed since the
+//! restart. That leader has every committed entry. The copy bypasses openraft.
+//!
+//! If a majority loses power at once, no leader can be elected and acked records may be lost, as
+//! the topic's durability setting allows. To lose as few as possible, the replicas wait until every
+//! voter is reachable and then all continue from the most up-to-date log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use openraft::EntryPayload;
+use tidelog_log::{self as log, GroupRecord, Log, NewEntry, Salvaged, is_full};
+use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, canary};
+use tracing::{info, warn};
+
+use super::repair::{RepairError, RepairStats};
+use crate::config::Members;
+use crate::environment::executor;
+use crate::link::peer::Peer;
+use crate::link::read_log::LogStream;
+use crate::node::Node;
+use crate::node::error::Error;
+use crate::store::entry::from_log;
+use crate::store::membership_codec;
+
+/// The read size when scanning a log for membership entries.
+const SEARCH_BYTES: usize = 1024 * 1024;
+
+/// The file that stores the operating system's boot id from the node's last run.
+const BOOT_FILE: &str = "node.boot";
+
+/// The contents of that file after a clean shutdown that left nothing unsynced.
+const STOPPED: &[u8] = b"stopped";
+
+/// The open logs of replicas that are offline while they catch up. Peers may query and read them.
+#[derive(Debug, Default)]
+pub(in crate::node) struct CatchUpLogs(Mutex<BTreeMap<GroupId, Arc<Log>>>);
+
+impl CatchUpLogs {
+    pub(in crate::node) fn find(&self, group: GroupId) -> Option<Arc<Log>> {
+        self.logs().get(&group).cloned()
+    }
+
+    /// Closes the log if it is open. Blocks until its I/O has finished.
+    fn close(&self, group: GroupId) {
+        let log = self.logs().remove(&group);
+        if let Some(log) = log {
+            log.retire();
+        }
+    }
+
+    fn logs(&self) -> MutexGuard<'_, BTreeMap<GroupId, Arc<Log>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Node {
+    /// Detects whether the machine has rebooted since the node last ran without a clean shutdown.
+    /// If so, marks the logs that ack before fsync, so that they must catch up before they open.
+    /// Call this before opening any Raft group.
+    pub(in crate::node) async fn detect_power_loss(&self) -> Result<(), Error> {
+        let (env, boot) = (self.log_env(), self.shared.env.boot.clone());
+        let path = self.shared.config.data_dir.join(BOOT_FILE);
+        let begin = move || -> Result<usize, log::OpenError> {
+            let io = |err| log::OpenError::Io { action: "write", path: path.clone(), source: err };
+            let last = log::disk::read_all(&*env.disk, &path).unwrap_or_default();
+            let mut behind = 0;
+            if last != boot.as_bytes() && last != STOPPED && !canary!(PowerLossForgotten) {
+                let groups = env.votes.groups().into_iter();
+                for (group, _) in groups.filter(|(_, record)| record.runs_ahead && !record.deleted)
+                {
+                    Log::mark_behind(&env, group)?;
+                    behind += 1;
+                }
+            }
+            if last != boot.as_bytes() {
+                match log::disk::replace(&*env.disk, &path, boot.as_bytes()) {
+                    // If the file is missing, the next start assumes a power loss, which is safe.
+                    Err(err) if is_full(&err) => {
+                        remove_boot_file(&*env.disk, &path).map_err(io)?;
+                    }
+                    written => written.map_err(io)?,
+                }
+            }
+            Ok(behind)
+        };
+        let begun = executor::run(&*self.shared.env.executor, begin).await?;
+        match begun.map_err(|source| Error::Log { what: "the node".to_owned(), source })? {
+            0 => {}
+            groups => warn!(
+                groups,
+                "unclean reboot detected: replicas that ack before fsync must catch up"
+            ),
+        }
+        Ok(())
+    }
+
+    /// Records a clean shutdown if every log that acks before fsync is fully synced. `logs` are all
+    /// the logs that were open, and must no longer be in use.
+    pub(in crate::node) async fn record_clean_shutdown(&self, logs: Vec<Arc<Log>>) {
+        if !is_all_synced(&logs, &self.shared.votes.groups()) {
+            return;
+        }
+        let (disk, path) =
+            (Arc::clone(&self.shared.env.disk), self.shared.config.data_dir.join(BOOT_FILE));
+        let note = move || log::disk::replace(&*disk, &path, STOPPED);
+        if let Err(err) = executor::run(&*self.shared.env.executor, note).await.and_then(|it| it) {
+            info!(%err, "cannot record the clean shutdown");
+        }
+    }
+
+    /// Catches up a log that is intact but may lack acked entries at its end.
+    pub(in crate::node) async fn catch_up(
+        &self,
+        group: GroupId,
+        voters: &[NodeId],
+    ) -> Result<RepairStats, RepairError> {
+        let log = self.open_catch_up_log(group).await?;
+        let last = log.frontier().last;
+        // Fetch our last entry too, to check that the other log has the same entry at that index.
+        let from = last.map_or(LogIndex::ZERO, |last| last.index).max(log.first_index());
+
+        // Prefer the membership in the log, because the caller's `voters` may be out of date.
+        let configs =
+            self.configs_of(&log).await?.unwrap_or_else(|| vec![voters.iter().copied().collect()]);
+        let mut others: BTreeSet<NodeId> =
+            configs.iter().flatten().chain(voters).copied().collect();
+        others.remove(&self.id());
+        for voter in &others {
+            let peer = self.shared.peers.get(*voter);
+            // Only the leader accepts an open-ended read.
+            let Ok(reading) = LogStream::open(&peer, group, from, None).await else { continue };
+            if reading.start.is_some() {
+                self.close_catch_up_log(group).await?;
+                let env = self.log_env();
+                let mark = move || Log::mark_damaged(&env, group);
+                executor::run(&*self.shared.env.executor, mark).await??;
+                let reason =
+                    "the leader has purged the missing entries, so its whole log will be copied"
+                        .to_owned();
+                return Err(RepairError::NoHelp(reason));
+            }
+            self.follow_vote(group, reading.vote.as_ref()).await?;
+            return self.copy_tail(&log, &peer, reading, None).await;
+        }
+        let Some((node, last)) = self.find_best_log(group, last, &others, &configs).await? else {
+            warn!(%group, ?last, "a majority of replicas lost power: continuing from the local log");
+            self.finish(&log).await?;
+            return Ok(RepairStats::default());
+        };
+        warn!(%group, %node, ?last, "a majority of replicas lost power: continuing from another replica's log");
+        let peer = self.shared.peers.get(node);
+        let until = Some(last.index.next());
+        let reading = LogStream::open(&peer, group, from, until).await?;
+        self.copy_tail(&log, &peer, reading, until).await
+    }
+
+    /// Returns the voters according to the log, or `None` if it has no membership. During a
+    /// membership change there are two sets, and a quorum needs a majority of each.
+    async fn configs_of(
+        &self,
+        log: &Arc<Log>,
+    ) -> Result<Option<Vec<BTreeSet<NodeId>>>, RepairError> {
+        let log = Arc::clone(log);
+        let find = move || -> io::Result<Option<Members>> {
+            let start = log.newest_start().map_err(io::Error::other)?;
+            let mut next = start.as_ref().map_or(log.first_index(), |start| start.index);
+            let stored =
+                start.map(|start| membership_codec::decode_stored(&mut &start.machine[..]));
+            let stored = stored.transpose().map_err(io::Error::other)?;
+            let mut members = stored.map(|stored| stored.membership().clone());
+            let end = log.frontier().next_index();
+            while next < end {
+                for entry in log.load(next..end, SEARCH_BYTES).map_err(io::Error::other)? {
+                    next = entry.header.position.index.next();
+                    if entry.header.kind == log::Kind::Membership {
+                        let entry = from_log(entry)?;
+                        if let EntryPayload::Membership(found) = entry.payload {
+                            members = Some(found);
+                        }
+                    }
+                }
+            }
+            Ok(members)
+        };
+        let members = executor::run(&*self.shared.env.executor, find).await??;
+        Ok(members.map(|members| members.get_joint_config().clone()).filter(|all| !all.is_empty()))
+    }
+
+    async fn open_catch_up_log(&self, group: GroupId) -> Result<Arc<Log>, RepairError> {
+        if let Some(log) = self.shared.behind.find(group) {
+            return Ok(log);
+        }
+        let (env, config) = (self.log_env(), self.commands_log_config());
+        let open = move || -> Result<Option<Arc<Log>>, log::OpenError> {
+            let salvaged = Log::salvage(&env, group, &config)?;
+            // If the log is also corrupt, it may lack more than its end.
+            Ok(match salvaged {
+                Salvaged::Prefix(log) if Log::is_behind(&env, group)? => Some(log),
+                _ => None,
+            })
+        };
+        let opened = executor::run(&*self.shared.env.executor, open).await??;
+        let log = opened
+            .ok_or_else(|| RepairError::NoHelp("the local log is also corrupt".to_owned()))?;
+        self.shared.behind.logs().insert(group, Arc::clone(&log));
+        Ok(log)
+    }
+
+    /// Closes a log that was opened to catch up, if it is open.
+    pub(in crate::node) async fn close_catch_up_log(&self, group: GroupId) -> io::Result<()> {
+        if self.shared.behind.find(group).is_none() {
+            return Ok(());
+        }
+        let shared = Arc::clone(&self.shared);
+        executor::run(&*self.shared.env.executor, move || shared.behind.close(group)).await
+    }
+
+    /// Appends another replica's entries after our last one, up to `until`, and marks the log as
+    /// complete.
+    ///
+    /// Entries that both logs share are never truncated, because our copy may be needed until the
+    /// catch-up finishes. If the logs diverge, ours is truncated to the last entry known to be
+    /// committed, which is the same on all replicas.
+    async fn copy_tail(
+        &self,
+        log: &Arc<Log>,
+        peer: &Peer,
+        mut reading: LogStream,
+        until: Option<LogIndex>,
+    ) -> Result<RepairStats, RepairError> {
+        let (group, held) = (log.group(), log.frontier());
+        let mut first = Vec::new();
+        if let Some(last) = held.last {
+            first = reading.next().await?.unwrap_or_default();
+            let is_held =
+                |entry: &NewEntry| entry.position == last && entry.expect_chain == Some(held.chain);
+            if first.first().is_some_and(is_held) {
+                first.remove(0);
+            } else {
+                let commit = self.shared.votes.get(group).and_then(|record| record.commit);
+                let committed = commit.max(log.newest_start_position()).min(Some(last));
+                let from = committed.map_or(LogIndex::ZERO, |last| last.index.next());
+                let from = from.max(log.first_index());
+                reading = LogStream::open(peer, group, from, until).await?;
+                first.clear();
+                let (cut, last) = (Arc::clone(log), from.0.checked_sub(1).map(LogIndex));
+                let cut = move || cut.truncate_after(last);
+                executor::run(&*self.shared.env.executor, cut).await??;
+            }
+        }
+        if until.is_some_and(|until| reading.end != until) {
+            return Err(RepairError::NoHelp(
+                "the most up-to-date log was truncated during the catch-up".to_owned(),
+            ));
+        }
+        let copied = match self.append_all(log, first, reading).await {
+            Ok(copied) => copied,
+            Err(err) => {
+                // The log may have been set aside because it diverged, so don't keep it open.
+                self.close_catch_up_log(group).await?;
+                return Err(err);
+            }
+        };
+        self.finish(log).await?;
+        Ok(copied)
+    }
+
+    async fn finish(&self, log: &Arc<Log>) -> Result<(), RepairError> {
+        let whole = Arc::clone(log);
+        executor::run(&*self.shared.env.executor, move || whole.finish_salvage()).await??;
+        Ok(self.close_catch_up_log(log.group()).await?)
+    }
+
+    /// Returns the voter with the most up-to-date log, or `None` if no log is ahead of ours, which
+    /// ends at `mine`.
+    ///
+    /// # Errors
+    /// A voter that was not declared lost is unreachable, or enough replicas are online to elect a
+    /// leader.
+    async fn find_best_log(
+        &self,
+        group: GroupId,
+        mine: Option<LogPosition>,
+        others: &BTreeSet<NodeId>,
+        configs: &[BTreeSet<NodeId>],
+    ) -> Result<Option<(NodeId, LogPosition)>, RepairError> {
+        let lost = self.lost();
+        let mut serving = BTreeSet::new();
+        let mut best = None;
+        for voter in others {
+            if lost.contains(voter) {
+                continue;
+            }
+            let statuses = self.survey(*voter, &BTreeSet::new(), None, &[group]).await;
+            let statuses = statuses.map_err(|err| RepairError::NoHelp(err.to_string()))?;
+            let status = statuses.get(&group).ok_or_else(|| {
+                RepairError::NoHelp(format!("node {voter} did not report its log position"))
+            })?;
+            // That replica is corrupt or not open yet, and it may have the most up-to-date log.
+            if status.is_out && !status.is_behind {
+                return Err(RepairError::NoHelp(format!(
+                    "the replica on node {voter} is offline, so its log position is unknown"
+                )));
+            }
+            if !status.is_out {
+                serving.insert(*voter);
+            }
+            if status.last > best.map_or(mine, |(_, last)| Some(last)) {
+                best = status.last.map(|last| (*voter, last));
+            }
+        }
+        if configs.iter().all(|voters| voters.intersection(&serving).count() * 2 > voters.len()) {
+            return Err(RepairError::NoHelp("no leader has been elected yet".to_owned()));
+        }
+        Ok(best)
+    }
+}
+
+/// Whether every log that acks before fsync is fully synced. Returns `false` if there is no such
+/// log.
+fn is_all_synced(open: &[Arc<Log>], groups: &[(GroupId, GroupRecord)]) -> bool {
+    let is_synced = |log: &&Arc<Log>| log.unsynced() == 0 && log.poisoned().is_none();
+    let synced: BTreeSet<GroupId> = open.iter().filter(is_synced).map(|log| log.group()).collect();
+    let mut ahead = groups.iter().filter(|(_, it)| it.runs_ahead && !it.deleted).peekable();
+    // A log that this process never opened may have unsynced writes from the previous process.
+    ahead.peek().is_some() && ahead.all(|(group, _)| synced.contains(group))
+}
+
+fn remove_boot_file(disk: &dyn log::disk::Disk, path: &std::path::Path) -> io::Result<()> {
+    match disk.remove_file(path) {
+        Err(err) if err.kind() == io::ErrorKind::NotFound => {}
+        removed => removed?,
+    }
+    path.parent().map_or(Ok(()), |dir| disk.sync_dir(dir))
+}

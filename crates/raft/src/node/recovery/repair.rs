@@ -1,0 +1,411 @@
+//! Repairs a corrupt replica from the other replicas of its Raft group.
+//!
+//! - A closed segment is repaired online, with entries from any replica. The chained checksums
+//!   prove that they are the right entries ([`Log::mend`]).
+//! - Other corruption quarantines the replica. [`Node::repair`] then keeps the intact prefix and,
+//!   bypassing openraft, copies the vote and the rest of the log from a leader that a quorum has
+//!   just confirmed. It must copy the whole log: the replica may have acked the entries that it
+//!   lost, and with a shorter log it could elect a leader that lacks them. If the replica had voted
+//!   in a later term than the leader's, it keeps that vote, which other nodes may never have seen.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError};
+
+use tidelog_log::{
+    self as log, Damage, DamagedFile, Log, Mending, NewEntry, Salvaged, Scrub, Scrubbed,
+};
+use tidelog_types::{GroupId, LogIndex, NodeId};
+use tokio::sync::oneshot;
+use tonic::{Code, Status};
+use tracing::{debug, info};
+
+use crate::config::{Vote, stored_vote};
+use crate::environment::executor;
+use crate::link::read_log::LogStream;
+use crate::node::{Kind, Node, Shared};
+
+/// The number of bytes verified per step.
+const SCRUB_BYTES: usize = 1024 * 1024;
+
+/// Why a repair failed. A retry continues where it stopped.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RepairError {
+    /// No other replica could supply the entries. Holds the reason from the last attempt.
+    #[error("cannot repair from another replica: {0}")]
+    NoHelp(String),
+    /// The other replicas have already deleted the entries.
+    #[error("the other replicas have already deleted the entries: {0}")]
+    GivenUp(String),
+    /// An operation on the local log failed.
+    #[error("cannot update the local log")]
+    Log(#[from] log::Error),
+    /// The local log cannot be opened.
+    #[error("cannot open the local log")]
+    Open(#[from] log::OpenError),
+    /// The disk or a thread failed.
+    #[error("{0}")]
+    Io(#[from] std::io::Error),
+}
+
+impl From<Status> for RepairError {
+    fn from(status: Status) -> Self {
+        let reason = status.message().to_owned();
+        match status.code() {
+            Code::OutOfRange => Self::GivenUp(reason),
+            _ => Self::NoHelp(reason),
+        }
+    }
+}
+
+/// The amount of data that a repair copied from another replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RepairStats {
+    /// The number of entries.
+    pub entries: u64,
+    /// The total size of their bodies.
+    pub bytes: u64,
+}
+
+impl Node {
+    /// Repairs the log of a quarantined replica so that it can be opened again. The replica must be
+    /// closed.
+    ///
+    /// # Errors
+    /// See [`RepairError`].
+    pub async fn repair(
+        &self,
+        group: GroupId,
+        voters: &[NodeId],
+    ) -> Result<RepairStats, RepairError> {
+        let shared = &self.shared;
+        let _guard = RepairGuard::take(shared, group)?;
+        let (env, config) = (self.log_env(), self.commands_log_config());
+        let is_behind = {
+            let env = env.clone();
+            move || Log::is_behind(&env, group)
+        };
+        if executor::run(&*shared.env.executor, is_behind).await?? {
+            return self.catch_up(group, voters).await;
+        }
+        if voters.iter().all(|voter| *voter == self.id()) {
+            // This is the only copy, so leave it untouched. The read error may be temporary.
+            return Err(RepairError::NoHelp("the Raft group has no other voter".to_owned()));
+        }
+        let salvage = {
+            let (env, config) = (env.clone(), config.clone());
+            move || Log::salvage(&env, group, &config)
+        };
+        let mut salvaged = executor::run(&*shared.env.executor, salvage).await??;
+        let mut problem = String::new();
+        for voter in voters.iter().filter(|voter| **voter != self.id()) {
+            let from = match &salvaged {
+                Salvaged::Prefix(log) => log.frontier().next_index(),
+                Salvaged::Nothing => LogIndex::ZERO,
+            };
+            let peer = shared.peers.get(*voter);
+            let mut reading = match LogStream::open(&peer, group, from, None).await {
+                Ok(reading) => reading,
+                Err(status) => {
+                    problem = format!("{voter}: {}", status.message());
+                    continue;
+                }
+            };
+            self.follow_vote(group, reading.vote.as_ref()).await?;
+            let begin = match (reading.start.take(), salvaged) {
+                // The leader has purged everything before its checkpoint, so we don't need those
+                // entries either.
+                (Some(start), _) => Some(Some(start)),
+                (None, Salvaged::Nothing) => Some(None),
+                (None, Salvaged::Prefix(log)) => return self.fill(&log, reading, voters).await,
+            };
+            let start = begin.flatten();
+            let (env, config) = (env.clone(), config.clone());
+            let begin = move || Log::begin_again(&env, group, &config, start.as_ref());
+            let log = executor::run(&*shared.env.executor, begin).await??;
+            return self.fill(&log, reading, voters).await;
+        }
+        drop(std::mem::replace(&mut salvaged, Salvaged::Nothing));
+        Err(RepairError::NoHelp(problem))
+    }
+
+    /// Also connects to unknown nodes that have called this one, until the next
+    /// [`Node::set_addresses`]. While its metadata log is corrupt, this node has no other way to
+    /// learn of newer brokers, and one of them may be the leader.
+    pub fn connect_to_callers(&self) {
+        self.shared.peers.connect_to_callers();
+    }
+
+    /// Adopts the leader's vote, as an append would, unless the local vote is for a later term.
+    ///
+    /// Keeping a later vote is safe. No leader was elected in that term before the quarantine, or
+    /// one of its voters would have refused to confirm the current leader. So the current leader's
+    /// log has everything that this replica acked. The replica still honors its vote: it acks
+    /// nothing to that leader, which learns of the later term when the replica rejoins.
+    pub(in crate::node) async fn follow_vote(
+        &self,
+        group: GroupId,
+        vote: Option<&Vote>,
+    ) -> Result<(), RepairError> {
+        let vote = vote.filter(|vote| vote.is_committed()).map(stored_vote);
+        let vote = vote
+            .ok_or_else(|| RepairError::NoHelp("the leader's response has no vote".to_owned()))?;
+        let votes = &self.shared.votes;
+        let held = votes.get(group).and_then(|record| record.vote);
+        // Save the vote even if it is unchanged. An earlier attempt may have failed to sync it.
+        let vote = held.filter(|held| !vote.may_replace(held)).unwrap_or(vote);
+        let (done, saved) = oneshot::channel();
+        votes.save_vote(group, vote, Box::new(move |result| drop(done.send(result))));
+        settled(saved.await)
+    }
+
+    /// Completes the log from `reading` and then closes it, so that it can be reopened safely.
+    async fn fill(
+        &self,
+        log: &Arc<Log>,
+        reading: LogStream,
+        voters: &[NodeId],
+    ) -> Result<RepairStats, RepairError> {
+        let filled = self.complete(log, reading, voters).await;
+        let over = Arc::clone(log);
+        executor::run(&*self.shared.env.executor, move || over.retire()).await?;
+        filled
+    }
+
+    async fn complete(
+        &self,
+        log: &Arc<Log>,
+        reading: LogStream,
+        voters: &[NodeId],
+    ) -> Result<RepairStats, RepairError> {
+        let first = reading.first;
+        let copied = self.append_all(log, Vec::new(), reading).await?;
+        self.forget_before(log, first).await?;
+        let mended = self.scrub_and_repair(log, &voters.iter().copied().collect()).await;
+        if matches!(&mended, Err(RepairError::GivenUp(_))) {
+            // The other replicas have deleted the start of a corrupt segment, so it cannot be
+            // repaired. Start over.
+            self.discard(log).await?;
+        }
+        mended?;
+        let (whole, group) = (Arc::clone(log), log.group());
+        executor::run(&*self.shared.env.executor, move || whole.finish_salvage()).await??;
+        self.shared.scrubber.counters.repaired();
+        info!(%group, entries = copied.entries, bytes = copied.bytes, "replica repaired");
+        Ok(copied)
+    }
+
+    /// Appends `first` and the rest of `reading`. If the local log diverges from the source, it is
+    /// set aside.
+    pub(in crate::node) async fn append_all(
+        &self,
+        log: &Arc<Log>,
+        first: Vec<NewEntry>,
+        mut reading: LogStream,
+    ) -> Result<RepairStats, RepairError> {
+        let mut copied = RepairStats::default();
+        let mut next = Some(first);
+        while let Some(entries) = next {
+            copied.count(&entries);
+            let (done, flushed) = oneshot::channel();
+            let appended = log.append(entries, Box::new(move |result| drop(done.send(result))));
+            if let Err(err) = appended {
+                // The local log diverges from the leader's, so its conflicting entries were never
+                // committed.
+                debug!(group = %log.group(), %err, "the local log diverges from the leader's: discarding it");
+                self.discard(log).await?;
+                return Err(err.into());
+            }
+            settled(flushed.await)?;
+            next = reading.next().await?;
+        }
+        let end = log.frontier().next_index();
+        if end > reading.end {
+            // The extra entries came from an earlier leader and were never committed.
+            self.discard(log).await?;
+            let reason =
+                format!("the local log ends at {end}, but the leader's ends at {}", reading.end);
+            return Err(RepairError::NoHelp(format!("{reason}; discarded the local log")));
+        }
+        if end < reading.end {
+            return Err(RepairError::NoHelp("received only part of the leader's log".to_owned()));
+        }
+        Ok(copied)
+    }
+
+    /// Purges the segments that the leader has already purged. They cannot be repaired and are not
+    /// needed.
+    async fn forget_before(&self, log: &Arc<Log>, first: LogIndex) -> Result<(), RepairError> {
+        let Some(upto) = first.0.checked_sub(1).map(LogIndex) else { return Ok(()) };
+        let log = Arc::clone(log);
+        Ok(executor::run(&*self.shared.env.executor, move || log.purge(upto)).await??)
+    }
+
+    /// Scrubs the whole log and repairs corruption in the segments that recovery doesn't read.
+    async fn scrub_and_repair(
+        &self,
+        log: &Arc<Log>,
+        voters: &BTreeSet<NodeId>,
+    ) -> Result<(), RepairError> {
+        let mut pass = Scrub::new(Arc::clone(log));
+        loop {
+            let step = move || {
+                let stepped = pass.step(SCRUB_BYTES);
+                (pass, stepped)
+            };
+            let (back, stepped) = executor::run(&*self.shared.env.executor, step).await?;
+            pass = back;
+            match stepped? {
+                Scrubbed::Clean(_) | Scrubbed::Blanked(_) => {}
+                Scrubbed::Over => return Ok(()),
+                Scrubbed::Damaged(Damage { segment, place: DamagedFile::Start, .. }) => {
+                    let log = Arc::clone(log);
+                    let forget = move || log.forget_start(segment);
+                    executor::run(&*self.shared.env.executor, forget).await??;
+                }
+                Scrubbed::Damaged(Damage {
+                    segment,
+                    place: DamagedFile::Entries,
+                    is_last: false,
+                    ..
+                }) => {
+                    self.shared.repair_segment(log, segment, voters).await?;
+                }
+                // This corruption appeared after the salvage. The next attempt handles it.
+                Scrubbed::Damaged(Damage { reason, .. }) => {
+                    return Err(RepairError::NoHelp(reason));
+                }
+            }
+        }
+    }
+
+    /// Moves the whole log aside, so that the next attempt starts from an empty one.
+    async fn discard(&self, log: &Arc<Log>) -> Result<(), RepairError> {
+        let (env, group) = (self.log_env(), log.group());
+        let discard = move || Log::set_aside(&env, group);
+        Ok(executor::run(&*self.shared.env.executor, discard).await??)
+    }
+}
+
+/// The exclusive right to repair a Raft group's log. It is released on drop.
+pub(in crate::node) struct RepairGuard<'a> {
+    shared: &'a Shared,
+    group: GroupId,
+}
+
+impl<'a> RepairGuard<'a> {
+    pub(in crate::node) fn take(shared: &'a Shared, group: GroupId) -> Result<Self, RepairError> {
+        if shared.groups().contains_key(&group) {
+            return Err(RepairError::NoHelp("the replica is still open".to_owned()));
+        }
+        let mut all = shared.repairing.lock().unwrap_or_else(PoisonError::into_inner);
+        if !all.insert(group) {
+            return Err(RepairError::NoHelp("the replica is already being repaired".to_owned()));
+        }
+        Ok(Self { shared, group })
+    }
+}
+
+impl Drop for RepairGuard<'_> {
+    fn drop(&mut self) {
+        let all = &self.shared.repairing;
+        all.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.group);
+    }
+}
+
+impl RepairStats {
+    fn count(&mut self, entries: &[NewEntry]) {
+        self.entries += entries.len() as u64;
+        let bodies = entries.iter().flat_map(|entry| &entry.body);
+        self.bytes += bodies.map(|part| part.len() as u64).sum::<u64>();
+    }
+}
+
+impl Shared {
+    /// Repairs a closed segment of an open log with entries from any voter that has them. Returns
+    /// the path where the corrupt file is kept.
+    pub(in crate::node) async fn repair_segment(
+        &self,
+        log: &Arc<Log>,
+        segment: LogIndex,
+        voters: &BTreeSet<NodeId>,
+    ) -> Result<PathBuf, RepairError> {
+        let mut problem = None;
+        for voter in voters.iter().filter(|voter| **voter != self.config.node) {
+            let begin = {
+                let log = Arc::clone(log);
+                move || log.mend(segment)
+            };
+            let mending = executor::run(&*self.env.executor, begin).await??;
+            match self.repair_segment_from(mending, log.group(), *voter).await {
+                Ok(aside) => return Ok(aside),
+                // Report "deleted" only if every voter says so. Another voter may still have the
+                // entries.
+                Err(RepairError::GivenUp(_)) if problem.is_some() => {}
+                Err(err) => problem = Some(err),
+            }
+        }
+        let alone = || RepairError::NoHelp("the Raft group has no other voter".to_owned());
+        Err(problem.unwrap_or_else(alone))
+    }
+
+    async fn repair_segment_from(
+        &self,
+        mut mending: Mending,
+        group: GroupId,
+        voter: NodeId,
+    ) -> Result<PathBuf, RepairError> {
+        while !mending.wanted().is_empty() {
+            let wanted = mending.wanted();
+            let peer = self.peers.get(voter);
+            let mut reading = LogStream::open(&peer, group, wanted.start, Some(wanted.end)).await?;
+            self.check_source_compacted(&mending, group, voter, &reading)?;
+            while let Some(entries) = reading.next().await? {
+                let push = move || mending.push(&entries).map(|()| mending);
+                mending = executor::run(&*self.env.executor, push).await??;
+            }
+            if mending.wanted() == wanted {
+                return Err(RepairError::NoHelp(format!(
+                    "node {voter} lacks entry {}",
+                    wanted.start
+                )));
+            }
+        }
+        Ok(executor::run(&*self.env.executor, move || mending.finish()).await??)
+    }
+
+    /// Rejects a source replica that is not compacted far enough. Its entries could bring back keys
+    /// whose tombstones we have already removed.
+    fn check_source_compacted(
+        &self,
+        mending: &Mending,
+        group: GroupId,
+        voter: NodeId,
+        reading: &LogStream,
+    ) -> Result<(), RepairError> {
+        let needed = match self.groups().get(&group).map(|hosted| &hosted.kind) {
+            Some(Kind::Partition(partition)) => {
+                let goal = partition.progress.borrow().compaction;
+                let mature = goal.mature.map_or(goal.tombstones_to, |mature| mature.offset);
+                mature.min(mending.end_offset())
+            }
+            _ => return Ok(()),
+        };
+        if reading.compacted_to >= needed {
+            return Ok(());
+        }
+        let to = reading.compacted_to;
+        Err(RepairError::NoHelp(format!(
+            "node {voter} has compacted up to offset {to}, but {needed} is required"
+        )))
+    }
+}
+
+fn settled(
+    flushed: Result<Result<(), Arc<std::io::Error>>, oneshot::error::RecvError>,
+) -> Result<(), RepairError> {
+    let flushed = flushed.map_err(|_| std::io::Error::other("flusher stopped"))?;
+    Ok(flushed.map_err(|err| std::io::Error::new(err.kind(), err))?)
+}

@@ -1,0 +1,445 @@
+//! The scrubber slowly rereads every log, to find silent corruption while other replicas can still
+//! repair it.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tidelog_log::{Damage, DamagedFile, Log, Scrub, Scrubbed};
+use tidelog_types::{GroupId, LogIndex, NodeId};
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::{Instant, sleep, sleep_until};
+use tracing::{error, info, warn};
+
+use crate::environment::executor;
+use crate::node::Shared;
+use crate::sources::with_sources;
+use crate::store::suspect::Suspect;
+
+/// The number of bytes read per step.
+const STEP_BYTES: usize = 256 * 1024;
+
+/// The minimum scrub rate in bytes per second, unless the configured maximum is lower. Small logs
+/// then finish quickly and don't delay larger ones.
+const RATE_MIN: u64 = 1024 * 1024;
+
+/// The interval between checks for logs that are due for scrubbing.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// The backoff before a failed repair is retried. It doubles up to the maximum. A higher maximum
+/// delays a follower that needs the corrupt entries.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+
+/// The maximum number of queued suspect segments. Further reports are dropped, and the next pass
+/// finds the corruption.
+const SUSPECTS_MAX: usize = 64;
+
+/// The maximum number of replicas that wait to be quarantined.
+const QUARANTINES_MAX: usize = 1024;
+
+/// The settings of the scrubber.
+#[derive(Clone, Copy, Debug)]
+pub struct ScrubConfig {
+    /// The period within which every byte is read once.
+    pub every: Duration,
+    /// The maximum bytes per second to read. 0 disables periodic scrubbing.
+    pub rate_max: u64,
+}
+
+impl Default for ScrubConfig {
+    fn default() -> Self {
+        Self { every: Duration::from_secs(7 * 24 * 60 * 60), rate_max: 10 * 1024 * 1024 }
+    }
+}
+
+/// The result of scrubbing one log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScrubReport {
+    /// The number of bytes read.
+    pub bytes: u64,
+    /// The corruption that was repaired immediately, one line each.
+    pub mended: Vec<String>,
+    /// The corruption that quarantines the replica until it is repaired, one line each.
+    pub stepped_out: Vec<String>,
+    /// The corruption that could not be repaired yet, one line each. The scrubber keeps retrying.
+    pub left: Vec<String>,
+}
+
+/// A request to quarantine and repair a corrupt replica. The metadata replica is an exception,
+/// because the node cannot run without it: it is repaired online once its Raft group appends
+/// another entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QuarantineRequest {
+    /// The Raft group of the corrupt replica.
+    pub group: GroupId,
+    /// A one-line description of the corruption.
+    pub reason: String,
+}
+
+/// The scrubber's state, shared with the task that drives it.
+#[derive(Debug)]
+pub(crate) struct Scrubber {
+    suspects: mpsc::Sender<Suspect>,
+    quarantines: mpsc::Sender<QuarantineRequest>,
+    /// The receiving end of `quarantines`, until the first caller takes it.
+    quarantine_queue: std::sync::Mutex<Option<mpsc::Receiver<QuarantineRequest>>>,
+    /// Serializes repairs, because two tasks may find the same corruption.
+    repair_lock: Mutex<()>,
+    /// The corrupt segments that are not repaired yet.
+    left: std::sync::Mutex<BTreeMap<(GroupId, LogIndex), Retry>>,
+    pub(in crate::node) counters: Counters,
+}
+
+/// When to retry a repair, and the current backoff.
+#[derive(Clone, Copy, Debug)]
+struct Retry {
+    at: Instant,
+    pause: Duration,
+}
+
+/// The bytes scrubbed, and the corruptions found and repaired, since the node started.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    pub(in crate::node) bytes: AtomicU64,
+    pub(in crate::node) found: AtomicU64,
+    pub(in crate::node) repaired: AtomicU64,
+}
+
+impl Counters {
+    pub(in crate::node) fn found(&self) {
+        self.found.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(in crate::node) fn repaired(&self) {
+        self.repaired.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl Scrubber {
+    /// Returns the scrubber and the queue of suspect segments for its task.
+    pub(in crate::node) fn new() -> (Self, mpsc::Receiver<Suspect>) {
+        let (suspects, suspected) = mpsc::channel(SUSPECTS_MAX);
+        let (quarantines, told) = mpsc::channel(QUARANTINES_MAX);
+        let (repair_lock, counters) = (Mutex::default(), Counters::default());
+        let quarantine_queue = std::sync::Mutex::new(Some(told));
+        (
+            Self {
+                suspects,
+                quarantines,
+                quarantine_queue,
+                repair_lock,
+                left: std::sync::Mutex::default(),
+                counters,
+            },
+            suspected,
+        )
+    }
+
+    /// Takes the queue of replicas to quarantine. Only the first call returns it.
+    pub(in crate::node) fn quarantines(&self) -> Option<mpsc::Receiver<QuarantineRequest>> {
+        self.quarantine_queue.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
+    }
+
+    fn retries(&self) -> std::sync::MutexGuard<'_, BTreeMap<(GroupId, LogIndex), Retry>> {
+        self.left.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    /// Returns the channel on which readers report corruption.
+    pub(crate) fn suspects(&self) -> mpsc::Sender<Suspect> {
+        self.suspects.clone()
+    }
+}
+
+/// Runs the scrubber until the node stops. Suspect segments are checked immediately, concurrently
+/// with the throttled periodic passes.
+pub(in crate::node) async fn scrub(shared: Arc<Shared>, suspects: mpsc::Receiver<Suspect>) {
+    let ScrubConfig { every, rate_max } = shared.config.scrubbing;
+    tokio::select! {
+        () = check_suspects(&shared, suspects) => {}
+        () = run_passes(&shared, every, rate_max), if rate_max > 0 => {}
+    }
+}
+
+async fn check_suspects(shared: &Shared, mut suspects: mpsc::Receiver<Suspect>) {
+    let mut again = Instant::now();
+    loop {
+        tokio::select! {
+            suspect = suspects.recv() => {
+                let Some(Suspect { group, segment }) = suspect else { return };
+                // Skip a segment that is already waiting for a retry.
+                if !shared.scrubber.retries().contains_key(&(group, segment)) {
+                    shared.check_suspect(group, segment).await;
+                }
+            }
+            () = sleep_until(again) => {
+                let now = Instant::now();
+                again = shared.ticker.after(now, BACKOFF_MIN);
+                let due: Vec<_> = {
+                    let left = shared.scrubber.retries();
+                    left.iter().filter(|(_, left)| left.at <= now).map(|(segment, _)| *segment).collect()
+                };
+                for (group, segment) in due {
+                    shared.check_suspect(group, segment).await;
+                }
+            }
+        }
+    }
+}
+
+/// Scrubs each log soon after it is opened, and then once per `every`.
+async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
+    let mut read: HashMap<GroupId, Instant> = HashMap::new();
+    loop {
+        sleep(IDLE.min(every)).await;
+        let logs: BTreeMap<GroupId, u64> = {
+            let groups = shared.groups();
+            groups.iter().map(|(group, hosted)| (*group, hosted.handler.log().bytes())).collect()
+        };
+        // Read at twice the required rate, to also cover what is appended meanwhile.
+        let needed = logs.values().sum::<u64>().saturating_mul(2) / every.as_secs().max(1);
+        let rate = needed.max(RATE_MIN).min(rate_max);
+        read.retain(|group, _| logs.contains_key(group));
+        let is_due = |group: &GroupId| read.get(group).is_none_or(|began| began.elapsed() >= every);
+        let mut due: Vec<GroupId> = logs.into_keys().filter(is_due).collect();
+        if due.is_empty() {
+            continue;
+        }
+        // Start at a random log, so that a broker that restarts often still covers all of them.
+        let first = (shared.env.entropy)() % due.len() as u64;
+        due.rotate_left(first as usize);
+        shared.scrub_votes(&mut ScrubReport::default()).await;
+        for group in due {
+            read.insert(group, Instant::now());
+            if let Some(log) = shared.log_of(group) {
+                shared.scrub_log(&log, rate, &mut ScrubReport::default()).await;
+            }
+        }
+    }
+}
+
+impl Shared {
+    fn log_of(&self, group: GroupId) -> Option<Arc<Log>> {
+        self.groups().get(&group).map(|hosted| hosted.handler.log())
+    }
+
+    /// Scrubs the vote journal and one Raft group's whole log, at `rate` bytes per second. Returns
+    /// `None` if the replica is not open.
+    pub(in crate::node) async fn scrub_group(
+        &self,
+        group: GroupId,
+        rate: u64,
+    ) -> Option<ScrubReport> {
+        let log = self.log_of(group)?;
+        let mut report = ScrubReport::default();
+        self.scrub_votes(&mut report).await;
+        self.scrub_log(&log, rate, &mut report).await;
+        Some(report)
+    }
+
+    /// Verifies the vote journal, and rewrites it from memory if it is corrupt.
+    async fn scrub_votes(&self, report: &mut ScrubReport) {
+        let votes = Arc::clone(&self.votes);
+        let scrubbed = executor::run(&*self.env.executor, move || votes.scrub()).await;
+        match scrubbed.and_then(|scrubbed| scrubbed) {
+            Ok(None) => {}
+            Ok(Some(damage)) => {
+                error!(damage, "rewrote the corrupt vote journal");
+                self.scrubber.counters.found();
+                self.scrubber.counters.repaired();
+                report.mended.push(damage);
+            }
+            Err(err) => {
+                error!(%err, "cannot verify or rewrite the vote journal");
+                report.left.push(format!("cannot verify or rewrite the vote journal: {err}"));
+            }
+        }
+    }
+
+    /// Scrubs a whole log and repairs any corruption.
+    async fn scrub_log(&self, log: &Arc<Log>, rate: u64, report: &mut ScrubReport) {
+        let mut pass = Scrub::new(Arc::clone(log));
+        while let Some((next, scrubbed)) = self.step(log.group(), pass).await {
+            pass = next;
+            match scrubbed {
+                Scrubbed::Clean(bytes) => {
+                    report.bytes += bytes;
+                    sleep(Duration::from_secs_f64(bytes as f64 / rate as f64)).await;
+                }
+                Scrubbed::Damaged(damage) => {
+                    if self.check_segment(log, damage.segment, report).await {
+                        return;
+                    }
+                }
+                Scrubbed::Blanked(what) => self.count_repaired_padding(what, report),
+                Scrubbed::Over => return,
+            }
+        }
+    }
+
+    async fn check_suspect(&self, group: GroupId, segment: LogIndex) {
+        match self.log_of(group) {
+            Some(log) => drop(self.check_segment(&log, segment, &mut ScrubReport::default()).await),
+            None => drop(self.scrubber.retries().remove(&(group, segment))),
+        }
+    }
+
+    /// Repairs all corruption in a suspect segment. Returns `true` if the replica must be
+    /// quarantined.
+    async fn check_segment(
+        &self,
+        log: &Arc<Log>,
+        segment: LogIndex,
+        report: &mut ScrubReport,
+    ) -> bool {
+        let _guard = self.scrubber.repair_lock.lock().await;
+        // Check the segment again: it may have been repaired while we waited for the lock.
+        let mut pass = Scrub::of_segment(Arc::clone(log), segment);
+        let mut is_intact = true;
+        while let Some((next, scrubbed)) = self.step(log.group(), pass).await {
+            pass = next;
+            match scrubbed {
+                Scrubbed::Clean(_) => {}
+                Scrubbed::Damaged(damage) => {
+                    is_intact = false;
+                    if self.repair_damage(log, damage, report).await {
+                        return true;
+                    }
+                }
+                Scrubbed::Blanked(what) => self.count_repaired_padding(what, report),
+                Scrubbed::Over => {
+                    if is_intact
+                        && self.scrubber.retries().remove(&(log.group(), segment)).is_some()
+                    {
+                        // The corrupt data has been deleted or is no longer needed.
+                        self.scrubber.counters.repaired();
+                    }
+                    break;
+                }
+            }
+        }
+        false
+    }
+
+    /// Scrubs the next chunk. Returns `None` if the read fails.
+    async fn step(&self, group: GroupId, mut pass: Scrub) -> Option<(Scrub, Scrubbed)> {
+        let step = move || pass.step(STEP_BYTES).map(|scrubbed| (pass, scrubbed));
+        let stepped = match executor::run(&*self.env.executor, step).await {
+            Ok(stepped) => stepped.map_err(|err| with_sources(&err)),
+            Err(err) => Err(err.to_string()),
+        };
+        match stepped {
+            Ok((pass, scrubbed)) => {
+                if let Scrubbed::Clean(bytes) = scrubbed {
+                    self.scrubber.counters.bytes.fetch_add(bytes, Ordering::Relaxed);
+                }
+                Some((pass, scrubbed))
+            }
+            Err(err) => {
+                warn!(%group, err, "cannot finish scrubbing the log");
+                None
+            }
+        }
+    }
+
+    fn count_repaired_padding(&self, what: String, report: &mut ScrubReport) {
+        warn!(what, "repaired corrupt padding between entries");
+        self.scrubber.counters.found();
+        self.scrubber.counters.repaired();
+        report.mended.push(what);
+    }
+
+    /// Repairs one corruption. Returns `true` if the replica must be quarantined or was closed.
+    async fn repair_damage(
+        &self,
+        log: &Arc<Log>,
+        damage: Damage,
+        report: &mut ScrubReport,
+    ) -> bool {
+        let group = log.group();
+        // The log was closed during the pass. If it was reopened, it may already be repaired.
+        if self.log_of(group).is_none_or(|open| !Arc::ptr_eq(&open, log)) {
+            return true;
+        }
+        let Damage { segment, place, is_last, reason } = damage;
+        let before = self.scrubber.retries().get(&(group, segment)).copied();
+        if before.is_none() {
+            error!(%group, %segment, reason, "found corruption on disk");
+            self.scrubber.counters.found();
+        }
+        let mended = match place {
+            DamagedFile::Start => {
+                let log = Arc::clone(log);
+                let forget = move || log.forget_start(segment);
+                let forgotten = executor::run(&*self.env.executor, forget).await;
+                forgotten.map_err(|err| err.to_string()).and_then(|forgotten| {
+                    forgotten.map(|()| reason.clone()).map_err(|err| err.to_string())
+                })
+            }
+            DamagedFile::Entries if !is_last => {
+                let voters = self.voters_of(group);
+                let mended = self.repair_segment(log, segment, &voters).await;
+                mended
+                    .map(|aside| {
+                        format!("{reason}; the damaged file is kept as {}", aside.display())
+                    })
+                    .map_err(|err| format!("{reason}; {}", with_sources(&err)))
+            }
+            DamagedFile::Entries | DamagedFile::FirstStart if self.is_alone(group) => {
+                Err(format!("{reason}; there is no other replica to repair it from"))
+            }
+            // The metadata replica cannot go offline, so roll its active segment. Corrupt entries
+            // can then be repaired online, and a corrupt checkpoint is deleted once the next
+            // segment has one.
+            DamagedFile::Entries | DamagedFile::FirstStart if group == GroupId::METADATA => {
+                if is_last {
+                    log.close_last();
+                    self.request_quarantine(QuarantineRequest { group, reason: reason.clone() })
+                        .await;
+                }
+                Err(format!("{reason}; it will be repaired after the next metadata change"))
+            }
+            DamagedFile::Entries | DamagedFile::FirstStart => {
+                self.scrubber.retries().remove(&(group, segment));
+                report.stepped_out.push(reason.clone());
+                self.request_quarantine(QuarantineRequest { group, reason }).await;
+                return true;
+            }
+        };
+        match mended {
+            Ok(how) => {
+                info!(%group, %segment, how, "corruption repaired");
+                self.scrubber.retries().remove(&(group, segment));
+                self.scrubber.counters.repaired();
+                report.mended.push(how);
+            }
+            Err(why) => {
+                warn!(%group, %segment, why, "cannot repair the corruption yet");
+                report.left.push(why);
+                let pause = before.map_or(BACKOFF_MIN, |left| (left.pause * 2).min(BACKOFF_MAX));
+                let left = Retry { at: Instant::now() + pause, pause };
+                self.scrubber.retries().insert((group, segment), left);
+            }
+        }
+        false
+    }
+
+    async fn request_quarantine(&self, out: QuarantineRequest) {
+        let group = out.group;
+        if self.scrubber.quarantines.send(out).await.is_err() {
+            warn!(%group, "damaged replica is not being repaired");
+        }
+    }
+
+    /// Whether this is the only replica. If so, it stays online and serves what it can still read.
+    fn is_alone(&self, group: GroupId) -> bool {
+        self.voters_of(group).iter().all(|voter| *voter == self.config.node)
+    }
+
+    fn voters_of(&self, group: GroupId) -> BTreeSet<NodeId> {
+        self.groups().get(&group).map(|hosted| hosted.member.voters()).unwrap_or_default()
+    }
+}

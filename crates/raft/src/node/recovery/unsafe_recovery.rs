@@ -1,0 +1,316 @@
+//! Unsafe recovery: a Raft group has permanently lost its majority, and one surviving replica
+//! continues with the entries that it has. Like Kafka's unclean leader election, this can lose
+//! acked records.
+//!
+//! openraft needs no special support. We simulate an append from one of the lost nodes, in a term
+//! far above any known term. It commits the whole log and a membership that contains only the
+//! survivor, which then elects itself.
+//!
+//! The lost nodes must never return. They may hold acked entries that the survivor lacks, and as a
+//! majority of the old membership they could elect a second leader. So every remaining broker
+//! durably fences them first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tidelog_log::Frontier;
+use tidelog_proto::v1;
+use tidelog_proto::v1::raft_service_client::RaftServiceClient;
+use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Offset, Term, Timestamp};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+use tracing::warn;
+
+use crate::config::{log_id, position};
+use crate::link::wire;
+use crate::node::{Node, Shared};
+use crate::replica::Member;
+
+/// Why an unsafe recovery was rejected or failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RecoverError(String);
+
+impl From<io::Error> for RecoverError {
+    fn from(err: io::Error) -> Self {
+        Self(err.to_string())
+    }
+}
+
+/// The log position and availability of one replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogStatus {
+    /// The last entry. Among several replicas, the one with the highest has every entry that any of
+    /// them knows to be committed.
+    pub last: Option<LogPosition>,
+    /// The offset after the last record. Reported only for a local replica.
+    pub next_offset: Offset,
+    /// The append time of the last entry. Reported only for a local replica.
+    pub append_time: Timestamp,
+    /// The term of the replica's last vote.
+    pub term: Term,
+    /// Whether the replica is offline. Its log position is then unknown, unless `is_behind` is set.
+    pub is_out: bool,
+    /// Whether the replica must catch up after a power loss.
+    pub is_behind: bool,
+}
+
+impl Node {
+    /// Returns the status of the local replica, or `None` if there is none.
+    #[must_use]
+    pub fn log_status(&self, group: GroupId) -> Option<LogStatus> {
+        self.shared.log_status(group)
+    }
+
+    /// Returns the voters and learners in the local replica's membership. Empty if the replica is
+    /// not open.
+    #[must_use]
+    pub fn members(&self, group: GroupId) -> BTreeSet<NodeId> {
+        self.shared.member(group).map(|member| member.all()).unwrap_or_default()
+    }
+
+    /// Whether the local replica's membership still has a quorum without the `lost` nodes.
+    #[must_use]
+    pub fn has_majority(&self, group: GroupId, lost: &BTreeSet<NodeId>) -> bool {
+        self.shared.member(group).is_some_and(|member| member.has_majority(lost))
+    }
+
+    /// Asks `node` for the status of its replicas. With `fence`, `node` also fences `lost` and
+    /// grants this node the recovery lock for that duration. A zero duration releases the lock.
+    ///
+    /// # Errors
+    /// `node` does not respond, can still reach one of `lost`, or has granted the lock to another
+    /// node.
+    pub async fn survey(
+        &self,
+        node: NodeId,
+        lost: &BTreeSet<NodeId>,
+        fence: Option<Duration>,
+        groups: &[GroupId],
+    ) -> Result<BTreeMap<GroupId, LogStatus>, RecoverError> {
+        let peer = self.shared.peers.get(node);
+        let connection = peer.connection();
+        let connection =
+            connection.ok_or_else(|| RecoverError(format!("no connection to node {node}")))?;
+        let request = v1::SurveyRequest {
+            hello: Some(peer.hello()),
+            lost: lost.iter().map(|node| node.to_u64()).collect(),
+            fence: fence.is_some(),
+            hold_ms: fence.map_or(0, |held| u32::try_from(held.as_millis()).unwrap_or(u32::MAX)),
+            groups: groups.iter().map(|group| group.to_bytes().to_vec().into()).collect(),
+        };
+        let mut client = RaftServiceClient::new(connection.channel);
+        let response = timeout(SURVEY_TIMEOUT, client.survey(request)).await;
+        let response =
+            response.map_err(|_| RecoverError(format!("request to node {node} timed out")))?;
+        let response = response.map_err(|status| RecoverError(status.message().to_owned()))?;
+        let read = |standing: v1::GroupStanding| {
+            let group =
+                wire::group(&standing.group).map_err(|err| RecoverError(err.to_string()))?;
+            let last = standing.last.map(wire::log_id_in).as_ref().map(position);
+            let (term, is_out, is_behind) = (Term(standing.term), standing.out, standing.behind);
+            Ok((group, LogStatus { last, term, is_out, is_behind, ..LogStatus::default() }))
+        };
+        response.into_inner().standings.into_iter().map(read).collect()
+    }
+
+    /// Fences nodes permanently. This node never talks to them again, even after a restart.
+    ///
+    /// # Errors
+    /// One of the nodes is alive or is this node, or the disk failed.
+    pub async fn fence_nodes(&self, lost: &BTreeSet<NodeId>) -> Result<(), RecoverError> {
+        self.shared.fence_nodes(lost).await
+    }
+
+    /// Takes this node's recovery lock for at most `within`. If two nodes recovered the same Raft
+    /// group at once, both would accept writes.
+    ///
+    /// # Errors
+    /// Another recovery holds the lock.
+    pub fn lock_recovery(&self, within: Duration) -> Result<RecoveryLock, RecoverError> {
+        let busy = || {
+            RecoverError(
+                "an unsafe recovery is already running on this broker; wait for it to finish"
+                    .to_owned(),
+            )
+        };
+        let guard = Arc::clone(&self.shared.recovery.here).try_lock_owned().map_err(|_| busy())?;
+        self.shared.lock_recovery(self.id(), within)?;
+        Ok(RecoveryLock { shared: Arc::clone(&self.shared), _guard: guard })
+    }
+
+    /// Returns the fenced nodes.
+    #[must_use]
+    pub fn lost(&self) -> BTreeSet<NodeId> {
+        self.shared.fence.nodes()
+    }
+
+    /// Watches for another broker to report that it has fenced this node, and gives the reason.
+    #[must_use]
+    pub fn fenced_by_peer(&self) -> watch::Receiver<Option<String>> {
+        self.shared.peers.fenced_by_peer()
+    }
+
+    /// Makes the local replica the only member of its Raft group, in a term above `above`, and
+    /// waits until it is the leader. Its whole log becomes committed. Returns the position of the
+    /// new membership entry.
+    ///
+    /// Every surviving node with a replica must have fenced the lost members
+    /// ([`Node::fence_nodes`]), and no surviving replica may be more up to date than this one.
+    ///
+    /// # Errors
+    /// The replica is not open, its Raft group still has a quorum, none of its members is fenced,
+    /// or the replica was recreated and has not caught up.
+    pub async fn recover(&self, group: GroupId, above: Term) -> Result<LogPosition, RecoverError> {
+        let shared = &self.shared;
+        let lost = self.lost();
+        let not_here = || RecoverError(format!("this broker has no open replica of {group}"));
+        let member = shared.member(group).ok_or_else(not_here)?;
+        let members = member.all();
+        // An empty replica that was created to replace the lost ones has no membership yet.
+        if !members.is_empty() && member.has_majority(&lost) {
+            return Err(RecoverError("the Raft group still has a quorum".to_owned()));
+        }
+        // The local term may have advanced since the survey.
+        let (term, last) = member.recovery_base().await.map_err(RecoverError)?;
+        let term = Term(term.0.max(above.0) + TERMS_AHEAD);
+        let index = last.map_or(LogIndex::ZERO, |last| last.index.next());
+        let at = LogPosition { term, index };
+        let of_members = members.iter().find(|node| lost.contains(node));
+        let lost_leader =
+            of_members.or_else(|| lost.first().filter(|_| members.is_empty())).copied();
+        let lost_leader = lost_leader.ok_or_else(|| {
+            RecoverError("no member of the Raft group was declared lost".to_owned())
+        })?;
+        shared.fence.record_recovery(group, at, shared.env.clock.now()).await?;
+        warn!(%group, ?last, %term, ?lost, "unsafe recovery: continuing from the local replica");
+        member.recover_alone(lost_leader, last, at).await.map_err(RecoverError)?;
+        Ok(at)
+    }
+}
+
+/// How long a node may take to report the status of its replicas.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The lock that allows only one unsafe recovery at a time.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Recovery {
+    /// Excludes concurrent recoveries on this node.
+    here: Arc<tokio::sync::Mutex<()>>,
+    /// The node that holds the lock, possibly this one, and when the lock expires.
+    holder: Mutex<Option<(NodeId, Instant)>>,
+}
+
+/// Holds the recovery lock and releases it on drop.
+#[derive(Debug)]
+pub struct RecoveryLock {
+    shared: Arc<Shared>,
+    _guard: tokio::sync::OwnedMutexGuard<()>,
+}
+
+impl Drop for RecoveryLock {
+    fn drop(&mut self) {
+        self.shared.unlock_recovery(self.shared.config.node);
+    }
+}
+
+/// The number of terms to skip. The lost nodes may have held elections that this node never saw.
+const TERMS_AHEAD: u64 = 1_000;
+
+impl Shared {
+    pub(in crate::node) fn member(&self, group: GroupId) -> Option<Arc<dyn Member>> {
+        self.groups().get(&group).map(|hosted| Arc::clone(&hosted.member))
+    }
+
+    fn log_status(&self, group: GroupId) -> Option<LogStatus> {
+        let record = self.votes.get(group).filter(|record| !record.deleted)?;
+        let term = record.vote.map_or(Term(0), |vote| vote.term);
+        let handler = self.groups().get(&group).map(|hosted| Arc::clone(&hosted.handler));
+        let is_out = handler.is_none();
+        let log = handler.map(|handler| handler.log()).or_else(|| self.behind.find(group));
+        let Some(log) = log else {
+            return Some(LogStatus { term, is_out, ..LogStatus::default() });
+        };
+        let Frontier { last, next_offset, append_time, .. } = log.frontier();
+        Some(LogStatus { last, next_offset, append_time, term, is_out, is_behind: is_out })
+    }
+
+    fn lock_recovery(&self, by: NodeId, within: Duration) -> Result<(), RecoverError> {
+        let now = Instant::now();
+        let mut holder = self.recovery.holder.lock().unwrap_or_else(PoisonError::into_inner);
+        match *holder {
+            Some((other, until)) if other != by && now < until => Err(RecoverError(format!(
+                "broker {} is running an unsafe recovery; wait for it to finish",
+                other.broker
+            ))),
+            _ => {
+                *holder = Some((by, now + within));
+                Ok(())
+            }
+        }
+    }
+
+    fn unlock_recovery(&self, by: NodeId) {
+        let mut holder = self.recovery.holder.lock().unwrap_or_else(PoisonError::into_inner);
+        if holder.is_some_and(|(node, _)| node == by) {
+            *holder = None;
+        }
+    }
+
+    async fn fence_nodes(&self, lost: &BTreeSet<NodeId>) -> Result<(), RecoverError> {
+        self.reject_live_nodes(lost)?;
+        self.fence.add(lost, self.env.clock.now()).await?;
+        self.peers.disconnect_fenced();
+        Ok(())
+    }
+
+    fn reject_live_nodes(&self, lost: &BTreeSet<NodeId>) -> Result<(), RecoverError> {
+        let live = self.peers.live();
+        match lost.intersection(&live).next() {
+            None => Ok(()),
+            Some(node) => Err(RecoverError(format!(
+                "broker {} is not lost: broker {} can still reach it; stop it first",
+                node.broker, self.config.node.broker
+            ))),
+        }
+    }
+
+    pub(in crate::node) fn serve_survey(
+        &self,
+        asked: v1::SurveyRequest,
+    ) -> BoxFuture<'_, Result<v1::SurveyResponse, Status>> {
+        Box::pin(async move {
+            let lost = asked.lost.iter().map(|node| NodeId::from_u64(*node)).collect();
+            let rejected = |err: RecoverError| Status::failed_precondition(err.to_string());
+            let by = NodeId::from_u64(asked.hello.map_or(0, |hello| hello.from));
+            if asked.fence && asked.hold_ms == 0 {
+                self.unlock_recovery(by);
+            } else if asked.fence {
+                self.lock_recovery(by, Duration::from_millis(asked.hold_ms.into()))
+                    .map_err(rejected)?;
+                self.fence_nodes(&lost).await.map_err(rejected)?;
+            } else {
+                self.reject_live_nodes(&lost).map_err(rejected)?;
+            }
+            let mut standings = Vec::new();
+            for group in &asked.groups {
+                let id = wire::group(group);
+                let id = id.map_err(|err| Status::invalid_argument(err.to_string()))?;
+                let Some(standing) = self.log_status(id) else { continue };
+                standings.push(v1::GroupStanding {
+                    group: group.clone(),
+                    last: standing.last.map(log_id).as_ref().map(wire::log_id_out),
+                    term: standing.term.0,
+                    out: standing.is_out,
+                    behind: standing.is_behind,
+                });
+            }
+            Ok(v1::SurveyResponse { standings })
+        })
+    }
+}

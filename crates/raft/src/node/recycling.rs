@@ -1,0 +1,53 @@
+//! Decides how long logs keep deleted segment files for recycling.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tidelog_log::Log;
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::Shared;
+use crate::environment::executor;
+use crate::store::disk_space::DiskSpace;
+
+/// How long to wait for the files to be removed. The removal continues in the background, and the
+/// next startup deletes any leftovers.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Lets a log keep its recycled segments for another round, unless the disk is low on space.
+pub(super) async fn age(shared: &Shared, log: Arc<Log>) {
+    let has_space = *shared.space.borrow() == DiskSpace::Enough;
+    keep(shared, log, if has_space { shared.config.spares_max } else { 0 }).await;
+}
+
+/// Deletes the recycled segments of all logs. They keep none until their next cleaning round.
+pub(super) async fn delete_all(shared: &Shared) {
+    let logs: Vec<_> = shared.groups().values().map(|hosted| hosted.handler.log()).collect();
+    join_all(logs.into_iter().map(|log| keep(shared, log, 0))).await;
+}
+
+/// Deletes recycled segments as soon as the disk runs low, so that they never cause a write to be
+/// rejected.
+pub(super) async fn delete_when_low(shared: Arc<Shared>) {
+    let mut space = shared.space.subscribe();
+    while space.changed().await.is_ok() {
+        if *space.borrow_and_update() != DiskSpace::Enough {
+            delete_all(&shared).await;
+        }
+    }
+}
+
+async fn keep(shared: &Shared, log: Arc<Log>, max: usize) {
+    if !log.age_spares(max) {
+        return;
+    }
+    let group = log.group();
+    let dropped = executor::run(&*shared.env.executor, move || log.drop_spares());
+    let Ok(dropped) = timeout(TIMEOUT, dropped).await else { return };
+    if let Err(err) = dropped.and_then(|dropped| dropped.map_err(io::Error::other)) {
+        warn!(%group, %err, "cannot remove recycled segment files");
+    }
+}

@@ -1,0 +1,446 @@
+//! Opens, closes and deletes a node's replicas.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use futures_util::future::BoxFuture;
+use openraft::Raft;
+use tidelog_log::{self as log, Log, NewEntry, NewLog};
+use tidelog_state::group;
+use tidelog_types::{GroupId, LogIndex, NodeId, Term};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::timeout;
+use tracing::{error, warn};
+
+use super::bootstrap::{self, Bootstrap};
+use super::error::Error;
+use super::recovery::repair::RepairGuard;
+use super::recovery::scrub;
+use super::{CAMPAIGN_TIMEOUT, Hosted, Kind, Node};
+use crate::config::{Timings, TypeConfig, raft_settings};
+use crate::coordinator::Coordinator;
+use crate::environment::executor;
+use crate::link::network::Network;
+use crate::link::rejections::PreVoteRejections;
+use crate::metadata::Metadata;
+use crate::partition::sequencing::SequencerTask;
+use crate::partition::settings::PartitionConfig;
+use crate::partition::watermarks::track_watermarks;
+use crate::partition::{Partition, QUEUE_REQUESTS_MAX};
+use crate::replica::catch_up_barrier::CatchUpBarrier;
+use crate::replica::transfer::ask_successor;
+use crate::replica::{PeerHandles, Replica};
+use crate::store::applier::{Applier, Machine};
+use crate::store::log_store::LogStore;
+use crate::store::machines::{CoordinatorMachine, MetadataMachine, PartitionMachine, Progress};
+use crate::throttle::reads::ReadShare;
+
+impl Node {
+    /// Opens the metadata replica, and creates it if the disk is empty. `initial_voters` is the
+    /// initial membership. Pass it on exactly one node of a new cluster.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn open_metadata(
+        &self,
+        initial_voters: Option<BTreeSet<NodeId>>,
+    ) -> Result<Metadata, Error> {
+        let group = GroupId::METADATA;
+        let _lock = self.shared.replica_locks.lock(group).await;
+        let (machine, published) = watch::channel(Arc::default());
+        let (progress, applied) = watch::channel(Progress::default());
+        let machine = Box::new(MetadataMachine::new(machine, progress));
+        let config = self.commands_log_config();
+        let bootstrap = if initial_voters.is_some() { Bootstrap::Leads } else { Bootstrap::Over };
+        let initial_voters = initial_voters.unwrap_or_default();
+        let replica = self
+            .open_group(group, config, machine, applied.clone(), bootstrap, initial_voters)
+            .await?;
+        let metadata = Metadata {
+            replica,
+            machine: published,
+            progress: applied,
+            clock: Arc::clone(&self.shared.env.clock),
+            campaigner: Arc::clone(&self.shared) as _,
+        };
+        self.host(&metadata.replica, Kind::Metadata, bootstrap);
+        Ok(metadata)
+    }
+
+    /// Opens a partition's replica, and creates it if this node has none. If it is already open,
+    /// updates its configuration and returns it.
+    ///
+    /// # Errors
+    /// See [`Error`]. A quarantined replica stays out of its Raft group.
+    pub async fn open_partition(
+        &self,
+        group: GroupId,
+        voters: &[NodeId],
+        config: PartitionConfig,
+        bootstrap: Bootstrap,
+    ) -> Result<Partition, Error> {
+        let _lock = self.shared.replica_locks.lock(group).await;
+        if let Some(open) = self.partition(group) {
+            open.set_config(config);
+            return Ok(open);
+        }
+        let (progress, applied) = watch::channel(Progress::default());
+        let machine = Box::new(PartitionMachine::new(progress));
+        let log_config = self.log_config(config.segment_bytes);
+        let voters = voters.iter().copied().collect();
+        let replica =
+            self.open_group(group, log_config, machine, applied.clone(), bootstrap, voters).await?;
+
+        let (appends, queue) = mpsc::channel(QUEUE_REQUESTS_MAX);
+        let (controls, sent) = mpsc::channel(QUEUE_REQUESTS_MAX);
+        let (clock, background) =
+            (Arc::clone(&self.shared.env.clock), Arc::clone(&self.shared.background));
+        let sequencing = SequencerTask::new(replica.clone(), clock, background, queue, sent);
+        let sequencing = tokio::spawn(sequencing.run());
+        let (member, shared) = (replica.clone(), Arc::clone(&self.shared));
+        tokio::spawn(async move {
+            // If the sequencer panics, stop the replica too. It must not look healthy while it
+            // cannot write.
+            if let Err(err) = sequencing.await
+                && err.is_panic()
+            {
+                error!(%group, "sequencer panicked: stopping the replica");
+                // Transfer leadership first, so that the followers don't have to wait for a
+                // timeout.
+                member.hand_over(&shared.peers.live(), &*shared).await;
+                ask_successor(group, member.successors(), &*shared).await;
+                drop(member.raft.shutdown().await);
+            }
+        });
+        replica.log.set_durability(config.durability);
+        let partition = Partition {
+            watermarks: track_watermarks(&replica.log, applied.clone()),
+            progress: applied,
+            replica,
+            appends,
+            controls,
+            executor: Arc::clone(&self.shared.env.executor),
+            config: Arc::new(Mutex::new(config)),
+            cleaned_at: Arc::default(),
+            campaigner: Arc::clone(&self.shared) as _,
+            suspects: self.shared.scrubber.suspects(),
+            space: self.shared.space.subscribe(),
+            cache: Arc::clone(&self.shared.cache),
+            reads: self.shared.reads.clone().map(ReadShare::of).map(Arc::new),
+            background: Arc::clone(&self.shared.background),
+        };
+        self.host(&partition.replica, Kind::Partition(partition.clone()), bootstrap);
+        Ok(partition)
+    }
+
+    /// Returns the partition's replica if it is open on this node.
+    #[must_use]
+    pub fn partition(&self, group: GroupId) -> Option<Partition> {
+        match &self.shared.groups().get(&group)?.kind {
+            Kind::Partition(partition) => Some(partition.clone()),
+            Kind::Metadata | Kind::Coordinator(_) => None,
+        }
+    }
+
+    /// Opens a coordinator's replica, and creates it if this node has none.
+    ///
+    /// # Errors
+    /// See [`Error`]. A quarantined replica stays out of its Raft group.
+    pub async fn open_coordinator(
+        &self,
+        group: GroupId,
+        voters: &[NodeId],
+        bootstrap: Bootstrap,
+    ) -> Result<Coordinator, Error> {
+        let _lock = self.shared.replica_locks.lock(group).await;
+        if let Some(Kind::Coordinator(open)) =
+            self.shared.groups().get(&group).map(|hosted| &hosted.kind)
+        {
+            return Ok(open.clone());
+        }
+        let machine = Arc::new(RwLock::new(group::Machine::new()));
+        let (change_sender, changes) = watch::channel(0);
+        let (progress, applied) = watch::channel(Progress::default());
+        let driven =
+            Box::new(CoordinatorMachine::new(Arc::clone(&machine), change_sender, progress));
+        let config = self.commands_log_config();
+        let voters = voters.iter().copied().collect();
+        let replica = self.open_group(group, config, driven, applied, bootstrap, voters).await?;
+        let coordinator = Coordinator {
+            replica,
+            machine,
+            changes,
+            clock: Arc::clone(&self.shared.env.clock),
+            campaigner: Arc::clone(&self.shared) as _,
+        };
+        self.host(&coordinator.replica, Kind::Coordinator(coordinator.clone()), bootstrap);
+        Ok(coordinator)
+    }
+
+    /// Whether this node stores a replica of the Raft group, open or not.
+    #[must_use]
+    pub fn holds(&self, group: GroupId) -> bool {
+        self.shared.votes.get(group).is_some_and(|record| !record.deleted)
+    }
+
+    /// Discards the votes of deleted replicas whose Raft groups, according to `is_gone`, will never
+    /// exist again.
+    pub fn forget(&self, is_gone: impl Fn(GroupId) -> bool) {
+        self.shared.votes.forget(is_gone);
+    }
+
+    /// Stops a replica and deletes its files, but keeps its vote. Does nothing if there is no
+    /// replica. Call this only when the topic's deletion is committed, with `released` 0, or when
+    /// the membership entry at `released` has removed this node.
+    ///
+    /// If the replica is later recreated, it stays out of elections until its log reaches
+    /// `released`. Other replicas may not have seen that membership and may still count it as a
+    /// voter.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub async fn delete_replica(&self, group: GroupId, released: LogIndex) -> Result<(), Error> {
+        let _lock = self.shared.replica_locks.lock(group).await;
+        if self.shared.votes.waits_for_room() {
+            // The deletion could not be recorded now, and waiting for that would block other work.
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
+        }
+        self.close_group(group).await;
+        // A repair in progress has the log open, so exclude repairs.
+        let repair_guard = RepairGuard::take(&self.shared, group);
+        let _repair_guard = repair_guard.map_err(|err| io::Error::other(err.to_string()))?;
+        self.close_catch_up_log(group).await?;
+        let env = self.log_env();
+        if env.votes.get(group).is_none() {
+            // The node was assigned a replica but never created it, so there is nothing to delete.
+            // A directory without a vote record is unexpected and is handled below.
+            let (disk, data) = (Arc::clone(&env.disk), env.data.clone());
+            let dir = data.join(group.to_string());
+            if !executor::run(&*self.shared.env.executor, move || disk.exists(&dir)).await?? {
+                return Ok(());
+            }
+        }
+        // Record the deletion first, so that a half-deleted directory is never opened as a replica.
+        let (done, deleted) = oneshot::channel();
+        let done = Box::new(move |result| drop(done.send(result)));
+        self.shared.votes.give_up(group, released, done);
+        let deleted = deleted.await.map_err(|_| io::Error::other("flusher stopped"))?;
+        deleted.map_err(|err| io::Error::new(err.kind(), err))?;
+        let delete = executor::run(&*self.shared.env.executor, move || Log::delete(&env, group));
+        delete.await?.map_err(|source| Error::Log { what: group.to_string(), source })
+    }
+
+    /// Quarantines a corrupt replica: transfers leadership if it is the leader, stops it, and marks
+    /// its files as damaged for [`Node::repair`]. Returns `false` if the replica is not open, in
+    /// which case it is already offline and may be under repair.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub async fn quarantine(&self, group: GroupId) -> Result<bool, Error> {
+        let _lock = self.shared.replica_locks.lock(group).await;
+        let member = self.shared.groups().get(&group).map(|hosted| Arc::clone(&hosted.member));
+        let Some(member) = member else { return Ok(false) };
+        let live = self.live();
+        drop(timeout(CAMPAIGN_TIMEOUT, member.hand_over(&live, &*self.shared)).await);
+        // If the transfer timed out, ask a follower to campaign now instead of waiting for its
+        // election timeout.
+        ask_successor(group, member.successors(), &*self.shared).await;
+        self.close_group(group).await;
+        // Without the marker, the next open could mistake the corruption for a torn write and
+        // truncate it.
+        let env = self.log_env();
+        let mark = move || Log::mark_damaged(&env, group);
+        let marked = executor::run(&*self.shared.env.executor, mark).await?;
+        marked.map_err(|source| Error::Log { what: group.to_string(), source })?;
+        Ok(true)
+    }
+
+    async fn close_group(&self, group: GroupId) {
+        let hosted = {
+            let mut groups = self.shared.groups.write().unwrap_or_else(PoisonError::into_inner);
+            groups.remove(&group)
+        };
+        let Some(hosted) = hosted else { return };
+        hosted.member.stop().await;
+        // Wait for any compaction or repair to release the files before they can be reopened.
+        let log = hosted.handler.log();
+        if let Err(err) = executor::run(&*self.shared.env.executor, move || log.retire()).await {
+            warn!(%group, %err, "cannot close the log cleanly");
+        }
+    }
+
+    /// Registers a replica so that peers can reach it, and starts an election if needed.
+    fn host(&self, replica: &Replica, kind: Kind, bootstrap: Bootstrap) {
+        let hosted =
+            Hosted { handler: Arc::new(replica.clone()), member: Arc::new(replica.clone()), kind };
+        let mut groups = self.shared.groups.write().unwrap_or_else(PoisonError::into_inner);
+        groups.insert(replica.group, Arc::new(hosted));
+        drop(groups);
+        // Pause the timers during a bootstrap. A leader is usually elected long before any timeout.
+        replica.quiescence.pause_timers(bootstrap != Bootstrap::Over);
+        match bootstrap {
+            Bootstrap::Leads => drop(tokio::spawn(bootstrap::run_first_election(replica.clone()))),
+            // The designated leader starts the first election, so the replicas don't split the
+            // vote.
+            Bootstrap::Follows => {}
+            Bootstrap::Over => {
+                tokio::spawn(bootstrap::campaign_while_leaderless(replica.clone()));
+            }
+        }
+    }
+
+    /// The body of an `async fn` is compiled in the crate that polls it. This box keeps openraft
+    /// from being compiled again in every crate that opens a Raft group.
+    #[inline(never)]
+    fn open_group(
+        &self,
+        group: GroupId,
+        config: log::Config,
+        machine: Box<dyn Machine>,
+        progress: watch::Receiver<Progress>,
+        bootstrap: Bootstrap,
+        voters: BTreeSet<NodeId>,
+    ) -> BoxFuture<'_, Result<Replica, Error>> {
+        Box::pin(self.start_replica(group, config, machine, progress, bootstrap, voters))
+    }
+
+    async fn start_replica(
+        &self,
+        group: GroupId,
+        config: log::Config,
+        machine: Box<dyn Machine>,
+        progress: watch::Receiver<Progress>,
+        bootstrap: Bootstrap,
+        voters: BTreeSet<NodeId>,
+    ) -> Result<Replica, Error> {
+        let shared = &self.shared;
+        // Never bootstrap a replica that this node has had before, even if stale metadata says to.
+        let was_here = shared.votes.get(group).is_some_and(|record| {
+            record.deleted || record.owed > LogIndex::ZERO || record.vote.is_some()
+        });
+        let bootstraps = bootstrap != Bootstrap::Over && !was_here;
+        let first = bootstraps.then(|| bootstrap::first_membership(voters)).transpose()?;
+        let (log, is_torn) = self.open_log(group, config, first.clone()).await?;
+        if let Some(first) = first {
+            bootstrap::write_if_missing(&log, first).await?;
+        }
+        let (close, closing) = watch::channel(false);
+        let store = LogStore::new(
+            group,
+            Arc::clone(&log),
+            Arc::clone(&shared.votes),
+            Arc::clone(&shared.env.executor),
+            shared.scrubber.suspects(),
+            Arc::clone(&shared.background),
+            closing,
+        );
+        let opening = store.clone();
+        let applier = move || Applier::open(opening, machine);
+        let applier = executor::run(&*shared.env.executor, applier).await??;
+        let timings = Timings {
+            heartbeat: shared.config.heartbeat,
+            election_min: shared.config.election_min,
+            election_max: shared.config.election_max,
+        };
+        let rejections = Arc::<PreVoteRejections>::default();
+        let network = Network {
+            group,
+            peers: Arc::clone(&shared.peers),
+            rejections: Arc::clone(&rejections),
+        };
+        let me = shared.config.node;
+        let record = shared.votes.get(group).unwrap_or_default();
+        let torn_in = is_torn.then(|| record.vote.map_or(Term(0), |vote| vote.term));
+        let barrier = CatchUpBarrier::new(record.owed, torn_in);
+        let settings = raft_settings(group.to_string(), &timings, barrier.may_campaign(&log));
+        let (damage, timers) = (store.damage(), Arc::clone(&store.timers));
+        let raft: Raft<TypeConfig, Applier> =
+            Raft::new(me, settings, network, store, applier).await.map_err(|err| {
+                // openraft reads entries that log recovery skipped, so it can be the first to find
+                // corruption.
+                match damage.get().cloned() {
+                    Some(reason) => self.count_corruption(group, reason),
+                    None => Error::Engine { group, reason: err.to_string() },
+                }
+            })?;
+        let others = PeerHandles {
+            heartbeats: Arc::clone(&shared.heartbeats),
+            peers: Arc::clone(&shared.peers),
+            campaigner: Arc::clone(shared) as _,
+            rejections,
+        };
+        let replica = Replica::new(raft, log, barrier, progress, others, close);
+        let quiescence = Arc::clone(&replica.quiescence);
+        drop(timers.set(Box::new(move |waits| quiescence.wait_for_disk(waits))));
+        if let Some(term) = torn_in {
+            tokio::spawn(replica.clone().verify_torn_tail(term, Arc::clone(&shared.env.executor)));
+        }
+        Ok(replica)
+    }
+
+    /// Opens the Raft group's log, or creates it with its `first` entry if this node has no trace
+    /// of it. A replica that is only partly present is quarantined, because it may have forgotten a
+    /// vote. Also returns whether the log has an unverified torn tail.
+    async fn open_log(
+        &self,
+        group: GroupId,
+        config: log::Config,
+        first: Option<NewEntry>,
+    ) -> Result<(Arc<Log>, bool), Error> {
+        let (env, shared) = (self.log_env(), &self.shared);
+        let opened = if self.holds(group) {
+            let open =
+                move || (Log::open(env.clone(), group, config), Log::has_torn_marker(&env, group));
+            let (opened, has_marker) = executor::run(&*shared.env.executor, open).await?;
+            opened.map(|opened| {
+                // If the marker cannot be read, assume that it is there: that is always safe.
+                let is_torn = opened.torn_bytes > 0 || has_marker.unwrap_or(true);
+                (report_recovery(opened, &shared.scrubber.counters), is_torn)
+            })
+        } else {
+            let build = move || NewLog::build(env, group, config, first);
+            shared.log_creator.create(&*shared.env.executor, build).await?.map(|log| (log, false))
+        };
+        let quarantined = |err: &log::OpenError, is_repairable| {
+            Err(Error::Quarantined { group, reason: err.to_string(), is_repairable })
+        };
+        match opened {
+            Ok(opened) => Ok(opened),
+            Err(err @ log::OpenError::Corrupt { .. }) => {
+                Err(self.count_corruption(group, err.to_string()))
+            }
+            // The corruption was already counted when the log was marked.
+            Err(err @ log::OpenError::Unfinished { .. }) => quarantined(&err, true),
+            Err(err @ (log::OpenError::Missing { .. } | log::OpenError::Exists { .. })) => {
+                quarantined(&err, false)
+            }
+            // The caller should retry.
+            Err(full @ log::OpenError::Full { .. }) => {
+                Err(io::Error::new(io::ErrorKind::StorageFull, full).into())
+            }
+            Err(source) => Err(Error::Log { what: group.to_string(), source }),
+        }
+    }
+
+    /// Counts corruption that prevents a replica from opening. The repair is often so quick that
+    /// monitoring sees only this counter.
+    fn count_corruption(&self, group: GroupId, reason: String) -> Error {
+        self.shared.scrubber.counters.found();
+        Error::Quarantined { group, reason, is_repairable: true }
+    }
+}
+
+/// Logs and counts the repairs that recovery made to a log.
+fn report_recovery(opened: log::Opened, counters: &scrub::Counters) -> Arc<Log> {
+    let group = opened.log.group();
+    if opened.torn_bytes > 0 {
+        warn!(%group, bytes = opened.torn_bytes, "discarded a torn tail; checking it against the other replicas");
+    }
+    for segment in opened.damaged_starts {
+        error!(%group, %segment, "discarded a corrupt checkpoint");
+        counters.found();
+        counters.repaired();
+    }
+    opened.log
+}

@@ -1,0 +1,235 @@
+//! The broker's handle to a local partition replica.
+//!
+//! Writes go through a bounded queue to the partition's sequencer task, the only proposer of its
+//! entries. Reads go directly to the log and stop at the high watermark. Retention is decided by
+//! the leader and replicated as a trim command, so all replicas agree on the log start offset.
+
+pub(crate) mod read;
+mod retention;
+pub(crate) mod sequencing;
+pub(crate) mod settings;
+pub(crate) mod watermarks;
+
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use tidelog_log::CacheBudget;
+use tidelog_state::partition::Command;
+use tidelog_types::batch::Info;
+use tidelog_types::{GroupId, NodeId, Offset, Term, Timestamp, canary};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use self::sequencing::requests::{Append, Appended, ControlRequest, ProposeError, Reply};
+use self::settings::PartitionConfig;
+use self::watermarks::Watermarks;
+use crate::environment::executor::Executor;
+use crate::replica::leadership::Leadership;
+use crate::replica::reconfigure::{MemberError, MemberStep, Target};
+use crate::replica::status::RaftStatus;
+use crate::replica::transfer::{TransferError, transferred};
+use crate::replica::{NodeContext, Rejected, Replica};
+use crate::store::disk_space::DiskSpace;
+use crate::store::machines::Progress;
+use crate::store::suspect::Suspect;
+use crate::throttle::background::BackgroundThrottle;
+use crate::throttle::reads::ReadShare;
+
+/// The maximum number of requests queued for a partition's sequencer. Further batches are rejected
+/// as overloaded.
+pub(crate) const QUEUE_REQUESTS_MAX: usize = 1024;
+
+/// A handle to a partition's replica. Clones refer to the same replica.
+#[derive(Clone, Debug)]
+pub struct Partition {
+    pub(crate) replica: Replica,
+    pub(crate) appends: mpsc::Sender<Append>,
+    /// Control requests have their own queue, so that they don't wait behind throttled batches.
+    pub(crate) controls: mpsc::Sender<ControlRequest>,
+    /// Used only for notifications, since it may lag. `progress` and the log have the current
+    /// values.
+    pub(crate) watermarks: watch::Receiver<Watermarks>,
+    pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) executor: Arc<dyn Executor>,
+    pub(crate) config: Arc<Mutex<PartitionConfig>>,
+    /// The time that the leader's last retention check used. `None` while its clock is not trusted.
+    pub(crate) cleaned_at: Arc<Mutex<Option<Timestamp>>>,
+    pub(crate) campaigner: Arc<dyn NodeContext>,
+    pub(crate) suspects: mpsc::Sender<Suspect>,
+    pub(crate) space: watch::Receiver<DiskSpace>,
+    /// The cache budget that all of the node's logs share.
+    pub(crate) cache: Arc<CacheBudget>,
+    /// `None` if the read rate is unlimited.
+    pub(crate) reads: Option<Arc<ReadShare>>,
+    pub(crate) background: Arc<BackgroundThrottle>,
+}
+
+/// The result of a queued batch. Dropping it does not cancel the append.
+#[derive(Debug)]
+pub struct PendingAppend(oneshot::Receiver<Result<Appended, ProposeError>>);
+
+impl Future for PendingAppend {
+    type Output = Result<Appended, ProposeError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(cx).map(|answer| answer.unwrap_or(Err(ProposeError::Unknown)))
+    }
+}
+
+impl Partition {
+    /// The id of the partition's Raft group.
+    #[must_use]
+    pub fn group(&self) -> GroupId {
+        self.replica.group
+    }
+
+    /// Watches this replica's role and its current leader.
+    #[must_use]
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.replica.leadership.clone()
+    }
+
+    /// Watches the readable range.
+    #[must_use]
+    pub fn watch_watermarks(&self) -> watch::Receiver<Watermarks> {
+        self.watermarks.clone()
+    }
+
+    /// Watches the replica's applied state.
+    #[must_use]
+    pub fn progress(&self) -> watch::Receiver<Progress> {
+        self.progress.clone()
+    }
+
+    /// Returns the current readable range.
+    #[must_use]
+    pub fn watermarks(&self) -> Watermarks {
+        Watermarks::of(*self.progress.borrow(), &self.replica.log)
+    }
+
+    /// Queues a validated batch with its header `info`. Batches are appended in call order. The
+    /// future resolves when the batch is committed and applied. `reservation` is the caller's
+    /// memory reservation for the batch. It is dropped at that point, even if the future was
+    /// dropped earlier.
+    ///
+    /// # Errors
+    /// Fails immediately with [`ProposeError::Overloaded`] if the queue is full or too much data is
+    /// waiting for the disk, [`ProposeError::StorageFull`] if the disk is nearly full, and
+    /// [`ProposeError::DiskHangs`] if the disk is not responding.
+    pub fn enqueue(
+        &self,
+        batch: Bytes,
+        info: Info,
+        reservation: impl fmt::Debug + Send + 'static,
+    ) -> Result<PendingAppend, ProposeError> {
+        match *self.space.borrow() {
+            DiskSpace::Hangs => return Err(ProposeError::DiskHangs),
+            space if space > DiskSpace::Enough => return Err(ProposeError::StorageFull),
+            _ if self.replica.log.waits_for_room() => return Err(ProposeError::StorageFull),
+            _ if self.cache.is_overrun() => return Err(ProposeError::Overloaded),
+            _ => {}
+        }
+        let (reply, outcome) = oneshot::channel();
+        let reply = Reply::new(reply, reservation);
+        self.appends.try_send(Append { batch, info, reply }).map_err(|err| match err {
+            mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
+            mpsc::error::TrySendError::Closed(_) => ProposeError::NotLeader { hint: None },
+        })?;
+        Ok(PendingAppend(outcome))
+    }
+
+    /// Calls [`Partition::enqueue`] and waits for the result. Not cancel safe: the batch stays
+    /// queued.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub async fn produce(&self, batch: Bytes, info: Info) -> Result<Appended, ProposeError> {
+        self.enqueue(batch, info, ())?.await
+    }
+
+    /// Waits until this node has applied everything that was committed before the call. Leader
+    /// only.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotLeader`] if a quorum does not confirm that this node is the leader.
+    pub async fn linearize(&self) -> Result<(), ProposeError> {
+        if canary!(DeposedLeaderServes) {
+            return Ok(());
+        }
+        self.replica.linearize().await.map_err(rejected)
+    }
+
+    /// Advances the log start offset to `to`. Leader only.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub async fn trim(&self, to: Offset) -> Result<(), ProposeError> {
+        self.command(Command::Trim { to }).await
+    }
+
+    /// Replicates a command and waits until this node has applied it. Leader only.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub(crate) async fn command(&self, command: Command) -> Result<(), ProposeError> {
+        let (reply, outcome) = oneshot::channel();
+        let control = ControlRequest::Command { command, reply };
+        self.controls.send(control).await.map_err(|_| ProposeError::NotLeader { hint: None })?;
+        outcome.await.unwrap_or(Err(ProposeError::Unknown))
+    }
+
+    /// Transfers leadership to `to`, or to another voter if `to` does not take over in time.
+    ///
+    /// # Errors
+    /// See [`TransferError`].
+    pub async fn transfer_leader(&self, to: NodeId) -> Result<(), TransferError> {
+        transferred(self.replica.transfer(to, &*self.campaigner).await)
+    }
+
+    /// Makes one membership change towards `target`, which the caller must have read after this
+    /// node was elected in `term`. Leader only. If cancelled, the next call finishes the change.
+    ///
+    /// # Errors
+    /// See [`MemberError`].
+    pub async fn step_towards(
+        &self,
+        term: Term,
+        target: &Target,
+    ) -> Result<MemberStep, MemberError> {
+        self.replica.step_towards(term, target, &*self.campaigner).await
+    }
+
+    /// Returns the replica's Raft state, for diagnostics.
+    #[must_use]
+    pub fn raft_status(&self) -> RaftStatus {
+        self.replica.status()
+    }
+
+    /// The size of the local log in bytes.
+    #[must_use]
+    pub fn log_bytes(&self) -> u64 {
+        self.replica.log.bytes()
+    }
+
+    /// Applies a change of the topic's configuration.
+    pub fn set_config(&self, config: PartitionConfig) {
+        self.replica.log.set_segment_bytes(config.segment_bytes);
+        self.replica.log.set_durability(config.durability);
+        *self.config.lock().unwrap_or_else(PoisonError::into_inner) = config;
+    }
+
+    /// The configuration that the partition was last given.
+    pub(crate) fn config(&self) -> PartitionConfig {
+        *self.config.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn rejected(rejected: Rejected) -> ProposeError {
+    match rejected {
+        Rejected::NotLeader(hint) => ProposeError::NotLeader { hint },
+        Rejected::Other(_) => ProposeError::Retry,
+    }
+}

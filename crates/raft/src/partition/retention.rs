@@ -1,0 +1,93 @@
+//! Deletes a partition's old records by age and by size.
+
+use std::sync::PoisonError;
+
+use tidelog_types::{Offset, Timestamp};
+use tokio::sync::oneshot;
+
+use super::Partition;
+use super::sequencing::requests::ControlRequest;
+use super::settings::{LatestConfigs, PartitionConfig};
+use crate::replica::leadership::Role;
+
+impl Partition {
+    /// Applies retention. Every replica rolls its active segment once all records in it have
+    /// expired at the local time `here`. The leader also trims expired segments. A trim is
+    /// irreversible, so the leader checks it against the latest configuration from `latest`.
+    pub(crate) async fn retain(&self, latest: &LatestConfigs, here: Timestamp) {
+        let (config, log) = (self.config(), &self.replica.log);
+        // A segment rolls only with the next entry. In an idle partition, the leader must append
+        // that entry itself.
+        let lag_max = config.compaction.and_then(|policy| policy.lag_max);
+        let age = config.retention.into_iter().chain(lag_max).min();
+        let lacks_entry = age.is_some_and(|age| log.roll_expired(age, here));
+        if !log.has_closed() && config.compaction.is_none() && !lacks_entry {
+            return;
+        }
+        let now = self.time_to_clean().await;
+        *self.cleaned_at.lock().unwrap_or_else(PoisonError::into_inner) = now;
+        if self.replica.leadership.borrow().role != Role::Leader {
+            return;
+        }
+        // If the clock is not trusted, apply only the size limit.
+        let by = now.unwrap_or(Timestamp(i64::MIN));
+        let due = |config: PartitionConfig| {
+            let to = log.retention(by, config.retention, config.retention_bytes);
+            to.filter(|to| *to > self.progress.borrow().log_start)
+        };
+        let to = match due(config) {
+            Some(_) => latest.of(self).await.and_then(due),
+            None => None,
+        };
+        // A trim to offset 0 deletes nothing, but its entry rolls the segment.
+        if let Some(to) = to.or((lacks_entry && now.is_some()).then_some(Offset::ZERO))
+            && let Err(err) = self.trim(to).await
+        {
+            // The next round retries, on this leader or the next.
+            tracing::debug!(group = %self.replica.group, %err, "cannot apply retention");
+        }
+    }
+
+    /// Returns the time that the last [`Partition::retain`] used, or `None` on a follower.
+    /// Compaction reuses it, because every reading of a clock that has jumped ahead makes the jump
+    /// guard trust it a little more.
+    pub(crate) fn cleaned_at(&self) -> Option<Timestamp> {
+        if self.replica.leadership.borrow().role != Role::Leader {
+            return None;
+        }
+        *self.cleaned_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the current time for retention, or `None` if this replica is not the leader or its
+    /// clock has jumped.
+    async fn time_to_clean(&self) -> Option<Timestamp> {
+        if self.replica.leadership.borrow().role != Role::Leader {
+            return None;
+        }
+        let (reply, admitted) = oneshot::channel();
+        let earlier = self.earlier();
+        self.controls.send(ControlRequest::Retain { earlier, reply }).await.ok()?;
+        admitted.await.ok().flatten()
+    }
+
+    /// Returns a time that a correct clock has reached or is about to reach, as the jump guard's
+    /// first reference. Zero if the log gives no hint.
+    fn earlier(&self) -> Timestamp {
+        let (segments, config) = (self.replica.log.segments(), self.config());
+        let oldest = segments.first().map_or(0, |segment| segment.append_time.0);
+        Timestamp(match (config.retention, config.compaction) {
+            // The time when the oldest segment expires.
+            (Some(retention), None) if oldest != 0 => {
+                oldest.saturating_add(i64::try_from(retention.as_millis()).unwrap_or(i64::MAX))
+            }
+            // A compacted log keeps old segments forever, so use the newest closed one.
+            (None, Some(_)) => {
+                let latest = segments.iter().rev().nth(1).or(segments.last());
+                latest.map_or(0, |segment| segment.append_time.0)
+            }
+            // With both policies, tombstones expire by the same reading. Prefer deleting late to
+            // deleting early.
+            _ => oldest,
+        })
+    }
+}

@@ -1,0 +1,438 @@
+//! The sequencer task, which turns a partition's produce requests into Raft entries.
+//!
+//! The [`Sequencer`] state machine makes the decisions, including idempotent producer checks
+//! (KIP-98). This task does its I/O: it receives requests, proposes entries and returns the
+//! results. On a follower, it rejects every request.
+
+pub(crate) mod requests;
+mod steady_clock;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use openraft::errors::ClientWriteError;
+use openraft::impls::ProgressResponder;
+use smallvec::SmallVec;
+use tidelog_log as log;
+use tidelog_state::partition::{
+    Answer, BatchAnswer, Command, Decision, Sequencer, Settlement, State,
+};
+use tidelog_types::batch::Info;
+use tidelog_types::{ErrorCode, Term, Timestamp};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::sleep;
+use tracing::{debug, error};
+
+use self::requests::{Append, Appended, ControlRequest, ProposeError, Reply};
+use self::steady_clock::SteadyClock;
+use crate::config::{LeaderId, Outcome, Proposal, Records};
+use crate::environment::clock::Clock;
+use crate::replica::Replica;
+use crate::replica::leadership::{Leadership, Role};
+use crate::throttle::background::BackgroundThrottle;
+
+/// The maximum number of entries in flight per partition. With fewer, a slow disk is underused.
+/// With more, small batches get an entry each instead of sharing one.
+const ENTRIES_IN_FLIGHT_MAX: usize = 16;
+
+/// The size at which an entry is sealed. Smaller entries cost more headers and fsyncs, and larger
+/// ones add latency.
+const ENTRY_BYTES_TARGET: usize = 512 * 1024;
+
+/// The maximum total size of the batches in an entry, since the log rejects larger entries. The
+/// size of a single batch is checked before it is queued.
+const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The maximum number of batches in an entry, so that they fit in one vectored write.
+const ENTRY_BATCHES_MAX: usize = 256;
+
+/// The delay before a drained sequencer restarts. It drains when openraft rejects a write, usually
+/// because the quorum is not responding.
+const RESTART_PAUSE: Duration = Duration::from_millis(20);
+
+/// Resolves to an entry's ordinal, the size of its batches, and its outcome.
+type Settled = BoxFuture<'static, (u64, usize, Settlement)>;
+
+/// The state of the sequencer task.
+pub(crate) struct SequencerTask {
+    replica: Replica,
+    clock: Arc<dyn Clock>,
+    background: Arc<BackgroundThrottle>,
+    appends: mpsc::Receiver<Append>,
+    controls: mpsc::Receiver<ControlRequest>,
+    leadership: watch::Receiver<Leadership>,
+    sequencer: Option<Sequencer>,
+    steady_clock: SteadyClock,
+    /// The batches that were accepted for the next entry.
+    open: Open,
+    in_flight: FuturesUnordered<Settled>,
+    bytes_in_flight: usize,
+    /// The callers that wait for each ticket, and whether each is a duplicate. A retry waits for
+    /// the same ticket as the original.
+    waiting: BTreeMap<u64, SmallVec<[(Reply, bool); 1]>>,
+}
+
+#[derive(Debug, Default)]
+struct Open {
+    batches: SmallVec<[Info; 1]>,
+    body: SmallVec<[Bytes; 1]>,
+    bytes: usize,
+    /// The total record count that the batches declare. The log stores an entry's count in 32 bits.
+    offsets: u64,
+}
+
+impl Open {
+    fn has_capacity(&self, batch: &Bytes, info: &Info) -> bool {
+        let offsets = self.offsets + u64::from(info.count);
+        self.bytes + batch.len() <= ENTRY_BYTES_MAX && offsets <= u64::from(u32::MAX)
+    }
+}
+
+impl SequencerTask {
+    pub(crate) fn new(
+        replica: Replica,
+        clock: Arc<dyn Clock>,
+        background: Arc<BackgroundThrottle>,
+        appends: mpsc::Receiver<Append>,
+        controls: mpsc::Receiver<ControlRequest>,
+    ) -> Self {
+        let leadership = replica.leadership.clone();
+        Self {
+            replica,
+            clock,
+            background,
+            appends,
+            controls,
+            leadership,
+            sequencer: None,
+            steady_clock: SteadyClock::default(),
+            open: Open::default(),
+            in_flight: FuturesUnordered::new(),
+            bytes_in_flight: 0,
+            waiting: BTreeMap::new(),
+        }
+    }
+
+    /// Runs until every handle to the partition is dropped.
+    pub(crate) async fn run(mut self) {
+        loop {
+            let state = self.sequencer.as_ref().map(Sequencer::state);
+            let takes = match state {
+                // Without a sequencer, requests are rejected immediately.
+                None | Some(State::Ended) => true,
+                Some(State::Running) => self.in_flight.len() < ENTRIES_IN_FLIGHT_MAX,
+                Some(State::Draining | State::Drained) => false,
+            };
+            let takes_batches =
+                takes && !self.background.must_wait(self.replica.group, self.bytes_in_flight);
+            let stalled = state.is_some() && !takes_batches && !self.leadership.borrow().ready;
+            tokio::select! {
+                biased;
+                changed = self.leadership.changed() => {
+                    if changed.is_err() {
+                        return self.reject_all().await;
+                    }
+                    self.follow().await;
+                }
+                Some((ordinal, bytes, settlement)) = self.in_flight.next() => {
+                    self.bytes_in_flight -= bytes;
+                    self.settle(ordinal, settlement);
+                }
+                () = sleep(RESTART_PAUSE), if state == Some(State::Drained) => self.restart().await,
+                Some(control) = self.controls.recv(), if takes || stalled => {
+                    if stalled { control.reject(self.rejection()) } else { self.handle_control(control).await }
+                }
+                append = self.appends.recv(), if takes_batches || stalled => {
+                    let Some(append) = append else { return };
+                    // If the quorum is lost, a queued batch would hold its memory reservation until
+                    // its deadline. Reject it, so that the producer looks for a new leader.
+                    if stalled { append.reply.send(Err(self.rejection())) } else { self.take(append).await }
+                }
+            }
+        }
+    }
+
+    /// Rejects all requests after openraft has stopped, until the handles are dropped.
+    async fn reject_all(mut self) {
+        self.end();
+        loop {
+            tokio::select! {
+                biased;
+                Some(control) = self.controls.recv() => control.reject(self.rejection()),
+                Some(append) = self.appends.recv() => append.reply.send(Err(self.rejection())),
+                else => return,
+            }
+        }
+    }
+
+    /// Starts a sequencer when this replica becomes a ready leader, and ends it when the term or
+    /// the role changes.
+    async fn follow(&mut self) {
+        let now = *self.leadership.borrow_and_update();
+        let term = self.sequencer.as_ref().map(Sequencer::term);
+        if term.is_some() && (now.role != Role::Leader || term != Some(now.term)) {
+            self.end();
+        }
+        if now.ready && self.sequencer.is_none() {
+            self.start(now.term).await;
+        }
+    }
+
+    async fn start(&mut self, term: Term) {
+        let Some(machine) = machine(self.replica.clone()).await else { return };
+        match Sequencer::start(&machine, term) {
+            Ok(sequencer) => {
+                (self.sequencer, self.steady_clock) = (Some(sequencer), SteadyClock::default())
+            }
+            // A later term has begun, and we will be notified of it shortly.
+            Err(err) => {
+                debug!(group = %self.replica.group, %err, "sequencer is waiting for the next term")
+            }
+        }
+    }
+
+    fn end(&mut self) {
+        self.open = Open::default();
+        if let Some(mut sequencer) = self.sequencer.take() {
+            let answers = sequencer.end();
+            self.answer(answers);
+        }
+        // The ended sequencer cannot process further outcomes, so report them as unknown.
+        (self.in_flight, self.bytes_in_flight) = (FuturesUnordered::new(), 0);
+        for (reply, _) in std::mem::take(&mut self.waiting).into_values().flatten() {
+            reply.send(Err(ProposeError::Unknown));
+        }
+    }
+
+    async fn restart(&mut self) {
+        let Some(machine) = machine(self.replica.clone()).await else { return };
+        let Some(sequencer) = &mut self.sequencer else { return };
+        let term = sequencer.term();
+        if let Err(err) = sequencer.restart(&machine) {
+            // No entries are in flight, so it is safe to start over from the applied state in the
+            // same term.
+            error!(group = %self.replica.group, %err, "sequencer is out of step with the log: restarting it");
+            self.end();
+            if self.replica.metrics().vote.leader_id.term == term.0 {
+                self.start(term).await;
+            }
+        }
+    }
+
+    /// Returns the error for a request that cannot be accepted now.
+    fn rejection(&self) -> ProposeError {
+        let now = *self.leadership.borrow();
+        if now.role == Role::Leader {
+            return ProposeError::Retry;
+        }
+        // Don't redirect the client to ourselves: it would retry in a tight loop.
+        ProposeError::NotLeader { hint: now.leader.filter(|leader| *leader != self.replica.me) }
+    }
+
+    fn has_sequencer(&self) -> bool {
+        self.sequencer.as_ref().is_some_and(|sequencer| sequencer.state() != State::Ended)
+    }
+
+    /// Adds `first` and as many queued batches as fit to an entry, and proposes it.
+    async fn take(&mut self, first: Append) {
+        let mut next = Some(first);
+        while let Some(Append { batch, info, reply }) = next {
+            if self.has_sequencer() {
+                if !self.open.has_capacity(&batch, &info) {
+                    self.seal().await;
+                }
+                self.offer(batch, info, reply);
+            } else {
+                reply.send(Err(self.rejection()));
+            }
+            let full =
+                self.open.bytes >= ENTRY_BYTES_TARGET || self.open.body.len() >= ENTRY_BATCHES_MAX;
+            next = if full { None } else { self.appends.try_recv().ok() };
+        }
+        self.seal().await;
+    }
+
+    /// Handles a control request. No entry is open, because [`SequencerTask::take`] seals before it
+    /// returns.
+    async fn handle_control(&mut self, control: ControlRequest) {
+        if !self.has_sequencer() {
+            return control.reject(self.rejection());
+        }
+        match control {
+            ControlRequest::Command { command, reply } => self.command(command, reply).await,
+            // The caller may have stopped waiting.
+            ControlRequest::Retain { earlier, reply } => {
+                drop(reply.send(self.time_to_clean(earlier)))
+            }
+        }
+    }
+
+    fn time_to_clean(&mut self, earlier: Timestamp) -> Option<Timestamp> {
+        let now = self.clock.now();
+        match self.sequencer.as_mut()?.admit_retention(now, earlier) {
+            Ok(()) => Some(now),
+            Err(jump) => {
+                debug!(group = %self.replica.group, %jump, "clock jumped: postponing time-based retention");
+                None
+            }
+        }
+    }
+
+    fn offer(&mut self, batch: Bytes, info: Info, reply: Reply) {
+        let now = self.clock.now();
+        let sequencer = self.sequencer.as_mut().expect("checked by the caller");
+        let answer = match sequencer.offer(&info, self.steady_clock.read(now)) {
+            Decision::Append { ticket } => {
+                self.open.bytes += batch.len();
+                self.open.offsets += u64::from(info.count);
+                self.open.batches.push(info);
+                self.open.body.push(batch);
+                self.waiting.entry(ticket.0).or_default().push((reply, false));
+                return;
+            }
+            Decision::InFlight { ticket } => {
+                self.waiting.entry(ticket.0).or_default().push((reply, true));
+                return;
+            }
+            Decision::Duplicate { base_offset, append_time } => {
+                Ok(Appended { base_offset, append_time, duplicate: true })
+            }
+            Decision::Hold => Err(ProposeError::Retry),
+            Decision::Reject(code) => Err(match sequencer.expected(info.producer_id) {
+                Some((epoch, next_sequence)) if code != ErrorCode::ResourceExhausted => {
+                    ProposeError::Sequence { code, epoch, next_sequence }
+                }
+                _ => ProposeError::Rejected(code),
+            }),
+        };
+        reply.send(answer);
+    }
+
+    /// Seals the open entry and proposes it.
+    async fn seal(&mut self) {
+        let now = self.clock.now();
+        let Some(sequencer) = &mut self.sequencer else { return };
+        let Some(sealed) = sequencer.seal(now) else { return };
+        let open = std::mem::take(&mut self.open);
+        assert_eq!(
+            sealed.batches,
+            open.body.len(),
+            "the entry must hold exactly the accepted batches"
+        );
+        let proposal = Proposal::Records(Records {
+            append_time: sealed.append_time,
+            ordinal: sealed.ordinal,
+            batches: open.batches,
+            body: log::Body::Memory(open.body),
+            original: None,
+        });
+        let term = sequencer.term();
+        let outcome = propose(self.replica.clone(), proposal, term).await;
+        let (ordinal, bytes) = (sealed.ordinal, open.bytes);
+        self.bytes_in_flight += bytes;
+        self.in_flight.push(Box::pin(async move { (ordinal, bytes, settlement(outcome.await)) }));
+    }
+
+    async fn command(
+        &mut self,
+        command: Command,
+        reply: oneshot::Sender<Result<(), ProposeError>>,
+    ) {
+        let now = self.clock.now();
+        let Some(sequencer) = &mut self.sequencer else { return };
+        let append_time = sequencer.stamp(now);
+        let term = sequencer.term();
+        let body = command.encode().into();
+        let outcome =
+            propose(self.replica.clone(), Proposal::Command { append_time, body }, term).await;
+        tokio::spawn(async move {
+            let answer = match outcome.await {
+                Proposed::Applied(_) => Ok(()),
+                Proposed::Refused => Err(ProposeError::Retry),
+                Proposed::Lost => Err(ProposeError::Unknown),
+            };
+            // The caller may have stopped waiting.
+            let _ = reply.send(answer);
+        });
+    }
+
+    fn settle(&mut self, ordinal: u64, settlement: Settlement) {
+        let Some(sequencer) = &mut self.sequencer else { return };
+        let answers = sequencer.settled(ordinal, settlement);
+        if sequencer.state() != State::Running {
+            // Drop the unsealed batches. The sequencer tells their producers to retry.
+            self.open = Open::default();
+        }
+        let ended = sequencer.state() == State::Ended;
+        self.answer(answers);
+        if ended {
+            self.end();
+        }
+    }
+
+    fn answer(&mut self, answers: Vec<BatchAnswer>) {
+        for BatchAnswer { ticket, answer } in answers {
+            for (reply, duplicate) in self.waiting.remove(&ticket.0).into_iter().flatten() {
+                let answer = match answer {
+                    Answer::Appended { base_offset, append_time } => {
+                        Ok(Appended { base_offset, append_time, duplicate })
+                    }
+                    Answer::Again => Err(ProposeError::Retry),
+                    Answer::Unknown => Err(ProposeError::Unknown),
+                };
+                reply.send(answer);
+            }
+        }
+    }
+}
+
+/// Returns a copy of the applied state, or `None` if openraft has stopped.
+async fn machine(replica: Replica) -> Option<tidelog_state::partition::Machine> {
+    let copy = replica.raft.with_state_machine(|applier| {
+        Box::pin(std::future::ready(applier.machine.partition().cloned()))
+    });
+    copy.await.ok()?
+}
+
+/// Proposes an entry that only the leader of `term` may append. It is rejected in any later term,
+/// even on this node. Resolves when openraft has queued the proposal, and returns a future of its
+/// outcome.
+async fn propose(replica: Replica, proposal: Proposal, term: Term) -> BoxFuture<'static, Proposed> {
+    replica.wake_leader().await;
+    let (responder, outcome) = ProgressResponder::complete_only();
+    let write = replica.raft.write(proposal).with_leader(LeaderId::new(term.0));
+    match write.responder(responder).await {
+        Ok(()) => Box::pin(async move {
+            match outcome.await {
+                Ok(Ok(written)) => Proposed::Applied(written.data),
+                Ok(Err(ClientWriteError::ForwardToLeader(_))) => Proposed::Refused,
+                // A later leader truncated the entry, or openraft stopped. The entry may still
+                // commit elsewhere.
+                Ok(Err(_)) | Err(_) => Proposed::Lost,
+            }
+        }),
+        // openraft has stopped, and may or may not have appended the entry.
+        Err(_) => Box::pin(std::future::ready(Proposed::Lost)),
+    }
+}
+
+/// The outcome of a proposal.
+enum Proposed {
+    Applied(Outcome),
+    Refused,
+    Lost,
+}
+
+fn settlement(proposed: Proposed) -> Settlement {
+    match proposed {
+        Proposed::Applied(Outcome::Partition(outcome)) => Settlement::Applied(outcome),
+        Proposed::Applied(other) => unreachable!("unexpected outcome from a partition: {other}"),
+        Proposed::Refused => Settlement::Refused,
+        Proposed::Lost => Settlement::Lost,
+    }
+}

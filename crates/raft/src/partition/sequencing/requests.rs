@@ -1,0 +1,124 @@
+//! The requests to a partition's sequencer task, and their results.
+
+use std::fmt;
+
+use bytes::Bytes;
+use tidelog_state::partition::Command;
+use tidelog_types::batch::Info;
+use tidelog_types::{ErrorCode, NodeId, Offset, ProducerEpoch, Timestamp};
+use tokio::sync::oneshot;
+
+/// The result of a successful append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Appended {
+    /// The offset of the batch's first record.
+    pub base_offset: Offset,
+    /// The leader's wall clock when the batch was appended.
+    pub append_time: Timestamp,
+    /// Whether the batch was a retry of one that had already been appended.
+    pub duplicate: bool,
+}
+
+/// Why a batch or command failed, or why its outcome is unknown.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ProposeError {
+    /// This node is not the leader. Nothing was written.
+    #[error("this broker is not the partition's leader")]
+    NotLeader {
+        /// The current leader, if known.
+        hint: Option<NodeId>,
+    },
+    /// The sequencer rejected the batch. Nothing was written.
+    #[error("{0}")]
+    Rejected(ErrorCode),
+    /// Nothing was written. A retry may succeed shortly.
+    #[error("the leader is temporarily unable to write; retry")]
+    Retry,
+    /// The write may have been committed. An idempotent retry reveals whether it was.
+    #[error("the write may or may not have been committed")]
+    Unknown,
+    /// The partition's queue is full, or too much data is waiting for the leader's disk. Nothing
+    /// was written.
+    #[error("the partition's queue is full")]
+    Overloaded,
+    /// The leader's disk is nearly full. Nothing was written.
+    #[error("the leader's disk is nearly full")]
+    StorageFull,
+    /// The leader's disk is not responding. Nothing was written.
+    #[error("the leader's disk is not responding")]
+    DiskHangs,
+    /// The batch does not follow the producer's previous batch. This attempt wrote nothing.
+    #[error("{code}: expected epoch {} and sequence {next_sequence}", epoch.0)]
+    Sequence {
+        /// Whether the batch is out of order, an old duplicate, or of a fenced epoch.
+        code: ErrorCode,
+        /// The producer's newest epoch.
+        epoch: ProducerEpoch,
+        /// The next sequence in that epoch.
+        next_sequence: i32,
+    },
+}
+
+/// The channel that returns a batch's result to its caller.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    outcome: oneshot::Sender<Result<Appended, ProposeError>>,
+    /// The batch's memory reservation, which is released when the result is sent.
+    reservation: Box<dyn fmt::Debug + Send>,
+}
+
+impl Reply {
+    pub(crate) fn new(
+        outcome: oneshot::Sender<Result<Appended, ProposeError>>,
+        reservation: impl fmt::Debug + Send + 'static,
+    ) -> Self {
+        Self { outcome, reservation: Box::new(reservation) }
+    }
+
+    pub(super) fn send(self, outcome: Result<Appended, ProposeError>) {
+        drop(self.reservation);
+        // The caller may have stopped waiting.
+        let _ = self.outcome.send(outcome);
+    }
+}
+
+/// A request to append a validated batch.
+#[derive(Debug)]
+pub(crate) struct Append {
+    /// The encoded batch.
+    pub(crate) batch: Bytes,
+    /// The batch's header.
+    pub(crate) info: Info,
+    /// Receives the result.
+    pub(crate) reply: Reply,
+}
+
+/// A control request. It has priority over queued batches.
+#[derive(Debug)]
+pub(crate) enum ControlRequest {
+    /// Replicates a command.
+    Command {
+        /// The command to replicate.
+        command: Command,
+        /// Receives the result.
+        reply: oneshot::Sender<Result<(), ProposeError>>,
+    },
+    /// Asks whether the clock can be trusted for retention.
+    Retain {
+        /// A time that a correct clock has already reached.
+        earlier: Timestamp,
+        /// Receives the time to use for retention, or `None` if time-based retention must wait.
+        reply: oneshot::Sender<Option<Timestamp>>,
+    },
+}
+
+impl ControlRequest {
+    pub(super) fn reject(self, rejection: ProposeError) {
+        // The caller may have stopped waiting.
+        match self {
+            Self::Command { reply, .. } => drop(reply.send(Err(rejection))),
+            Self::Retain { reply, .. } => drop(reply.send(None)),
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The clock by which a leader expires idle producers. It ignores short-lived forward jumps, which
+//! would expire active producers and lose their deduplication state.
+
+use std::time::Duration;
+
+use tidelog_state::partition::PRODUCER_KEPT_MS_MIN;
+use tidelog_types::Timestamp;
+use tokio::time::Instant;
+
+/// A further gain of more than this counts as a new jump. A smaller gain is treated as drift.
+const JUMP_MS_MIN: i64 = 1_000;
+
+/// Follows the wall clock, but accepts a forward jump only after it has lasted for the minimum
+/// producer retention time. Producers that were idle before the jump may be expired by then.
+#[derive(Debug, Default)]
+pub(super) struct SteadyClock {
+    /// The reference reading. All readings are compared with it, so that rounding errors don't
+    /// accumulate.
+    since: Option<Reading>,
+    /// The first reading after the latest jump.
+    jumped: Option<Reading>,
+}
+
+/// A wall-clock reading, and when it was taken.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    time: Timestamp,
+    at: Instant,
+}
+
+impl Reading {
+    fn at_once(time: Timestamp) -> Self {
+        Self { time, at: Instant::now() }
+    }
+
+    /// Predicts the wall clock, assuming that it has not jumped since this reading.
+    fn now(self) -> Timestamp {
+        let passed = i64::try_from(self.at.elapsed().as_millis()).unwrap_or(i64::MAX);
+        Timestamp(self.time.0.saturating_add(passed))
+    }
+}
+
+impl SteadyClock {
+    /// Returns the filtered time, given the wall-clock reading `now`.
+    pub(super) fn read(&mut self, now: Timestamp) -> Timestamp {
+        let since = *self.since.get_or_insert_with(|| Reading::at_once(now));
+        if now <= since.now() {
+            self.jumped = None;
+            return now;
+        }
+        let same = self.jumped.filter(|jumped| now.0 <= jumped.now().0.saturating_add(JUMP_MS_MIN));
+        let jumped = *self.jumped.insert(same.unwrap_or_else(|| Reading::at_once(now)));
+        if jumped.at.elapsed() < Duration::from_millis(PRODUCER_KEPT_MS_MIN as u64) {
+            return since.now();
+        }
+        (self.since, self.jumped) = (Some(jumped), None);
+        now.min(jumped.now())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_steady_clock_leaves_leaps_out_and_takes_them_back() {
+        let mut steady = SteadyClock::default();
+        assert_eq!(steady.read(Timestamp(1_000)), Timestamp(1_000));
+        tokio::time::advance(Duration::from_millis(50)).await;
+        assert_eq!(steady.read(Timestamp(1_050)), Timestamp(1_050));
+        tokio::time::advance(Duration::from_millis(50)).await;
+        assert_eq!(steady.read(Timestamp(700_100)), Timestamp(1_100), "the jump is ignored");
+        tokio::time::advance(Duration::from_millis(50)).await;
+        assert_eq!(steady.read(Timestamp(1_150)), Timestamp(1_150), "the clock is correct again");
+        assert_eq!(steady.read(Timestamp(150)), Timestamp(150), "a backward jump is accepted");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_steady_clock_believes_a_leap_that_lasts() {
+        const KEPT: Duration = Duration::from_millis(PRODUCER_KEPT_MS_MIN as u64);
+        const HOUR: i64 = 60 * 60 * 1_000;
+        let (mut steady, begun) = (SteadyClock::default(), Instant::now());
+        let passed = || begun.elapsed().as_millis() as i64;
+        let mut read = |ahead: i64| steady.read(Timestamp(passed() + ahead)).0 - passed();
+        assert_eq!((read(0), read(HOUR)), (0, 0));
+        tokio::time::advance(KEPT / 2).await;
+        assert_eq!(read(2 * HOUR), 0, "a second jump restarts the wait");
+        tokio::time::advance(KEPT / 2).await;
+        assert_eq!(read(2 * HOUR), 0);
+        tokio::time::advance(KEPT / 2).await;
+        assert_eq!((read(2 * HOUR), read(3 * HOUR)), (2 * HOUR, 2 * HOUR));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_steady_clock_keeps_up_however_often_it_is_looked_at() {
+        let (mut steady, begun) = (SteadyClock::default(), Instant::now());
+        for _ in 0..10_000 {
+            let now = Timestamp(begun.elapsed().as_millis() as i64);
+            assert_eq!(steady.read(now), now);
+            tokio::time::advance(Duration::from_micros(700)).await;
+        }
+    }
+}

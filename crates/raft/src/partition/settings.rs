@@ -1,0 +1,99 @@
+//! A partition's configuration, and how to get its latest version.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tidelog_state::partition::CompactionPolicy;
+use tidelog_types::{Durability, GroupId};
+use tokio::time::{Instant, timeout};
+
+use super::Partition;
+
+/// The settings that a partition takes from its topic's configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartitionConfig {
+    /// The size at which a segment rolls. Smaller segments mean more files, and larger ones make
+    /// retention less precise.
+    pub segment_bytes: u64,
+    /// The age after which a closed segment may be deleted. `None` is unlimited.
+    pub retention: Option<Duration>,
+    /// The log size above which the oldest closed segments may be deleted. `None` is unlimited.
+    pub retention_bytes: Option<u64>,
+    /// The age at which a segment rolls even if it is not full.
+    pub segment_age: Duration,
+    /// The compaction policy, or `None` if the log is not compacted.
+    pub compaction: Option<CompactionPolicy>,
+    /// Whether an ack waits for fsync.
+    pub durability: Durability,
+    /// Whether no reassignment is in progress and no removed replica still has data. Tombstones are
+    /// kept until then, because a removed replica that returns may not have seen them.
+    pub is_settled: bool,
+}
+
+impl Default for PartitionConfig {
+    fn default() -> Self {
+        Self {
+            segment_bytes: 64 * 1024 * 1024,
+            retention: Some(Duration::from_secs(7 * 24 * 60 * 60)),
+            retention_bytes: None,
+            segment_age: Duration::from_secs(7 * 24 * 60 * 60),
+            compaction: None,
+            durability: Durability::Fsync,
+            is_settled: true,
+        }
+    }
+}
+
+/// A source of up-to-date partition configurations, for decisions that must not use stale metadata.
+pub trait Configs: Send + Sync + fmt::Debug + 'static {
+    /// Waits until this node has every metadata change made before the call. Returns `false` if
+    /// that cannot be confirmed.
+    fn catch_up(&self) -> BoxFuture<'_, bool>;
+
+    /// Returns a partition's configuration from the local metadata, or `None` if the partition
+    /// doesn't exist.
+    fn config(&self, group: GroupId) -> Option<PartitionConfig>;
+}
+
+/// How long to wait for a metadata refresh. It must be shorter than a partition's share of a
+/// cleaning round.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The maximum age of a metadata refresh when a partition deletes data. A shorter age makes a round
+/// over many partitions refresh more often.
+const REFRESH_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The latest configurations, during one round of cleaning or compaction. The metadata is refreshed
+/// when the first partition is about to delete data, and again whenever it gets stale, since a
+/// round may take hours.
+#[derive(Debug, Default)]
+pub(crate) struct LatestConfigs {
+    configs: Option<Arc<dyn Configs>>,
+    /// Whether the last refresh succeeded, and when it began.
+    refreshed: tokio::sync::Mutex<Option<(bool, Instant)>>,
+}
+
+impl LatestConfigs {
+    /// Without `configs`, each partition uses the configuration that it was last given.
+    pub(crate) fn new(configs: Option<Arc<dyn Configs>>) -> Self {
+        Self { configs, refreshed: tokio::sync::Mutex::default() }
+    }
+
+    /// Returns the latest configuration of `partition`, or `None` if it cannot be confirmed.
+    pub(crate) async fn of(&self, partition: &Partition) -> Option<PartitionConfig> {
+        let Some(configs) = &self.configs else { return Some(partition.config()) };
+        let mut refreshed = self.refreshed.lock().await;
+        let is_new = |(_, asked): &(bool, Instant)| asked.elapsed() < REFRESH_AGE_MAX;
+        let (is_current, _) = match refreshed.filter(is_new) {
+            Some(refreshed) => refreshed,
+            None => {
+                let asked = Instant::now();
+                let answer = timeout(REFRESH_TIMEOUT, configs.catch_up()).await;
+                *refreshed.insert((answer.unwrap_or(false), asked))
+            }
+        };
+        is_current.then(|| configs.config(partition.group())).flatten()
+    }
+}

@@ -1,0 +1,180 @@
+//! The catch-up barrier restricts a replica's part in elections until it has regained the entries
+//! that it once acked.
+//!
+//! Raft's election restriction (Raft paper, section 5.4.1) assumes that a voter never loses an
+//! acked entry. A replica can lose some if it is deleted and recreated, if its disk is rolled back,
+//! or if recovery discards a torn tail. With its shorter log, it could elect a leader that lacks
+//! committed entries.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use openraft::Raft;
+use tidelog_log::Log;
+use tidelog_types::{LogIndex, LogPosition, Term, canary};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::{Replica, torn_tail};
+use crate::config::{TypeConfig, Vote, position};
+use crate::store::applier::Applier;
+
+/// How often a replica checks whether it has caught up.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The log positions that a replica must regain.
+#[derive(Debug)]
+pub(crate) struct CatchUpBarrier(Mutex<Missing>);
+
+#[derive(Clone, Copy, Debug)]
+struct Missing {
+    /// The index of the membership that removed an earlier replica on this node, or 0 if there was
+    /// none.
+    removed_at: LogIndex,
+    /// The last acked entry, if the disk has lost it.
+    lost: Option<LogPosition>,
+    /// After a torn tail, the position that a candidate's log must reach: see [`torn_tail`].
+    required: Option<LogPosition>,
+}
+
+impl Missing {
+    /// Fails if the replica was recreated and has not yet caught up to where it was removed.
+    fn check_recreated(&self, log: &Log) -> Result<(), String> {
+        if log.has_reached(self.removed_at) || canary!(ForgottenLogVotes) {
+            return Ok(());
+        }
+        Err(format!(
+            "this replica was recreated and has not caught up to index {}",
+            self.removed_at
+        ))
+    }
+
+    /// Fails unless the replica may vote for a candidate whose log ends at `last`.
+    fn allows(&self, log: &Log, last: Option<LogPosition>) -> Result<(), String> {
+        self.check_recreated(log)?;
+        if log.last().max(last) < self.required {
+            return Err("this replica discarded a torn tail that it may have acked".to_owned());
+        }
+        match self.lost {
+            // A candidate that has the lost entry also has every committed entry before it.
+            Some(lost) if log.last() < Some(lost) && last < Some(lost) => {
+                Err(format!("this replica's disk lost acked entries up to index {}", lost.index))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl CatchUpBarrier {
+    /// `torn_in` is the replica's term, if it has discarded a torn tail.
+    pub(crate) fn new(removed_at: LogIndex, torn_in: Option<Term>) -> Self {
+        let required = torn_in.map(torn_tail::initial_requirement);
+        Self(Mutex::new(Missing { removed_at, lost: None, required }))
+    }
+
+    /// Whether the replica may campaign with this log.
+    pub(crate) fn may_campaign(&self, log: &Log) -> bool {
+        self.lock().allows(log, log.last()).is_ok()
+    }
+
+    /// Lowers the position that a torn tail requires. `None` ends the requirement.
+    pub(super) fn lower_requirement(&self, position: Option<LogPosition>) {
+        let mut missing = self.lock();
+        missing.required = missing.required.min(position);
+    }
+
+    /// The position that a torn tail requires, unless the log has reached it.
+    pub(super) fn unmet_requirement(&self, log: &Log) -> Option<LogPosition> {
+        self.lock().required.filter(|required| log.last() < Some(*required))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Missing> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the last acked entry that the disk lost, until the log has it again.
+    pub(super) fn lost(&self, log: &Log) -> Option<LogIndex> {
+        let lost = self.lock().lost?;
+        (log.last() < Some(lost)).then_some(lost.index)
+    }
+
+    /// Fails if the replica was recreated and has not yet caught up to where it was removed.
+    pub(super) fn check_recreated(&self, log: &Log) -> Result<(), String> {
+        self.lock().check_recreated(log)
+    }
+
+    /// Stops waiting for lost entries. For unsafe recovery, where no replica has them.
+    pub(super) fn clear(&self) {
+        let mut missing = self.lock();
+        (missing.lost, missing.required) = (None, None);
+    }
+}
+
+impl Replica {
+    /// Fails if the catch-up barrier forbids this replica to campaign.
+    ///
+    /// This also covers a replica that was removed and later recreated empty. A node that missed
+    /// the removal still counts it as a voter, and with its vote could become the leader without
+    /// the entries committed since.
+    pub(crate) fn may_campaign(&self) -> Result<(), String> {
+        self.may_vote_for(self.log.last())
+    }
+
+    /// Fails if the catch-up barrier forbids voting for a candidate whose log ends at `last`.
+    pub(super) fn may_vote_for(&self, last: Option<LogPosition>) -> Result<(), String> {
+        self.barrier.lock().allows(&self.log, last)
+    }
+
+    /// Raises the barrier if the disk has lost `acked`, which this replica acked to the leader with
+    /// `vote`. If there has been a later leader, the entry may have been truncated legitimately.
+    pub(super) async fn raise_barrier(self, vote: Vote, acked: LogPosition) {
+        let is_lost = self.raft.with_raft_state(move |state| {
+            // Our vote can be lower than the leader's, because the disk may have lost it too.
+            *state.vote_ref() <= vote && state.log_ids.last().map(position) < Some(acked)
+        });
+        if !matches!(is_lost.await, Ok(true)) {
+            return;
+        }
+        {
+            let mut missing = self.barrier.lock();
+            if missing.lost >= Some(acked) {
+                return;
+            }
+            missing.lost = Some(acked);
+            self.raft.runtime_config().elect(false);
+        }
+        let last = self.log.last().map(|last| last.index);
+        warn!(group = %self.group, ?last, acked = %acked.index, "the disk lost acked entries: waiting for the leader to resend them");
+        self.campaign_when_caught_up();
+    }
+
+    /// Re-enables openraft's elections once the log has passed the barrier.
+    pub(super) fn campaign_when_caught_up(&self) {
+        let (raft, log) = (self.raft.clone(), Arc::downgrade(&self.log));
+        tokio::spawn(campaign_when_caught_up(raft, log, Arc::clone(&self.barrier)));
+    }
+}
+
+async fn campaign_when_caught_up(
+    raft: Raft<TypeConfig, Applier>,
+    log: Weak<Log>,
+    barrier: Arc<CatchUpBarrier>,
+) {
+    while let Some(log) = log.upgrade() {
+        {
+            // Hold the lock until elections are enabled, so that we don't override a newly raised
+            // barrier.
+            let mut missing = barrier.lock();
+            if missing.allows(&log, log.last()).is_ok() {
+                // Clear the barrier. If a later leader truncates these entries, they were never
+                // committed.
+                (missing.lost, missing.required) = (None, None);
+                info!(group = %log.group(), "replica has caught up and takes part in elections again");
+                raft.runtime_config().elect(true);
+                return;
+            }
+        }
+        drop(log);
+        sleep(CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,326 @@
+//! Fast failover: replaces a failed leader without waiting for an election timeout.
+//!
+//! When the node's probes detect a failure, the live voters take turns, starting with the one after
+//! the old leader in id order. A voter first asks the others in a pre-vote whether they have lost
+//! the leader too. If a quorum agrees, it campaigns as in a leadership transfer, which overrides
+//! the old leader's lease. That is safe because no read relies on a lease.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use openraft::vote::RaftVote;
+use tidelog_proto::v1::VoteReply;
+use tidelog_proto::v1::raft_request::Body as RequestBody;
+use tidelog_proto::v1::raft_response::Body as ResponseBody;
+use tidelog_types::{NodeId, Term};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, info};
+
+use super::Replica;
+use super::leadership::Role;
+use crate::config::{TypeConfig, Vote, log_id, position};
+use crate::link::peers::Peers;
+use crate::link::wire;
+
+/// The backoff between failover pre-votes, which grows fourfold up to the maximum. The other voters
+/// notice a crash moments later than this one, and a restart one probe later.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// How long a failover keeps retrying. After that, openraft's much slower election timer takes
+/// over.
+const FAILOVER_MAX: Duration = Duration::from_secs(15);
+
+/// How long a candidate that got our vote has to announce that it won. If this is too short, new
+/// leaders are deposed when many elections run at once. If it is too long, a failed election is
+/// retried late.
+const WINNER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A leader that is silent for this long counts as lost even if its node is alive. It has stopped
+/// leading, or was never heard since this replica opened. Heartbeats come every 500 ms by default.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// How long a voter may take to respond to a failover pre-vote.
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// A replica's failover state, which is kept outside openraft.
+#[derive(Debug)]
+pub(super) struct Failover {
+    pub(super) peers: Arc<Peers>,
+    opened: Instant,
+    /// When the last append or regular heartbeat arrived. Quiesced replicas also count coalesced
+    /// heartbeats.
+    heard: Mutex<Option<Instant>>,
+    election: Mutex<Election>,
+    /// The last term in which this replica, as the leader, began a leadership transfer.
+    resigned: AtomicU64,
+    /// Held while this replica attempts a failover.
+    attempt: tokio::sync::Mutex<()>,
+    /// Restarts the attempt in progress when a peer dies or returns.
+    retry: Notify,
+}
+
+/// The votes that this replica has recently cast, for itself or others.
+#[derive(Debug, Default)]
+struct Election {
+    /// The number of votes that are not durable yet.
+    open: usize,
+    /// When the last vote was cast, and the deadline for the winner to announce itself.
+    cast: Option<(Instant, Instant)>,
+}
+
+/// A vote that is being written to disk.
+pub(super) struct Voting {
+    failover: Arc<Failover>,
+    began: Instant,
+}
+
+impl Voting {
+    /// Records that the vote is durable, so its candidate may win at any moment.
+    pub(super) fn cast(self) {
+        // Allow more time on slow disks: the winner must also save its own vote, and then its win.
+        let wait_max = WINNER_TIMEOUT.max(self.began.elapsed() * 3);
+        let now = Instant::now();
+        self.failover.election().cast = Some((now, now + wait_max));
+    }
+}
+
+impl Drop for Voting {
+    fn drop(&mut self) {
+        self.failover.election().open -= 1;
+    }
+}
+
+impl Failover {
+    pub(super) fn new(peers: Arc<Peers>) -> Self {
+        Self {
+            peers,
+            opened: Instant::now(),
+            heard: Mutex::default(),
+            election: Mutex::default(),
+            resigned: AtomicU64::default(),
+            attempt: tokio::sync::Mutex::default(),
+            retry: Notify::new(),
+        }
+    }
+
+    /// Records a message from the leader.
+    pub(super) fn record_leader_message(&self) {
+        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    fn heard(&self) -> Option<Instant> {
+        *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that this replica has begun a leadership transfer in `term`.
+    pub(super) fn resign(&self, term: Term) {
+        self.resigned.fetch_max(term.0, Ordering::Relaxed);
+    }
+
+    /// Whether this replica began a leadership transfer in `term`. It then rejects writes even if
+    /// the transfer request was lost, so it must stop sending heartbeats to let the followers
+    /// replace it.
+    pub(super) fn has_resigned(&self, term: Term) -> bool {
+        self.resigned.load(Ordering::Relaxed) >= term.0
+    }
+
+    fn election(&self) -> MutexGuard<'_, Election> {
+        self.election.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that this replica is about to vote.
+    pub(super) fn vote(self: &Arc<Self>) -> Voting {
+        self.election().open += 1;
+        Voting { failover: Arc::clone(self), began: Instant::now() }
+    }
+
+    /// Whether an election that this replica voted in is still undecided.
+    fn is_electing(&self) -> bool {
+        let (heard, election) = (self.heard(), self.election());
+        let is_open =
+            |(cast, until)| heard.is_none_or(|heard| heard < cast) && Instant::now() < until;
+        election.open > 0 || election.cast.is_some_and(is_open)
+    }
+
+    /// Whether `leader` appears to have failed. `heartbeat` is the time of its last coalesced
+    /// heartbeat.
+    fn has_lost(&self, leader: NodeId, heartbeat: Option<Instant>) -> bool {
+        let heard = self.heard().max(heartbeat);
+        let is_silent = heard.unwrap_or(self.opened).elapsed() >= SILENCE_MAX;
+        is_silent || self.peers.has_lost(leader, heard)
+    }
+}
+
+impl Replica {
+    /// Whether this replica knows of no working leader. A node that has restarted no longer leads,
+    /// and neither does `asker`, since it is asking for votes.
+    fn lacks_leader(&self, asker: NodeId) -> bool {
+        let now = *self.leadership.borrow();
+        let other = now.leader.filter(|leader| *leader != asker && *leader != self.me);
+        let is_lost = |leader| self.failover.has_lost(leader, self.quiescence.followed());
+        now.role != Role::Leader && other.is_none_or(is_lost)
+    }
+
+    /// Whether an election that this replica voted in is still undecided.
+    pub(crate) fn is_electing(&self) -> bool {
+        self.failover.is_electing()
+    }
+
+    /// Whether the last pre-vote has failed, because too many voters rejected it or are down.
+    pub(crate) fn pre_vote_failed(&self) -> bool {
+        self.rejections.leave_no_majority(&self.voters(), &self.failover.peers.live())
+    }
+
+    /// Whether this replica knows of no working leader.
+    pub(super) fn misses_leader(&self) -> bool {
+        self.lacks_leader(self.me)
+    }
+
+    /// Returns the number of live voters whose turn comes before this node's, or `None` if it is
+    /// not a voter.
+    fn rank(&self) -> Option<u32> {
+        let (gone, live) = (self.leadership.borrow().leader, self.failover.peers.live());
+        let voters = Vec::from_iter(self.voters());
+        let after = voters.iter().position(|voter| Some(*voter) == gone).map_or(0, |at| at + 1);
+        let in_line = voters.iter().cycle().skip(after).take(voters.len());
+        let mut in_line = in_line
+            .filter(|voter| **voter == self.me || (Some(**voter) != gone && live.contains(voter)));
+        in_line.position(|voter| *voter == self.me).map(|rank| rank as u32)
+    }
+
+    /// Campaigns to replace a lost leader, once a quorum agrees that the leader is lost.
+    ///
+    /// If only this node is cut off from the leader, an election would be pointless, and its higher
+    /// term would depose a healthy leader when they reconnect.
+    pub(super) async fn fail_over(self, step: Duration) {
+        let Ok(_attempt) = self.failover.attempt.try_lock() else {
+            self.failover.retry.notify_one();
+            return;
+        };
+        let Some(rank) = self.rank() else { return };
+        let mut until = Instant::now() + FAILOVER_MAX;
+        let (mut wait, mut pause) = (step * rank, BACKOFF_MIN);
+        loop {
+            tokio::select! {
+                () = sleep(wait) => {}
+                () = self.failover.retry.notified() => {
+                    until = Instant::now() + FAILOVER_MAX;
+                    (wait, pause) = (step * rank, BACKOFF_MIN);
+                    continue;
+                }
+            }
+            if !self.misses_leader() || Instant::now() >= until {
+                return;
+            }
+            wait = pause;
+            if !self.failover.is_electing() {
+                match self.campaign_if_supported().await {
+                    // Stagger the retries, in case this election fails.
+                    Ok(true) => wait = WINNER_TIMEOUT + step * rank,
+                    Ok(false) => {}
+                    Err(_stopped) => return,
+                }
+            }
+            pause = (pause * 4).min(BACKOFF_MAX);
+        }
+    }
+
+    /// Campaigns if a quorum grants the failover pre-vote. Returns whether it was granted.
+    async fn campaign_if_supported(&self) -> Result<bool, String> {
+        // Read the vote first. If a leader is elected during the pre-vote, the vote changes and we
+        // don't depose it.
+        let vote = self.current_vote().await?;
+        if !self.is_supported(vote).await {
+            return Ok(false);
+        }
+        match self.campaign_if_vote(vote).await {
+            Ok(()) => info!(group = %self.group, "campaigning to replace a failed leader"),
+            // On a restarted leader, openraft rejects a transfer from its own old vote. It has no
+            // lease to override, so a normal election works.
+            Err(_) if self.current_vote().await == Ok(vote) => {
+                drop(self.raft.trigger().elect(true).await);
+            }
+            Err(err) => debug!(group = %self.group, err, "cannot start the failover election"),
+        }
+        Ok(true)
+    }
+
+    /// Whether a quorum grants this replica's failover pre-vote.
+    async fn is_supported(&self, vote: Vote) -> bool {
+        if self.may_campaign().is_err() {
+            return false;
+        }
+        let next = Vote::new(vote.leader_id.term + 1, self.me);
+        let mut request = VoteRequest::new(next, self.log.last().map(log_id));
+        request.leadership_transfer = true;
+        self.quorum_agrees(|voter| self.is_supported_by(voter, &request)).await
+    }
+
+    /// Returns `voter` if it grants the pre-vote.
+    async fn is_supported_by(
+        &self,
+        voter: NodeId,
+        asked: &VoteRequest<TypeConfig>,
+    ) -> Option<NodeId> {
+        self.request_pre_vote(voter, asked).await?.granted.then_some(voter)
+    }
+
+    /// Sends a pre-vote to `voter`. Returns `None` if it does not respond in time.
+    pub(super) async fn request_pre_vote(
+        &self,
+        voter: NodeId,
+        request: &VoteRequest<TypeConfig>,
+    ) -> Option<VoteReply> {
+        let connection = self.failover.peers.get(voter).connection()?;
+        let ask = RequestBody::PreVote(wire::vote_request_out(request));
+        let call = connection.control.call(self.group.to_bytes().to_vec(), ask);
+        match timeout(PRE_VOTE_TIMEOUT, call).await.ok()?.ok()?.body {
+            Some(ResponseBody::Vote(reply)) => Some(reply),
+            _ => None,
+        }
+    }
+
+    /// Whether to grant a failover pre-vote: this replica has lost the leader too, and the
+    /// candidate's log is up to date. Granting it changes no state.
+    pub(super) fn supports(&self, asked: &VoteRequest<TypeConfig>) -> bool {
+        let asked_last = asked.last_log_id.as_ref().map(position);
+        self.may_vote_for(asked_last).is_ok()
+            && asked_last >= self.log.last()
+            && self.lacks_leader(asked.vote.leader_id.voted_for)
+            && !self.failover.is_electing()
+    }
+
+    /// Returns openraft's current vote. The vote in its metrics may be stale.
+    pub(super) async fn current_vote(&self) -> Result<Vote, String> {
+        let vote = self.raft.with_raft_state(|state| {
+            let vote = state.vote_ref();
+            Vote::from_leader_id(*vote.leader_id(), vote.is_committed())
+        });
+        vote.await.map_err(|err| err.to_string())
+    }
+
+    /// Campaigns immediately, overriding the lease of a leader that is known to be gone. This is
+    /// safe because no read relies on a lease.
+    pub(super) async fn campaign_now(&self) -> Result<(), String> {
+        self.may_campaign()?;
+        let vote = self.current_vote().await?;
+        self.campaign_if_vote(vote).await
+    }
+
+    /// Like [`Self::campaign_now`], but fails if openraft's vote is no longer `vote`.
+    async fn campaign_if_vote(&self, vote: Vote) -> Result<(), String> {
+        self.quiescence.wake();
+        let voting = self.failover.vote();
+        let request = TransferLeaderRequest::new(vote, self.me, None);
+        let response = self.raft.handle_transfer_leader(request).await;
+        response.map_err(|err| err.to_string())?.map_err(|err| err.to_string())?;
+        // openraft handles this query only after it has saved the new vote.
+        self.current_vote().await?;
+        voting.cast();
+        Ok(())
+    }
+}

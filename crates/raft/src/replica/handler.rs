@@ -1,0 +1,152 @@
+//! Handles the Raft requests that a replica receives from its peers.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryFutureExt};
+use openraft::errors::Fatal;
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
+use tidelog_log::{Log, StartPoint};
+use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
+use tracing::debug;
+
+use super::Replica;
+use super::leadership::Role;
+use crate::config::{TypeConfig, Vote, log_id, position};
+use crate::link::server::RequestHandler;
+use crate::store::applier::as_snapshot;
+
+impl RequestHandler for Replica {
+    fn append(
+        &self,
+        input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
+    ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
+        let (quiescence, failover) = (Arc::clone(&self.quiescence), Arc::clone(&self.failover));
+        // End the stream on close, so that it doesn't swallow requests meant for a reopened
+        // replica.
+        let mut closing = self.closing.subscribe();
+        let closed = Box::pin(async move { drop(closing.wait_for(|closing| *closing).await) });
+        // Any append, even an empty heartbeat, shows that the leader is alive and awake.
+        let input = input.take_until(closed).inspect(move |_| {
+            quiescence.record_leader_message();
+            failover.record_leader_message();
+        });
+        self.raft.stream_append(input).boxed()
+    }
+
+    fn check_acked(&self, vote: Vote, acked: LogPosition) {
+        if self.log.last() < Some(acked) {
+            tokio::spawn(self.clone().raise_barrier(vote, acked));
+        }
+    }
+
+    fn vote(
+        &self,
+        mut request: VoteRequest<TypeConfig>,
+    ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>> {
+        let allowed = self.may_vote_for(request.last_log_id.as_ref().map(position));
+        let (raft, failover) = (self.raft.clone(), Arc::clone(&self.failover));
+        // If we have lost the leader too, vote without waiting for its lease to expire.
+        request.leadership_transfer |= self.supports(&request);
+        self.quiescence.wake();
+        Box::pin(async move {
+            allowed?;
+            let voting = failover.vote();
+            let response = raft.vote(request).map_err(|err| err.to_string()).await?;
+            if response.vote_granted {
+                voting.cast();
+            }
+            Ok(response)
+        })
+    }
+
+    fn pre_vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+    ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>> {
+        // Read before the log, so that a leader's last entry is never older than its leadership.
+        let now = *self.leadership.borrow();
+        let (last, supports) = (self.log.last().map(log_id), self.supports(&request));
+        if request.leadership_transfer {
+            // This is a failover pre-vote from `Replica::fail_over`. Respond without openraft,
+            // which may be blocked on the disk. A replica with a torn tail also needs to know
+            // whether `last` is a leader's.
+            let leads =
+                (now.role == Role::Leader).then(|| Vote::new_committed(now.term.0, self.me));
+            let response = VoteResponse::new(leads.unwrap_or(request.vote), last, supports);
+            return Box::pin(std::future::ready(Ok(response)));
+        }
+        let allowed = self.may_vote_for(request.last_log_id.as_ref().map(position));
+        // openraft's lease expires while the replica is quiesced, so it would grant the pre-vote
+        // even with a healthy leader. Reject it ourselves. That leader will wake when it sees that
+        // the candidate is awake.
+        let has_leader = self.quiescence.has_leader();
+        if supports || !has_leader {
+            self.quiescence.wake();
+        }
+        let replica = self.clone();
+        Box::pin(async move {
+            allowed?;
+            if has_leader || supports {
+                let vote = replica.current_vote().await?;
+                return Ok(VoteResponse::new(vote, last, supports && request.vote >= vote));
+            }
+            replica.raft.pre_vote(request).map_err(|err| err.to_string()).await
+        })
+    }
+
+    fn transfer(
+        &self,
+        request: TransferLeaderRequest<TypeConfig>,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let (raft, allowed) = (self.raft.clone(), self.may_campaign());
+        self.quiescence.wake();
+        Box::pin(async move {
+            allowed?;
+            let response =
+                raft.handle_transfer_leader(request).await.map_err(|err| err.to_string())?;
+            response.map_err(|err| err.to_string())
+        })
+    }
+
+    fn campaign(&self) -> BoxFuture<'static, Result<(), String>> {
+        let replica = self.clone();
+        Box::pin(async move {
+            debug!(group = %replica.group, "asked to campaign");
+            replica.campaign_now().await
+        })
+    }
+
+    fn confirm(&self) -> BoxFuture<'static, Result<Vote, String>> {
+        let replica = self.clone();
+        Box::pin(async move {
+            replica.linearize().await.map_err(|err| err.to_string())?;
+            let vote = replica.current_vote().await?;
+            // A leader of a later term may have contacted us since the confirmation.
+            let leads = vote.leader_id.voted_for == replica.me && vote.is_committed();
+            if leads { Ok(vote) } else { Err("this broker is no longer the leader".to_owned()) }
+        })
+    }
+
+    fn log(&self) -> Arc<Log> {
+        Arc::clone(&self.log)
+    }
+
+    fn quiesce_under(&self, leader: NodeId, term: Term, last: LogIndex, list: u64) -> bool {
+        self.quiescence.follow(leader, term, list, || self.has_all_of(leader, term, last))
+    }
+
+    fn install(&self, vote: Vote, start: StartPoint) -> BoxFuture<'static, Result<Vote, String>> {
+        let raft = self.raft.clone();
+        self.quiescence.wake();
+        Box::pin(async move {
+            let snapshot = as_snapshot(start).map_err(|err| err.to_string())?;
+            let snapshot = snapshot.ok_or("the snapshot covers no entries")?;
+            let reply = raft.install_full_snapshot(vote, snapshot).await;
+            reply.map(|reply| reply.vote).map_err(|err| err.to_string())
+        })
+    }
+}

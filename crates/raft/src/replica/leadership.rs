@@ -1,0 +1,177 @@
+//! Tracks a replica's role, its current leader, and whether it may serve clients.
+
+use std::cmp::Reverse;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
+use tidelog_log::Log;
+use tidelog_types::{GroupId, NodeId, Term, canary};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tracing::{error, info};
+
+use super::metrics::latest;
+use super::quiescence::Quiescence;
+use crate::config::TypeConfig;
+use crate::store::applier::Applier;
+use crate::store::machines::Progress;
+
+/// A replica's current role in its Raft group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Role {
+    /// Proposes entries and replicates them.
+    Leader,
+    /// Accepts entries from the leader and votes in elections.
+    #[default]
+    Follower,
+    /// Is campaigning to become the leader.
+    Candidate,
+    /// Accepts entries from the leader but does not vote.
+    Learner,
+}
+
+/// The leadership of a Raft group, as one replica sees it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// The replica's term.
+    pub term: Term,
+    /// The leader of that term, when known.
+    pub leader: Option<NodeId>,
+    /// This replica's role.
+    pub role: Role,
+    /// Whether this replica is the leader, has applied an entry of its own term, and has heard from
+    /// a quorum in the last 2 s. Only a ready leader may serve clients: until then, its high
+    /// watermark could be below one that consumers have already seen.
+    pub ready: bool,
+}
+
+/// A leader stops serving after its quorum has been silent for this long. openraft's leader never
+/// steps down by itself when it loses its quorum.
+const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// How often a leader checks its quorum.
+const QUORUM_CHECK: Duration = Duration::from_millis(250);
+
+/// How often a new leader checks whether it is ready, during its first `QUORUM_SILENCE_MAX`.
+const READY_CHECK: Duration = Duration::from_millis(10);
+
+/// Publishes leadership changes until openraft stops. If it failed while this replica was the
+/// leader, returns the other voters, most up-to-date first, so that one can be asked to take over.
+pub(crate) async fn track_leadership(
+    log: Weak<Log>,
+    group: GroupId,
+    raft: Raft<TypeConfig, Applier>,
+    mut progress: watch::Receiver<Progress>,
+    quiescence: Arc<Quiescence>,
+    sender: watch::Sender<Leadership>,
+) -> Vec<NodeId> {
+    let (me, mut server) = (*raft.node_id(), raft.server_metrics());
+    let mut quiescence_changes = quiescence.changes();
+    let mut since = Instant::now();
+    // Check twice per election timeout, so that paused timers resume before an election is due.
+    let check_every = Duration::from_millis(raft.config().election_timeout_min) / 2;
+    loop {
+        let now = observe(&raft, &latest(&server, Clone::clone), &progress, &quiescence, me);
+        let before = *sender.borrow();
+        if now != before {
+            sender.send_replace(now);
+            // A change of leader needs the timers running.
+            if (now.term, now.leader, now.role) != (before.term, before.leader, before.role) {
+                quiescence.touch();
+                quiescence.wake();
+                since = Instant::now();
+            }
+            if now.role == Role::Leader && before.role != Role::Leader {
+                info!(%group, epoch = now.term.0, "became leader");
+            } else if before.role == Role::Leader && now.role != Role::Leader {
+                info!(%group, epoch = now.term.0, "lost leadership");
+            }
+        }
+        if matches!(now.role, Role::Leader | Role::Candidate) {
+            // The timers were paused for a previous leader.
+            quiescence.pause_timers(false);
+        }
+        let leads = now.role == Role::Leader;
+        if let Some(log) = log.upgrade() {
+            // Consumers and followers read from the leader, so only its writes are worth caching.
+            log.expect_readers(leads);
+        }
+        tokio::select! {
+            biased;
+            changed = server.changed() => if changed.is_err() { break },
+            // A new leader becomes ready when it has applied its first entry.
+            changed = progress.changed(), if leads && !now.ready => if changed.is_err() { break },
+            // Poll, because quorum acks update the metrics without a notification. A quiesced
+            // leader needn't poll: it is woken if its coalesced heartbeats go unanswered.
+            () = sleep(if now.ready || since.elapsed() > QUORUM_SILENCE_MAX { QUORUM_CHECK } else { READY_CHECK }),
+                if leads && quiescence.is_awake() => {}
+            () = sleep(check_every), if quiescence.timers_paused() => quiescence.check_leader_contact(),
+            () = quiescence_changes.next() => {}
+        }
+    }
+    let was_leader = sender.borrow().role == Role::Leader;
+    sender.send_modify(|now| {
+        now.role = Role::Follower;
+        now.ready = false;
+        now.leader = None;
+    });
+    // A stopped replica must not send or confirm coalesced heartbeats.
+    quiescence.wake();
+    // openraft's final state is visible only after it has closed the channel.
+    while server.changed().await.is_ok() {}
+    let Some(failure) = failure(&raft) else { return Vec::new() };
+    error!(%group, failure, "replica failed and is offline");
+    if was_leader { latest(&raft.metrics(), |metrics| successors(metrics, me)) } else { Vec::new() }
+}
+
+/// Returns why openraft stopped, or `None` if it was shut down on request. Call it only after
+/// openraft has stopped.
+pub(crate) fn failure(raft: &Raft<TypeConfig, Applier>) -> Option<String> {
+    match latest(&raft.metrics(), |metrics| metrics.running_state.clone()) {
+        Err(Fatal::Stopped) => None,
+        Err(fatal) => Some(fatal.to_string()),
+        Ok(()) => Some("the Raft task panicked".to_owned()),
+    }
+}
+
+/// Returns the voters other than `me`, most up-to-date first, since those can win an election.
+pub(crate) fn successors(metrics: &RaftMetrics<TypeConfig>, me: NodeId) -> Vec<NodeId> {
+    let matched = |voter: &NodeId| *metrics.replication.as_ref()?.get(voter)?;
+    let voters = metrics.membership_config.voter_ids();
+    let mut successors: Vec<NodeId> = voters.filter(|voter| *voter != me).collect();
+    successors.sort_by_key(|voter| Reverse(matched(voter)));
+    successors
+}
+
+fn observe(
+    raft: &Raft<TypeConfig, Applier>,
+    server: &openraft::metrics::RaftServerMetrics<TypeConfig>,
+    progress: &watch::Receiver<Progress>,
+    quiescence: &Quiescence,
+    me: NodeId,
+) -> Leadership {
+    let term = Term(server.vote.leader_id.term);
+    let role = match server.state {
+        ServerState::Leader => Role::Leader,
+        ServerState::Candidate => Role::Candidate,
+        ServerState::Learner => Role::Learner,
+        ServerState::Follower | ServerState::Shutdown => Role::Follower,
+    };
+    let heard = || {
+        if canary!(DeposedLeaderServes) {
+            return true;
+        }
+        let acked = latest(&raft.metrics(), |metrics| metrics.last_quorum_acked);
+        let by_heartbeats = quiescence.confirmed().map(|at| at.elapsed());
+        let silent = acked.map(|at| at.elapsed()).into_iter().chain(by_heartbeats).min();
+        silent.is_some_and(|silent| silent < QUORUM_SILENCE_MAX)
+    };
+    // A sole voter is its own quorum, and never receives an ack.
+    let alone = || server.membership_config.voter_ids().eq([me]);
+    let ready =
+        role == Role::Leader && progress.borrow().term() == Some(term) && (heard() || alone());
+    Leadership { term, leader: server.current_leader, role, ready }
+}

@@ -1,0 +1,377 @@
+//! One replica of a Raft group. Partitions, coordinators and the metadata all build on it.
+//!
+//! A [`Replica`] wraps one openraft instance and adds what openraft lacks:
+//!
+//! - [`leadership`] decides when a leader may serve, and [`read_index`] confirms it for a read.
+//! - [`failover`] replaces a failed leader quickly, and [`transfer`] moves leadership on request.
+//! - [`quiescence`] stops the heartbeats of an idle Raft group.
+//! - [`catch_up_barrier`] and [`torn_tail`] restrict the votes of a replica that lost entries.
+//! - [`reconfigure`] changes the membership.
+//!
+//! Requests from peers pass through [`handler`], which applies these rules before openraft sees
+//! them.
+
+pub(crate) mod catch_up_barrier;
+pub(crate) mod commands;
+mod failover;
+mod handler;
+pub(crate) mod leadership;
+mod metrics;
+pub(crate) mod quiescence;
+mod read_index;
+pub(crate) mod reconfigure;
+pub(crate) mod status;
+mod torn_tail;
+pub(crate) mod transfer;
+mod unsafe_recovery;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use openraft::{Raft, RaftMetrics};
+use tidelog_log::Log;
+use tidelog_types::{GroupId, LogPosition, NodeId, Term};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::debug;
+
+use self::catch_up_barrier::CatchUpBarrier;
+use self::failover::Failover;
+use self::leadership::{Leadership, Role, failure, successors, track_leadership};
+use self::metrics::latest;
+use self::quiescence::Quiescence;
+use self::quiescence::idle::QuiesceAfter;
+use self::quiescence::leader::IdleLeader;
+use self::read_index::Rounds;
+use self::transfer::ask_successor;
+use crate::config::{TypeConfig, position};
+use crate::link::heartbeat_tracker::HeartbeatTracker;
+use crate::link::peers::Peers;
+use crate::link::rejections::PreVoteRejections;
+use crate::store::applier::Applier;
+use crate::store::machines::Progress;
+
+/// The handles through which a replica reaches and observes its peers.
+pub(crate) struct PeerHandles {
+    pub(crate) heartbeats: Arc<HeartbeatTracker>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) campaigner: Arc<dyn NodeContext>,
+    pub(crate) rejections: Arc<PreVoteRejections>,
+}
+
+/// A running openraft instance and our state around it. Clones refer to the same replica.
+#[derive(Clone)]
+pub(crate) struct Replica {
+    pub(crate) group: GroupId,
+    pub(crate) me: NodeId,
+    pub(crate) raft: Raft<TypeConfig, Applier>,
+    pub(crate) log: Arc<Log>,
+    /// Restricts elections until the log has regained the entries that it once acked.
+    barrier: Arc<CatchUpBarrier>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    /// Whether the replica is quiesced.
+    pub(crate) quiescence: Arc<Quiescence>,
+    pub(crate) rejections: Arc<PreVoteRejections>,
+    failover: Arc<Failover>,
+    rounds: Arc<Rounds>,
+    /// Set to true to abort whatever openraft is waiting for, so that it can stop.
+    closing: Arc<watch::Sender<bool>>,
+}
+
+impl fmt::Debug for Replica {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replica").field("group", &self.group).finish_non_exhaustive()
+    }
+}
+
+/// Why a replica rejected an operation. Nothing was written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Rejected {
+    #[error("this broker is not the leader of the Raft group")]
+    NotLeader(Option<NodeId>),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Replica {
+    /// Wraps an openraft instance, and spawns a task that tracks its leadership until it stops.
+    pub(crate) fn new(
+        raft: Raft<TypeConfig, Applier>,
+        log: Arc<Log>,
+        barrier: CatchUpBarrier,
+        progress: watch::Receiver<Progress>,
+        others: PeerHandles,
+        closing: watch::Sender<bool>,
+    ) -> Self {
+        let PeerHandles { heartbeats, peers, campaigner, rejections } = others;
+        let (me, group) = (*raft.node_id(), log.group());
+        let (sender, leadership) = watch::channel(Leadership::default());
+        let instance = raft.clone();
+        let ticks = Box::new(move |on| instance.runtime_config().tick(on));
+        let quiescence = Arc::new(Quiescence::new(heartbeats, ticks));
+        let tracked = Arc::clone(&quiescence);
+        let following =
+            track_leadership(Arc::downgrade(&log), group, raft.clone(), progress, tracked, sender);
+        tokio::spawn(async move {
+            // If openraft fails, the node stays alive, so the peers' probes won't trigger a
+            // failover.
+            let successors = following.await;
+            ask_successor(group, successors, &*campaigner).await;
+        });
+        let (is_caught_up, barrier) = (barrier.may_campaign(&log), Arc::new(barrier));
+        let (failover, closing) = (Arc::new(Failover::new(peers)), Arc::new(closing));
+        let replica = Self {
+            group,
+            me,
+            raft,
+            log,
+            barrier,
+            leadership,
+            quiescence,
+            rejections,
+            failover,
+            rounds: Arc::default(),
+            closing,
+        };
+        if !is_caught_up {
+            replica.campaign_when_caught_up();
+        }
+        replica
+    }
+
+    /// Returns a copy of openraft's metrics. Holding a borrow instead would block openraft.
+    pub(crate) fn metrics(&self) -> RaftMetrics<TypeConfig> {
+        latest(&self.raft.metrics(), Clone::clone)
+    }
+
+    /// Returns the error that stopped openraft, if any. The leadership channel closes when it
+    /// stops.
+    fn failure(&self) -> Option<String> {
+        let has_ended = self.leadership.has_changed().is_err();
+        has_ended.then(|| failure(&self.raft)).flatten()
+    }
+}
+
+/// The operations that the node's background tasks perform on a replica of any kind.
+pub(crate) trait Member: Send + Sync + fmt::Debug {
+    /// Whether this replica knows of no working leader.
+    fn misses_leader(&self) -> bool;
+    /// Attempts a failover. The second voter in line waits for `step` first, the third for twice
+    /// that, and so on.
+    fn take_over(&self, step: Duration) -> BoxFuture<'static, ()>;
+    /// If this replica is the leader, transfers leadership to the most up-to-date voter in `live`.
+    fn hand_over<'a>(
+        &'a self,
+        live: &'a BTreeSet<NodeId>,
+        campaign: &'a dyn NodeContext,
+    ) -> BoxFuture<'a, ()>;
+    /// If this replica is the leader, returns the voters that could succeed it, best first.
+    fn successors(&self) -> Vec<NodeId>;
+    /// Resets the replication backoff for `node`, which is reachable again.
+    fn peer_returned(&self, node: NodeId) -> BoxFuture<'static, ()>;
+    /// Returns the voters.
+    fn voters(&self) -> BTreeSet<NodeId>;
+    /// Purges the segments that are no longer needed.
+    fn clean(&self) -> BoxFuture<'static, ()>;
+    /// Returns the voters and learners in this replica's membership.
+    fn all(&self) -> BTreeSet<NodeId>;
+    /// Whether a quorum remains without `lost`. A joint membership needs a majority of both sets.
+    fn has_majority(&self, lost: &BTreeSet<NodeId>) -> bool;
+    /// Returns the current term and the last entry, from which an unsafe recovery would continue.
+    fn recovery_base(&self) -> BoxFuture<'static, Result<(Term, Option<LogPosition>), String>>;
+    /// Performs an unsafe recovery and waits until this replica leads. Appends and commits a
+    /// membership of only this node at `at`, directly after `last`, as if `leader` had sent it.
+    fn recover_alone(
+        &self,
+        leader: NodeId,
+        last: Option<LogPosition>,
+        at: LogPosition,
+    ) -> BoxFuture<'static, Result<(), String>>;
+    /// Offers to quiesce if the replica has been idle for `after` and all members are in `able`,
+    /// the peers that support it. Returns the state to list in the next coalesced heartbeat, if
+    /// any.
+    fn poll_quiescence(
+        &self,
+        after: Option<QuiesceAfter>,
+        able: &BTreeSet<NodeId>,
+    ) -> Option<IdleLeader>;
+    /// Records that `node` agreed to quiesce in `term`, in response to the heartbeat sent at
+    /// `sent`.
+    fn record_agreement(&self, term: Term, node: NodeId, sent: Instant);
+    /// Wakes the replica, because another member is awake.
+    fn wake(&self);
+    /// Whether the replica is quiesced or offering to quiesce.
+    fn is_quiesced(&self) -> bool;
+    /// Whether openraft has stopped with an error.
+    fn has_failed(&self) -> bool;
+    /// Stops openraft and waits for the log's last flush.
+    fn stop(&self) -> BoxFuture<'static, ()>;
+}
+
+impl Member for Replica {
+    fn misses_leader(&self) -> bool {
+        Self::misses_leader(self)
+    }
+
+    fn take_over(&self, step: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(self.clone().fail_over(step))
+    }
+
+    fn hand_over<'a>(
+        &'a self,
+        live: &'a BTreeSet<NodeId>,
+        campaign: &'a dyn NodeContext,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let status = self.status();
+            if status.leadership.role != Role::Leader || !status.leadership.ready {
+                return;
+            }
+            let target = self.successors().into_iter().find(|voter| live.contains(voter));
+            let Some(target) = target else { return };
+            if let Err(err) = self.transfer(target, campaign).await {
+                debug!(group = %self.group, %err, "leadership transfer failed");
+            }
+        })
+    }
+
+    fn successors(&self) -> Vec<NodeId> {
+        if self.leadership.borrow().role != Role::Leader {
+            return Vec::new();
+        }
+        let (mut successors, voters) =
+            (successors(&self.metrics(), self.me), Vec::from_iter(self.voters()));
+        successors.retain(|successor| {
+            self.failover.peers.reachability.reaches_quorum(*successor, &voters)
+        });
+        successors
+    }
+
+    fn peer_returned(&self, node: NodeId) -> BoxFuture<'static, ()> {
+        let raft = self.raft.clone();
+        Box::pin(async move {
+            // This fails only if openraft has stopped.
+            let _ = raft.trigger().reset_backoff([node]).await;
+        })
+    }
+
+    fn voters(&self) -> BTreeSet<NodeId> {
+        latest(&self.raft.metrics(), |metrics| metrics.membership_config.voter_ids().collect())
+    }
+
+    fn all(&self) -> BTreeSet<NodeId> {
+        self.metrics().membership_config.membership().nodes().map(|(node, ())| *node).collect()
+    }
+
+    fn has_majority(&self, lost: &BTreeSet<NodeId>) -> bool {
+        let metrics = self.metrics();
+        let configs = metrics.membership_config.membership().get_joint_config();
+        configs.iter().all(|voters| voters.difference(lost).count() * 2 > voters.len())
+    }
+
+    fn recovery_base(&self) -> BoxFuture<'static, Result<(Term, Option<LogPosition>), String>> {
+        let replica = self.clone();
+        Box::pin(async move {
+            replica.barrier.check_recreated(&replica.log)?;
+            let seen = replica.raft.with_raft_state(|state| {
+                let last = state.log_ids.last().map(position);
+                (Term(state.vote_ref().leader_id().term), last)
+            });
+            seen.await.map_err(|err| err.to_string())
+        })
+    }
+
+    fn recover_alone(
+        &self,
+        leader: NodeId,
+        last: Option<LogPosition>,
+        at: LogPosition,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let replica = self.clone();
+        Box::pin(async move { replica.recover_alone(leader, last, at).await })
+    }
+
+    fn clean(&self) -> BoxFuture<'static, ()> {
+        if !self.log.has_closed() {
+            return Box::pin(std::future::ready(()));
+        }
+        let replica = self.clone();
+        Box::pin(async move {
+            let due = replica
+                .raft
+                .with_state_machine(|applier| Box::pin(std::future::ready(applier.purge_due())))
+                .await;
+            if matches!(due, Ok(true))
+                && let Err(err) = replica.raft.trigger().snapshot().await
+            {
+                debug!(group = %replica.group, %err, "cannot purge the log");
+            }
+        })
+    }
+
+    fn poll_quiescence(
+        &self,
+        after: Option<QuiesceAfter>,
+        able: &BTreeSet<NodeId>,
+    ) -> Option<IdleLeader> {
+        if self.quiescence.is_awake() && after.is_some_and(|after| self.has_idled(after)) {
+            self.try_quiesce(able);
+        }
+        self.quiescence.poll()
+    }
+
+    fn record_agreement(&self, term: Term, node: NodeId, sent: Instant) {
+        self.quiescence.record_agreement(term, node, sent);
+    }
+
+    fn wake(&self) {
+        if self.quiescence.wake() {
+            self.spawn_wake_leader();
+        }
+    }
+
+    fn is_quiesced(&self) -> bool {
+        !self.quiescence.is_awake()
+    }
+
+    fn has_failed(&self) -> bool {
+        self.failure().is_some()
+    }
+
+    fn stop(&self) -> BoxFuture<'static, ()> {
+        let raft = self.raft.clone();
+        let log = Arc::clone(&self.log);
+        let (group, closing) = (self.group, Arc::clone(&self.closing));
+        Box::pin(async move {
+            // Abort any wait for disk space or a repair, or openraft would never stop.
+            log.be_patient(false);
+            closing.send_replace(true);
+            if let Err(err) = raft.shutdown().await {
+                debug!(%group, %err, "Raft had already stopped");
+            }
+            // Wait for the last flush, successful or not, so that nothing writes to the files
+            // afterwards.
+            let (done, flushed) = tokio::sync::oneshot::channel();
+            log.after_flush(Box::new(move |result| drop(done.send(result))));
+            drop(flushed.await);
+        })
+    }
+}
+
+/// The services that a replica needs from its node to change leaders and members.
+pub(crate) trait NodeContext: Send + Sync + fmt::Debug {
+    /// Asks `voter` to start an election. Returns whether it was reachable and agreed.
+    fn campaign(&self, group: GroupId, voter: NodeId) -> BoxFuture<'_, bool>;
+
+    /// Whether this node's disk has stopped responding.
+    fn hangs(&self) -> bool;
+
+    /// Whether `node` responds to probes.
+    fn is_live(&self, node: NodeId) -> bool;
+
+    /// Sets the learners whose replication is throttled, in a Raft group that this node leads.
+    fn set_learners(&self, group: GroupId, term: Term, nodes: BTreeSet<NodeId>);
+}

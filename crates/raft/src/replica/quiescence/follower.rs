@@ -1,0 +1,55 @@
+//! The follower's side of quiescence: it stays quiesced while coalesced heartbeats arrive.
+
+use tidelog_types::{NodeId, Term};
+use tokio::time::Instant;
+
+use super::{Phase, Quiescence};
+
+impl Quiescence {
+    /// Quiesces, or stays quiesced, under `leader`, whose `list` includes this Raft group. Returns
+    /// `false` if the replica declines. `may` checks that an awake replica has the leader's whole
+    /// log.
+    pub(crate) fn follow(
+        &self,
+        leader: NodeId,
+        term: Term,
+        list: u64,
+        may: impl FnOnce() -> bool,
+    ) -> bool {
+        let mut quiesced = false;
+        self.change(|phase| match phase {
+            Phase::Following { leader: known, term: since, list: last, heard } => {
+                quiesced = *known == leader && *since == term;
+                if quiesced {
+                    (*last, *heard) = (list, Instant::now());
+                }
+                false
+            }
+            Phase::Awake { .. } if may() => {
+                quiesced = true;
+                *phase = Phase::Following { leader, term, list, heard: Instant::now() };
+                (self.ticks)(false);
+                true
+            }
+            Phase::Awake { .. } | Phase::Offering { .. } | Phase::Leading { .. } => false,
+        });
+        quiesced
+    }
+
+    /// Returns when a follower that is or was quiesced last received a coalesced heartbeat.
+    pub(crate) fn followed(&self) -> Option<Instant> {
+        match &*self.phase.borrow() {
+            Phase::Awake { followed, .. } => *followed,
+            Phase::Following { leader, list, heard, .. } => {
+                Some(self.heard(*leader, *list, *heard))
+            }
+            Phase::Offering { .. } | Phase::Leading { .. } => None,
+        }
+    }
+
+    /// Returns when a quiesced follower last heard its leader, counting heartbeats that only
+    /// repeated the list id.
+    pub(super) fn heard(&self, leader: NodeId, list: u64, named: Instant) -> Instant {
+        self.heartbeats.heard(leader, list).map_or(named, |at| at.max(named))
+    }
+}

@@ -1,0 +1,143 @@
+//! Decides when a replica may quiesce, and renews a leader's lease when it wakes. See
+//! [`Quiescence`](super::Quiescence).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tidelog_types::{LogIndex, NodeId, Term};
+use tokio::time::{Instant, timeout};
+
+use super::leader::IdleLeader;
+use crate::config::{LogId, position};
+use crate::replica::Replica;
+use crate::replica::leadership::Role;
+use crate::replica::metrics::latest;
+
+/// A leader offers to quiesce only if every member has responded within this time.
+const HEARD_MAX: Duration = Duration::from_secs(1);
+
+/// How long a leader that woke waits for a quorum to renew its lease.
+const LEASE_RENEWAL_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The last index of a newly bootstrapped Raft group. Index 0 is the initial membership, and index
+/// 1 is the first leader's no-op.
+const BOOTSTRAPPED: LogIndex = LogIndex(1);
+
+/// How long a Raft group must be idle before it quiesces.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QuiesceAfter {
+    pub(crate) used: Duration,
+    /// Applies instead of `used` to a newly bootstrapped Raft group that has had no writes and has
+    /// never quiesced.
+    pub(crate) unused: Duration,
+}
+
+impl Replica {
+    pub(crate) fn has_idled(&self, after: QuiesceAfter) -> bool {
+        let is_bootstrapped = self.log.last().is_some_and(|last| last.index == BOOTSTRAPPED);
+        let is_unused = is_bootstrapped && self.quiescence.has_never_quiesced();
+        self.quiescence.idle() >= if is_unused { after.unused } else { after.used }
+    }
+
+    /// Wakes a quiesced leader and waits until its lease is renewed, since openraft rejects
+    /// proposals until then. Call this before any leader operation.
+    pub(crate) async fn wake_leader(&self) {
+        self.quiescence.touch();
+        // A follower can stay quiesced, because openraft rejects the operation anyway.
+        if self.quiescence.is_active() || self.leadership.borrow().role != Role::Leader {
+            return;
+        }
+        let _one = self.quiescence.lease_renewal.lock().await;
+        if self.quiescence.is_active() {
+            return;
+        }
+        let woken = Instant::now();
+        self.quiescence.wake();
+        // On a timeout, carry on: without a quorum, openraft rejects the operation as usual.
+        drop(timeout(LEASE_RENEWAL_TIMEOUT, self.renew_lease(woken)).await);
+        self.quiescence.mark_lease_renewed();
+    }
+
+    async fn renew_lease(&self, since: Instant) {
+        if self.voters() == BTreeSet::from([self.me]) {
+            return;
+        }
+        let mut metrics = self.raft.metrics();
+        // If openraft has stopped, the caller's operation reports that.
+        let _ = self.raft.trigger().heartbeat().await;
+        loop {
+            let is_over = latest(&metrics, |now| {
+                let acked = now.last_quorum_acked.is_some_and(|at| at.elapsed() <= since.elapsed());
+                acked || now.current_leader != Some(self.me)
+            });
+            if is_over || metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(crate) fn spawn_wake_leader(&self) {
+        let replica = self.clone();
+        tokio::spawn(async move { replica.wake_leader().await });
+    }
+
+    /// Offers to quiesce if this replica is the leader and every member has its whole log.
+    pub(crate) fn try_quiesce(&self, able: &BTreeSet<NodeId>) {
+        let now = *self.leadership.borrow();
+        if now.role != Role::Leader || !now.ready || self.failover.has_resigned(now.term) {
+            return;
+        }
+        if !self.quiescence.is_active() {
+            return self.spawn_wake_leader();
+        }
+        let Some(last) = self.log.frontier().last.filter(|last| last.index < self.log.synced_end())
+        else {
+            return;
+        };
+        let state = latest(&self.raft.metrics(), |metrics| {
+            let is_last = |at: &Option<LogId>| at.as_ref().map(position) == Some(last);
+            let members = metrics.membership_config.membership();
+            let others = members.nodes().map(|(node, ())| *node).filter(|node| *node != self.me);
+            let others: Arc<[NodeId]> = others.collect();
+            let has_all = |node| {
+                let known = metrics.replication.iter().flatten().find(|(id, _)| *id == node);
+                let heard = metrics.heartbeat.iter().flatten().find(|(id, _)| *id == node);
+                let heard = heard.and_then(|(_, at)| at.as_ref());
+                able.contains(node)
+                    && known.is_some_and(|(_, at)| is_last(at))
+                    // The replica itself must be responding, not just its node.
+                    && heard.is_some_and(|at| at.elapsed() < HEARD_MAX)
+            };
+            let is_quiet = metrics.current_term == now.term.0
+                && members.get_joint_config().len() == 1
+                && members.voter_ids().any(|voter| voter == self.me)
+                && is_last(&metrics.local_committed)
+                && is_last(&metrics.last_applied)
+                && others.iter().all(has_all);
+            let votes = |node: &NodeId| members.voter_ids().any(|voter| voter == *node);
+            let voters = others.iter().copied().filter(votes).collect();
+            is_quiet.then_some(IdleLeader { term: now.term, last: last.index, others, voters })
+        });
+        if let Some(state) = state {
+            self.quiescence.offer(state);
+        }
+    }
+
+    /// Whether this replica follows `leader` in `term`, and its log ends at `last` and is fully
+    /// applied.
+    pub(crate) fn has_all_of(&self, leader: NodeId, term: Term, last: LogIndex) -> bool {
+        let now = *self.leadership.borrow();
+        let follows = matches!(now.role, Role::Follower | Role::Learner);
+        let at = |at: Option<LogIndex>| at == Some(last);
+        follows
+            && now.leader == Some(leader)
+            && now.term == term
+            && at(self.log.frontier().last.map(|last| last.index))
+            && at(latest(&self.raft.metrics(), |metrics| {
+                metrics.last_applied.as_ref().map(|at| position(at).index)
+            }))
+    }
+}

@@ -1,0 +1,104 @@
+//! The leader's side of quiescence: it offers to quiesce and tracks its quorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tidelog_types::{LogIndex, NodeId, Term};
+use tokio::time::Instant;
+
+use super::{Phase, Quiescence};
+use crate::link::heartbeat_tracker::HeartbeatTracker;
+
+/// How long the members may take to agree to quiesce. It is shorter than the interval between
+/// coalesced heartbeats, because no regular heartbeats are sent meanwhile.
+pub(super) const OFFER_TIMEOUT: Duration = Duration::from_millis(400);
+
+/// The state of an idle leader's Raft group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct IdleLeader {
+    /// The leader's term.
+    pub(crate) term: Term,
+    /// The last index, which all members have.
+    pub(crate) last: LogIndex,
+    /// All other members.
+    pub(crate) others: Arc<[NodeId]>,
+    /// The other members that are voters.
+    pub(crate) voters: Arc<[NodeId]>,
+}
+
+impl IdleLeader {
+    /// Returns the latest time at which a quorum followed this leader, or `None` if too few voters
+    /// have responded.
+    pub(super) fn confirmed(&self, heartbeats: &HeartbeatTracker, now: Instant) -> Option<Instant> {
+        // The leader's own vote completes the majority.
+        let needed = self.voters.len().div_ceil(2);
+        let mut times: Vec<_> =
+            self.voters.iter().filter_map(|voter| heartbeats.last_response(*voter)).collect();
+        times.sort_unstable_by(|a, b| b.cmp(a));
+        if needed == 0 { Some(now) } else { times.get(needed - 1).copied() }
+    }
+}
+
+impl Quiescence {
+    /// Stops an idle leader's timers and offers to quiesce in the next coalesced heartbeat.
+    pub(crate) fn offer(&self, state: IdleLeader) {
+        self.change(|phase| {
+            if !matches!(phase, Phase::Awake { lease_renewed: true, .. }) {
+                return false;
+            }
+            self.offered.store(true, Ordering::Relaxed);
+            let open: BTreeSet<NodeId> = state.others.iter().copied().collect();
+            *phase = match open.is_empty() {
+                true => Phase::Leading { state },
+                false => Phase::Offering { state, since: Instant::now(), open },
+            };
+            (self.ticks)(false);
+            true
+        });
+    }
+
+    /// Records that `node` agreed to quiesce in `term`, in response to the heartbeat sent at
+    /// `sent`. Responses to an earlier offer are ignored.
+    pub(crate) fn record_agreement(&self, term: Term, node: NodeId, sent: Instant) {
+        self.change(|phase| {
+            let Phase::Offering { state, since, open } = phase else { return false };
+            if state.term != term || sent < *since {
+                return false;
+            }
+            open.remove(&node);
+            if !open.is_empty() {
+                return false;
+            }
+            *phase = Phase::Leading { state: state.clone() };
+            true
+        });
+    }
+
+    /// Returns when a quorum last confirmed this leader through coalesced heartbeats, if it did.
+    pub(crate) fn confirmed(&self) -> Option<Instant> {
+        match &*self.phase.borrow() {
+            Phase::Awake { confirmed, .. } => *confirmed,
+            Phase::Leading { state } => state.confirmed(&self.heartbeats, Instant::now()),
+            Phase::Offering { .. } | Phase::Following { .. } => None,
+        }
+    }
+
+    /// Returns the time since each member last responded to a quiesced leader. Returns `None` in
+    /// other phases, where openraft's metrics apply.
+    pub(crate) fn silent(&self) -> Option<BTreeMap<NodeId, Duration>> {
+        let others = match &*self.phase.borrow() {
+            Phase::Leading { state } => Arc::clone(&state.others),
+            _ => return None,
+        };
+        let silent =
+            |node: &NodeId| self.heartbeats.last_response(*node).map(|at| (*node, at.elapsed()));
+        Some(others.iter().filter_map(silent).collect())
+    }
+
+    /// Whether the replica has not offered to quiesce since it was opened.
+    pub(crate) fn has_never_quiesced(&self) -> bool {
+        !self.offered.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,235 @@
+//! Quiescence: an idle Raft group stops its heartbeats and timers.
+//!
+//! Heartbeats cost CPU even without writes, which adds up over thousands of partitions. When a
+//! leader has been idle for a while and every member has its whole log, it stops its timers and
+//! offers to quiesce. If all members agree, the Raft group is quiesced.
+//!
+//! From then on, one coalesced heartbeat per pair of nodes replaces the heartbeats of all their
+//! quiesced Raft groups. The leader counts as confirmed while a quorum responds. A follower that
+//! stops receiving them wakes and holds an election as usual.
+//!
+//! Any activity wakes a replica: a proposal, a message from another member, or a peer failure. An
+//! awake follower says so in its heartbeat response, which wakes the leader.
+//!
+//! Separately, an awake follower *pauses* its timers while it hears from its leader. They only
+//! serve to start elections, and would otherwise tick ten times a second.
+//!
+//! Quiescence doesn't affect safety: openraft alone decides votes, appends and commits.
+
+mod follower;
+pub(crate) mod idle;
+pub(crate) mod leader;
+#[cfg(test)]
+mod tests;
+mod timers;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use tidelog_types::{NodeId, Term};
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
+
+use self::leader::{IdleLeader, OFFER_TIMEOUT};
+use crate::link::heartbeat_tracker::HeartbeatTracker;
+
+/// A quiesced leader wakes if its quorum has not responded for this long. It is shorter than the
+/// silence after which a leader stops serving.
+const CONFIRMED_MAX: Duration = Duration::from_millis(1_500);
+
+/// A quiesced follower wakes if its leader has been silent for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The replica is awake. Its timers run unless they are paused.
+    Awake {
+        /// Whether the timers are paused because the leader was heard recently.
+        timers_paused: bool,
+        /// Whether a leader has renewed its lease since it woke.
+        lease_renewed: bool,
+        /// For a leader that woke: when a quorum last confirmed it.
+        confirmed: Option<Instant>,
+        /// For a follower that woke: when it last heard its leader.
+        followed: Option<Instant>,
+    },
+    /// The leader has offered to quiesce, and the members in `open` have not agreed yet.
+    Offering { state: IdleLeader, since: Instant, open: BTreeSet<NodeId> },
+    /// The leader is quiesced.
+    Leading { state: IdleLeader },
+    /// The follower is quiesced.
+    Following {
+        leader: NodeId,
+        term: Term,
+        /// The id of the last list that included this Raft group. `heard` is when it arrived.
+        list: u64,
+        heard: Instant,
+    },
+}
+
+/// Turns openraft's timers on or off.
+type Ticks = Box<dyn Fn(bool) + Send + Sync>;
+
+/// The quiescence state of one replica.
+pub(crate) struct Quiescence {
+    phase: watch::Sender<Phase>,
+    busy: std::sync::Mutex<Instant>,
+    heartbeats: Arc<HeartbeatTracker>,
+    ticks: Ticks,
+    /// Whether openraft is blocked on the disk.
+    waits: AtomicBool,
+    /// Whether a leader was heard since the last [`Quiescence::check_leader_contact`].
+    leader_heard: AtomicBool,
+    /// Whether this replica has ever offered to quiesce.
+    offered: AtomicBool,
+    /// Held by the task that renews the lease of a leader that woke.
+    pub(crate) lease_renewal: Mutex<()>,
+}
+
+impl fmt::Debug for Quiescence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Quiescence").field("phase", &*self.phase.borrow()).finish_non_exhaustive()
+    }
+}
+
+impl Quiescence {
+    /// Starts in the awake state. `ticks` turns the replica's timers on or off.
+    pub(crate) fn new(heartbeats: Arc<HeartbeatTracker>, ticks: Ticks) -> Self {
+        Self {
+            phase: watch::Sender::new(Phase::Awake {
+                timers_paused: false,
+                lease_renewed: true,
+                confirmed: None,
+                followed: None,
+            }),
+            busy: std::sync::Mutex::new(Instant::now()),
+            heartbeats,
+            ticks,
+            waits: AtomicBool::new(false),
+            leader_heard: AtomicBool::new(false),
+            offered: AtomicBool::new(false),
+            lease_renewal: Mutex::new(()),
+        }
+    }
+
+    /// Whether the replica is neither quiesced nor offering to quiesce.
+    pub(crate) fn is_awake(&self) -> bool {
+        matches!(*self.phase.borrow(), Phase::Awake { .. })
+    }
+
+    /// Whether the replica is awake and, if it is a leader, has renewed its lease.
+    pub(crate) fn is_active(&self) -> bool {
+        matches!(*self.phase.borrow(), Phase::Awake { lease_renewed: true, .. })
+    }
+
+    /// Subscribes to changes: quiescing, waking, and pausing or resuming the timers.
+    pub(crate) fn changes(&self) -> Changes {
+        Changes(self.phase.subscribe())
+    }
+
+    /// Records activity, which resets the idle time.
+    pub(crate) fn touch(&self) {
+        *self.busy.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    /// The time since the last activity.
+    pub(crate) fn idle(&self) -> Duration {
+        self.busy.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+    }
+
+    /// Applies `change` to the phase, and returns whether it changed anything.
+    fn change(&self, change: impl FnOnce(&mut Phase) -> bool) -> bool {
+        let changed = self.phase.send_if_modified(change);
+        if changed {
+            self.heartbeats.record_change();
+        }
+        changed
+    }
+
+    /// Wakes the replica. Returns `false` if it was already awake.
+    pub(crate) fn wake(&self) -> bool {
+        if self.is_awake() {
+            return false;
+        }
+        self.touch();
+        self.change(|phase| {
+            let (confirmed, followed) = match phase {
+                Phase::Awake { .. } => return false,
+                Phase::Offering { .. } => (None, None),
+                Phase::Leading { state } => {
+                    (state.confirmed(&self.heartbeats, Instant::now()), None)
+                }
+                Phase::Following { leader, list, heard, .. } => {
+                    (None, Some(self.heard(*leader, *list, *heard)))
+                }
+            };
+            *phase =
+                Phase::Awake { timers_paused: false, lease_renewed: false, confirmed, followed };
+            self.switch_timers(phase);
+            true
+        })
+    }
+
+    /// Records that a leader that woke has renewed its lease.
+    pub(crate) fn mark_lease_renewed(&self) {
+        self.phase.send_if_modified(|phase| {
+            if let Phase::Awake { lease_renewed, .. } = phase {
+                *lease_renewed = true;
+            }
+            false
+        });
+    }
+
+    /// Returns the state to list in the next coalesced heartbeat, if this is a leader that is
+    /// quiesced or offering to be. Wakes a leader or follower whose wait has timed out.
+    pub(crate) fn poll(&self) -> Option<IdleLeader> {
+        let now = Instant::now();
+        let (state, timed_out) = match &*self.phase.borrow() {
+            Phase::Awake { .. } => return None,
+            Phase::Offering { state, since, .. } => {
+                (Some(state.clone()), now.duration_since(*since) > OFFER_TIMEOUT)
+            }
+            Phase::Leading { state } => {
+                let confirmed = state.confirmed(&self.heartbeats, now);
+                let is_recent = confirmed.is_some_and(|at| now.duration_since(at) <= CONFIRMED_MAX);
+                (Some(state.clone()), !is_recent)
+            }
+            Phase::Following { leader, list, heard, .. } => {
+                (None, now.duration_since(self.heard(*leader, *list, *heard)) > SILENCE_MAX)
+            }
+        };
+        if timed_out {
+            self.wake();
+            return None;
+        }
+        state
+    }
+
+    /// Whether the replica is quiesced and either is the leader or has just heard from it. It must
+    /// then reject pre-votes.
+    pub(crate) fn has_leader(&self) -> bool {
+        match &*self.phase.borrow() {
+            Phase::Awake { .. } => false,
+            Phase::Offering { .. } | Phase::Leading { .. } => true,
+            Phase::Following { leader, list, heard, .. } => {
+                self.heard(*leader, *list, *heard).elapsed() < CONFIRMED_MAX
+            }
+        }
+    }
+}
+
+/// A subscription to a replica's quiescence changes.
+#[derive(Debug)]
+pub(crate) struct Changes(watch::Receiver<Phase>);
+
+impl Changes {
+    /// Waits for the next change. Never completes once the replica is dropped. Cancel safe.
+    pub(crate) async fn next(&mut self) {
+        if self.0.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Pauses an awake replica's timers while it hears its leader or waits for the disk.
+
+use std::sync::atomic::Ordering;
+
+use super::{Phase, Quiescence};
+
+impl Quiescence {
+    /// Records a message from the leader, which wakes the replica and pauses its timers.
+    pub(crate) fn record_leader_message(&self) {
+        self.wake();
+        self.leader_heard.store(true, Ordering::Relaxed);
+        self.pause_timers(true);
+    }
+
+    /// Resumes the timers unless the leader was heard since the last call.
+    pub(crate) fn check_leader_contact(&self) {
+        self.pause_timers(self.leader_heard.swap(false, Ordering::Relaxed));
+    }
+
+    /// Whether the replica is awake with its timers paused, because it hears its leader.
+    pub(crate) fn timers_paused(&self) -> bool {
+        matches!(*self.phase.borrow(), Phase::Awake { timers_paused: true, .. })
+    }
+
+    /// Pauses or resumes the timers of an awake replica.
+    pub(crate) fn pause_timers(&self, wanted: bool) {
+        self.phase.send_if_modified(|phase| {
+            let Phase::Awake { timers_paused, .. } = phase else { return false };
+            let changed = std::mem::replace(timers_paused, wanted) != wanted;
+            if changed {
+                self.switch_timers(phase);
+            }
+            changed
+        });
+    }
+
+    /// Stops the timers while openraft `waits` for the disk. It queues every tick while it is
+    /// blocked, and deadlocks once 65,536 are queued.
+    pub(crate) fn wait_for_disk(&self, waits: bool) {
+        self.phase.send_if_modified(|phase| {
+            self.waits.store(waits, Ordering::Relaxed);
+            self.switch_timers(phase);
+            false
+        });
+    }
+
+    /// Turns the timers on or off to match `phase`. Call it under the phase's lock, so that the two
+    /// stay consistent.
+    pub(super) fn switch_timers(&self, phase: &Phase) {
+        let is_alert = matches!(phase, Phase::Awake { timers_paused: false, .. });
+        (self.ticks)(is_alert && !self.waits.load(Ordering::Relaxed));
+    }
+}

@@ -1,0 +1,171 @@
+//! Confirms with a quorum that this replica is still the leader, as every linearizable read must
+//! (Raft thesis, section 6.4).
+//!
+//! openraft does this too, but it can mistake a late response to an older append for a response to
+//! its confirmation request. So we run a round of our own.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use openraft::raft::linearizable_read::LinearizerOption;
+use tidelog_proto::v1::AppendRequest;
+use tidelog_proto::v1::raft_request::Body as RequestBody;
+use tidelog_proto::v1::raft_response::Body as ResponseBody;
+use tidelog_types::{NodeId, Term};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use super::{Rejected, Replica};
+use crate::config::Vote;
+use crate::link::wire;
+
+/// How long a voter may take to confirm, including the time to reconnect.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Batches confirmations. One round runs at a time, and serves all callers that arrived before it
+/// began.
+#[derive(Debug, Default)]
+pub(super) struct Rounds {
+    begun: AtomicU64,
+    last: Arc<Mutex<Round>>,
+}
+
+/// The result of the last completed round.
+#[derive(Debug, Default)]
+struct Round {
+    number: u64,
+    is_confirmed: bool,
+}
+
+impl Rounds {
+    /// Returns the result of a round that began after this call. Starts one with `ask` unless
+    /// another caller does.
+    async fn share<F: Future<Output = Result<bool, String>> + Send + 'static>(
+        self: &Arc<Self>,
+        ask: impl FnOnce() -> F,
+    ) -> Result<bool, String> {
+        let before = self.begun.load(Ordering::SeqCst);
+        let mut last = Arc::clone(&self.last).lock_owned().await;
+        if last.number > before {
+            return Ok(last.is_confirmed);
+        }
+        let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let asked = ask();
+        // Spawn the round, so that it continues for the other callers if this one is cancelled.
+        let round = tokio::spawn(async move {
+            let is_confirmed = asked.await?;
+            *last = Round { number, is_confirmed };
+            Ok(is_confirmed)
+        });
+        round.await.map_err(|err| err.to_string())?
+    }
+}
+
+impl Replica {
+    /// Waits until this node has applied everything that was committed before the call. Uses
+    /// ReadIndex (Raft thesis, section 6.4): a quorum confirms the leader, which then waits to
+    /// apply its commit index.
+    pub(crate) async fn linearize(&self) -> Result<(), Rejected> {
+        use openraft::errors::{LinearizableReadError, RaftError};
+        self.wake_leader().await;
+        if !self.is_confirmed().await.map_err(Rejected::Other)? {
+            let leader = self.leadership.borrow().leader;
+            return Err(Rejected::NotLeader(leader.filter(|leader| *leader != self.me)));
+        }
+        match self.raft.ensure_linearizable(LinearizerOption::new(None, true)).await {
+            Ok(_) => Ok(()),
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
+                Err(Rejected::NotLeader(to.leader_id))
+            }
+            // The quorum did not confirm in time: another leader may exist.
+            Err(RaftError::APIError(_)) => Err(Rejected::NotLeader(None)),
+            Err(err) => Err(Rejected::Other(err.to_string())),
+        }
+    }
+
+    /// Whether a quorum confirms this leader at some time after the call began.
+    pub(super) async fn is_confirmed(&self) -> Result<bool, String> {
+        let ask = || {
+            let replica = self.clone();
+            async move { replica.confirm_with_quorum().await }
+        };
+        self.rounds.share(ask).await
+    }
+
+    async fn confirm_with_quorum(&self) -> Result<bool, String> {
+        let vote = self.current_vote().await?;
+        let leads = vote.is_committed() && vote.leader_id.voted_for == self.me;
+        // The request acts as a heartbeat, so a leader that has resigned must not send it.
+        if !leads || self.failover.has_resigned(Term(vote.leader_id.term)) {
+            return Ok(false);
+        }
+        Ok(self.quorum_agrees(|voter| self.is_confirmed_by(voter, &vote)).await)
+    }
+
+    /// Returns `voter` if it accepts a heartbeat from this leader.
+    async fn is_confirmed_by(&self, voter: NodeId, vote: &Vote) -> Option<NodeId> {
+        let heartbeat =
+            AppendRequest { vote: Some(wire::vote_out(vote)), ..AppendRequest::default() };
+        let response = async {
+            let control = self.failover.peers.get(voter).connected().await?.control;
+            let mut stream = control.stream(self.group.to_bytes().to_vec());
+            let permit = stream.reserve(0).await.ok()?;
+            stream.send(RequestBody::Append(heartbeat), 0, permit).ok()?;
+            stream.next_response().await.ok()
+        };
+        let response = timeout(TIMEOUT, response).await.ok()??;
+        matches!(response.body, Some(ResponseBody::Append(_))).then_some(voter)
+    }
+
+    /// Whether this replica and the voters that agree form a quorum. `ask` returns the voter if it
+    /// agrees.
+    pub(super) async fn quorum_agrees<F: Future<Output = Option<NodeId>>>(
+        &self,
+        ask: impl Fn(NodeId) -> F,
+    ) -> bool {
+        let (mut asked, mut agreed) = (BTreeSet::from([self.me]), BTreeSet::from([self.me]));
+        let mut responses = FuturesUnordered::new();
+        loop {
+            // Read the voters again each time, since the membership may change while we wait.
+            let voters = self.voters();
+            if self.has_majority(&voters.difference(&agreed).copied().collect()) {
+                return true;
+            }
+            responses.extend(voters.difference(&asked).map(|voter| ask(*voter)));
+            asked.extend(voters);
+            match responses.next().await {
+                Some(agrees) => agreed.extend(agrees),
+                None => return false,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// If a round were cancelled with its caller, each waiter would restart it with less time left,
+    /// and none would finish.
+    #[tokio::test(start_paused = true)]
+    async fn a_round_outlives_who_began_it() {
+        let rounds = Arc::new(Rounds::default());
+        let reads = (0..60).map(async |number| {
+            sleep(Duration::from_millis(100) * number).await;
+            let ask = || async {
+                sleep(Duration::from_millis(1_200)).await;
+                Ok(true)
+            };
+            matches!(timeout(Duration::from_secs(2), rounds.share(ask)).await, Ok(Ok(true)))
+        });
+        let receiver = join_all(reads).await;
+        let late = receiver[30..].iter().filter(|receiver| **receiver).count();
+        assert!(late >= 15, "{receiver:?}");
+    }
+}

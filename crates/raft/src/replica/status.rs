@@ -1,0 +1,73 @@
+//! Reports a replica's Raft state.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use openraft::Instant as _;
+use openraft::errors::Fatal;
+use tidelog_types::{LogIndex, LogPosition, NodeId};
+
+use super::Replica;
+use super::leadership::Leadership;
+use crate::config::{LogId, position};
+
+/// A replica's Raft state, for diagnostics.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RaftStatus {
+    /// The replica's term, leader and role.
+    pub leadership: Leadership,
+    /// The last entry of the log.
+    pub last: Option<LogPosition>,
+    /// The last entry known to be committed.
+    pub committed: Option<LogPosition>,
+    /// The last applied entry.
+    pub applied: Option<LogPosition>,
+    /// The entry before the first retained one.
+    pub purged: Option<LogPosition>,
+    /// The voting members.
+    pub voters: Vec<NodeId>,
+    /// The non-voting members.
+    pub learners: Vec<NodeId>,
+    /// On the leader: each member's match index.
+    pub matched: BTreeMap<NodeId, Option<LogIndex>>,
+    /// On the leader: the time since each other member last responded. Omits members that never
+    /// did.
+    pub silent: BTreeMap<NodeId, Duration>,
+    /// The last acked entry that this replica's disk has lost. Its votes are restricted until it
+    /// has the entry again.
+    pub lost: Option<LogIndex>,
+    /// The failure that stopped openraft. `None` while it runs and after a clean shutdown.
+    pub stopped: Option<String>,
+}
+
+impl Replica {
+    /// Returns the replica's Raft state, for diagnostics.
+    pub(crate) fn status(&self) -> RaftStatus {
+        let metrics = self.metrics();
+        let at = |id: &Option<LogId>| id.as_ref().map(position);
+        let members = metrics.membership_config.membership().clone();
+        let matched = metrics.replication.iter().flatten();
+        let heard = metrics.heartbeat.iter().flatten();
+        let silent = heard.filter_map(|(node, at)| at.map(|at| (*node, at.elapsed())));
+        let silent = self.quiescence.silent().unwrap_or_else(|| silent.collect());
+        RaftStatus {
+            leadership: *self.leadership.borrow(),
+            last: self.log.frontier().last,
+            committed: at(&metrics.local_committed),
+            applied: at(&metrics.last_applied),
+            purged: self.log.purged(),
+            voters: members.voter_ids().collect(),
+            learners: members.learner_ids().collect(),
+            matched: matched.map(|(node, id)| (*node, at(id).map(|at| at.index))).collect(),
+            silent,
+            lost: self.barrier.lost(&self.log),
+            stopped: metrics
+                .running_state
+                .err()
+                .filter(|fatal| !matches!(fatal, Fatal::Stopped))
+                .map(|fatal| fatal.to_string())
+                .or_else(|| self.failure()),
+        }
+    }
+}

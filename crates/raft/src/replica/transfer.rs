@@ -1,0 +1,146 @@
+//! Leadership transfer (Raft thesis, section 3.10).
+
+use std::time::Duration;
+
+use openraft::errors::Fatal;
+use tidelog_types::{GroupId, LogIndex, NodeId, Term};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::leadership::Role;
+use super::{NodeContext, Rejected, Replica};
+use crate::config::TypeConfig;
+
+/// How long a leadership transfer may take before another voter is asked to campaign.
+const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How often the leader checks whether the target of a transfer has caught up.
+const MATCHED_CHECK: Duration = Duration::from_millis(10);
+
+/// Why a leadership transfer failed or could not be confirmed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TransferError {
+    /// This node is not the leader.
+    #[error("this broker is not the leader")]
+    NotLeader {
+        /// The current leader, if known.
+        hint: Option<NodeId>,
+    },
+    /// Another failure, described in one line.
+    #[error("{0}")]
+    Failed(String),
+}
+
+pub(crate) fn transferred(result: Result<(), Rejected>) -> Result<(), TransferError> {
+    result.map_err(|rejected| match rejected {
+        Rejected::NotLeader(hint) => TransferError::NotLeader { hint },
+        Rejected::Other(reason) => TransferError::Failed(reason),
+    })
+}
+
+impl Replica {
+    /// Transfers leadership to `to`, or to another voter if `to` does not take over in time.
+    ///
+    /// openraft rejects writes as soon as a transfer begins. So we begin only if the target is
+    /// alive and has every entry that the log had at the time of the call.
+    pub(crate) async fn transfer(
+        &self,
+        to: NodeId,
+        campaign: &dyn NodeContext,
+    ) -> Result<(), Rejected> {
+        let before = *self.leadership.borrow();
+        if before.role != Role::Leader {
+            return Err(Rejected::NotLeader(before.leader));
+        }
+        if to == self.me {
+            return Ok(());
+        }
+        let status = self.status();
+        if !status.voters.contains(&to) {
+            return Err(Rejected::Other(format!(
+                "cannot transfer leadership: node {to} is not a voter of {}",
+                self.group
+            )));
+        }
+        if !campaign.is_live(to) {
+            return Err(Rejected::Other(format!(
+                "cannot transfer leadership: node {to} is not alive"
+            )));
+        }
+        let can_lead = |node| self.failover.peers.reachability.reaches_quorum(node, &status.voters);
+        if !can_lead(to) {
+            return Err(Rejected::Other(format!(
+                "broker {} cannot connect to a majority of the replicas, so it cannot lead",
+                to.broker
+            )));
+        }
+        self.wake_leader().await;
+        self.caught_up(to, status.last.map(|last| last.index)).await?;
+        let now = *self.leadership.borrow();
+        if now.term != before.term {
+            return Err(Rejected::NotLeader(now.leader));
+        }
+        let stopped = |err: Fatal<TypeConfig>| Rejected::Other(err.to_string());
+        self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
+        self.failover.resign(before.term);
+        if self.led_by_another(before.term).await {
+            return Ok(());
+        }
+        // With a hanging disk we cannot save our vote for the new leader, so we would never see it
+        // take over. If the target doesn't campaign, the followers will miss our heartbeats and
+        // elect another.
+        if campaign.hangs() {
+            return Ok(());
+        }
+        // openraft never times out a transfer, and rejects writes until it completes. Ask any other
+        // voter to take over.
+        for voter in
+            status.voters.iter().copied().filter(|voter| *voter != self.me && can_lead(*voter))
+        {
+            if campaign.campaign(self.group, voter).await && self.led_by_another(before.term).await
+            {
+                return Ok(());
+            }
+        }
+        Err(Rejected::Other(format!("no voter took over the leadership of {}", self.group)))
+    }
+
+    /// Waits until `follower` has the entry at `last`, or the transfer times out.
+    async fn caught_up(&self, follower: NodeId, last: Option<LogIndex>) -> Result<(), Rejected> {
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
+        loop {
+            let matched = self.status().matched.get(&follower).copied().flatten();
+            if matched >= last {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                let missing = |last: LogIndex| last.0 - matched.map_or(0, |matched| matched.0);
+                return Err(Rejected::Other(format!(
+                    "cannot transfer leadership: node {follower} is {} entries behind",
+                    last.map_or(0, missing)
+                )));
+            }
+            sleep(MATCHED_CHECK).await;
+        }
+    }
+
+    async fn led_by_another(&self, term: Term) -> bool {
+        let mut leadership = self.leadership.clone();
+        let moved = leadership.wait_for(|now| now.term > term && now.leader.is_some());
+        matches!(timeout(TRANSFER_TIMEOUT, moved).await, Ok(Ok(_)))
+    }
+}
+
+/// Asks the first reachable node in `successors` to campaign, because the local leader is stopping
+/// or has stopped.
+pub(crate) async fn ask_successor(
+    group: GroupId,
+    successors: Vec<NodeId>,
+    campaigner: &dyn NodeContext,
+) {
+    for successor in successors {
+        if campaigner.is_live(successor) && campaigner.campaign(group, successor).await {
+            return;
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The replica's part of an unsafe recovery: it becomes the only member of its Raft group.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use openraft::raft::AppendEntriesRequest;
+use tidelog_types::{LogPosition, NodeId};
+use tokio::time::timeout;
+use tracing::debug;
+
+use super::Replica;
+use super::leadership::Role;
+use crate::config::{Entry, Members, Payload, Vote, log_id};
+
+/// The number of election attempts after an unsafe recovery, and the timeout of each.
+const ELECTION_TRIES: u32 = 20;
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
+
+impl Replica {
+    /// See [`Member::recover_alone`].
+    pub(super) async fn recover_alone(
+        &self,
+        leader: NodeId,
+        last: Option<LogPosition>,
+        at: LogPosition,
+    ) -> Result<(), String> {
+        let members = Members::new_with_defaults(vec![BTreeSet::from([self.me])], []);
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(at.term.0, leader),
+            prev_log_id: last.map(log_id),
+            leader_commit: Some(log_id(at)),
+            entries: vec![Entry::at(at, Payload::Membership(members))],
+        };
+        let response = self.raft.append_entries(request).await.map_err(|err| err.to_string())?;
+        if !response.is_success() {
+            return Err(format!(
+                "the replica's log or term changed during the recovery: {response}"
+            ));
+        }
+        self.barrier.clear();
+        let mut leadership = self.leadership.clone();
+        for _ in 0..ELECTION_TRIES {
+            // This fails if openraft has just started an election by itself, which it will win
+            // anyway.
+            if let Err(err) = self.campaign_now().await {
+                debug!(group = %self.group, err, "cannot start the election after an unsafe recovery");
+            }
+            let leads = leadership
+                .wait_for(|now| now.term > at.term && now.role == Role::Leader && now.ready);
+            if matches!(timeout(ELECTION_TIMEOUT, leads).await, Ok(Ok(_))) {
+                return Ok(());
+            }
+        }
+        Err("the replica is now the only member of its Raft group, but has not become the leader yet".to_owned())
+    }
+}

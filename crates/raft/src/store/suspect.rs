@@ -1,0 +1,27 @@
+//! Reports corruption that a reader found to the scrubber.
+
+use tidelog_log as log;
+use tidelog_types::{GroupId, LogIndex};
+use tokio::sync::mpsc;
+
+/// A segment in which a reader found corruption.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Suspect {
+    pub(crate) group: GroupId,
+    pub(crate) segment: LogIndex,
+}
+
+impl Suspect {
+    /// If `err` indicates corruption, asks the scrubber to check that segment immediately.
+    pub(crate) fn report(suspects: &mpsc::Sender<Self>, group: GroupId, err: &log::Error) {
+        let (log::Error::Corrupt { path, .. } | log::Error::Io { path, .. }) = err else { return };
+        if !err.is_damage() {
+            return;
+        }
+        let first = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
+        if let Some(segment) = first.map(LogIndex) {
+            // If the queue is full or the node is stopping, the next pass finds the corruption.
+            let _ = suspects.try_send(Self { group, segment });
+        }
+    }
+}

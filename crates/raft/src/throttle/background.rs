@@ -1,0 +1,293 @@
+//! Throttles background work in favor of small writes, whose acks would otherwise queue behind it
+//! on the disk and the network.
+//!
+//! A *foreground* write is a small append, whose producer cares about latency. For a second after
+//! one, the node slows down two kinds of *background* work: consumers that read old data from disk,
+//! and other partitions that replicate large volumes. Without foreground writes, nothing is
+//! throttled.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tidelog_types::{GroupId, Offset};
+use tokio::time::Instant;
+
+/// A write below this size is a foreground write: its producer is limited by latency, not by
+/// throughput.
+const FOREGROUND_BYTES: usize = 32 * 1024;
+
+/// How long background work stays throttled after a foreground write.
+const EXPECTED_FOR: Duration = Duration::from_secs(1);
+
+/// The maximum size of a throttled read. Smaller reads load the same entry several times, because
+/// entries are read whole. Larger reads delay fsyncs.
+const READ_BYTES_MAX: usize = 512 * 1024;
+
+/// The longest pause between two throttled reads. If it is shorter, fewer concurrent readers are
+/// enough to saturate the disk. If it is longer, a consumer that lags slightly waits longer behind
+/// consumers that replay the log.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// The maximum number of pauses that a reader may skip because the partition has grown. With fewer,
+/// a partition that grows in bursts outruns its reader. With more, a reader that was idle can
+/// saturate the disk for a long time.
+const FREED_READS_MAX: u64 = 32;
+
+/// Limits on a node's background work while it also serves small, latency-sensitive writes.
+#[derive(Clone, Copy, Debug)]
+pub struct BackgroundLimits {
+    /// The percentage of time that all consumers together may spend reading from disk. 100 disables
+    /// the limit.
+    pub read_percent: u32,
+    /// A partition stops proposing entries while it has this many bytes in flight to its replicas.
+    /// 0 disables the limit.
+    pub write_bytes: usize,
+}
+
+impl Default for BackgroundLimits {
+    fn default() -> Self {
+        Self { read_percent: 10, write_bytes: 512 * 1024 }
+    }
+}
+
+/// Tracks a node's foreground writes and throttles its background work.
+#[derive(Debug)]
+pub(crate) struct BackgroundThrottle {
+    limits: BackgroundLimits,
+    /// The last two partitions that had a foreground write, newest first, with the time of the
+    /// write.
+    foreground: Mutex<[Option<(GroupId, Instant)>; 2]>,
+    /// The end of the last queued read pause.
+    paused_until: Mutex<Instant>,
+}
+
+impl BackgroundThrottle {
+    pub(crate) fn new(limits: BackgroundLimits) -> Arc<Self> {
+        Arc::new(Self {
+            limits,
+            foreground: Mutex::default(),
+            paused_until: Mutex::new(Instant::now()),
+        })
+    }
+
+    /// Records that a local replica, leader or follower, appends `bytes` of records.
+    pub(crate) fn record_write(&self, group: GroupId, bytes: usize) {
+        if !(1..FOREGROUND_BYTES).contains(&bytes) {
+            return;
+        }
+        let mut foreground = lock(&self.foreground);
+        if foreground[0].is_some_and(|(last, _)| last != group) {
+            foreground[1] = foreground[0];
+        }
+        foreground[0] = Some((group, Instant::now()));
+    }
+
+    /// Whether a partition with `bytes_in_flight` must stop proposing. Always false if nothing is
+    /// in flight, so the partition keeps making progress.
+    pub(crate) fn must_wait(&self, group: GroupId, bytes_in_flight: usize) -> bool {
+        (1..=bytes_in_flight).contains(&self.limits.write_bytes)
+            && self.expects_foreground(|other| other != group)
+    }
+
+    /// The maximum size of a disk read right now.
+    pub(crate) fn read_bytes_max(&self) -> usize {
+        if self.throttles_reads() { READ_BYTES_MAX } else { usize::MAX }
+    }
+
+    /// Charges a completed `read` as a pause before the reader's next one. Charging afterwards
+    /// means that the cost is known, a waiting reader holds no resources, and a reader that gives
+    /// up has used none.
+    pub(crate) fn charge(&self, reader: &mut ReadPause, read: FileRead) {
+        let FileRead { began, took, from, next, readable } = read;
+        // A reader that has caught up is not background work.
+        if next >= readable || !self.throttles_reads() {
+            reader.0 = None;
+            return;
+        }
+        let half = (next.0 - from.0).div_ceil(2);
+        let earliest = readable.0.saturating_sub(FREED_READS_MAX * half);
+        let since = reader.0.map_or(readable.0, |last| last.grown_to.0.clamp(earliest, readable.0));
+        // A read that skipped its pause only keeps up with the producers. Don't charge it to the
+        // time that all readers share.
+        let running = reader.0.map(|last| last.until).filter(|until| *until > began);
+        let until = running.unwrap_or_else(|| self.pause_for(took));
+        reader.0 = Some(Pause { until, grown_to: Offset(since + half) });
+    }
+
+    fn expects_foreground(&self, to: impl Fn(GroupId) -> bool) -> bool {
+        let foreground = *lock(&self.foreground);
+        foreground.into_iter().flatten().any(|(group, at)| to(group) && at.elapsed() < EXPECTED_FOR)
+    }
+
+    fn throttles_reads(&self) -> bool {
+        self.limits.read_percent < 100 && self.expects_foreground(|_| true)
+    }
+
+    /// Queues the pause for a read that `took` this long behind all other pauses, and returns its
+    /// end.
+    fn pause_for(&self, took: Duration) -> Instant {
+        let (now, percent) = (Instant::now(), self.limits.read_percent.max(1));
+        let mut until = lock(&self.paused_until);
+        *until = (now.max(*until) + took * (100 - percent) / percent).min(now + PAUSE_MAX);
+        *until
+    }
+}
+
+/// A completed disk read, which determines the pause before the next one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FileRead {
+    /// When the read was requested.
+    pub(crate) began: Instant,
+    /// How long a thread spent on it.
+    pub(crate) took: Duration,
+    /// The offsets that it returned: `from..next`.
+    pub(crate) from: Offset,
+    pub(crate) next: Offset,
+    /// The readable end of the partition when the read began.
+    pub(crate) readable: Offset,
+}
+
+/// The pause that one reader of a partition must observe before its next disk read. The default is
+/// no pause.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReadPause(Option<Pause>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Pause {
+    until: Instant,
+    /// The pause ends early when the partition reaches this offset, having grown by half of what
+    /// was read. A lagging reader can therefore always read twice as fast as producers write.
+    grown_to: Offset,
+}
+
+impl ReadPause {
+    /// Returns the end of the pause, or `None` if it is over, given the partition's `readable` end.
+    pub(crate) fn until(self, readable: Offset) -> Option<Instant> {
+        let Pause { until, grown_to } = self.0?;
+        (readable < grown_to && Instant::now() < until).then_some(until)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use tidelog_types::{PartitionId, TopicId};
+    use tokio::time::advance;
+
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+    const END: Offset = Offset(1_000);
+
+    fn group(partition: u32) -> GroupId {
+        GroupId::new(TopicId(1), PartitionId(partition))
+    }
+
+    fn with_foreground_writes() -> Arc<BackgroundThrottle> {
+        let background = BackgroundThrottle::new(BackgroundLimits::default());
+        background.record_write(group(9), 100);
+        background
+    }
+
+    /// A read of 100 records, far from the end of the log.
+    fn read(took_ms: u32) -> FileRead {
+        let (began, took) = (Instant::now(), took_ms * MS);
+        FileRead { began, took, from: Offset(0), next: Offset(100), readable: END }
+    }
+
+    /// How long a new reader waits after `read`.
+    fn pause_ms(background: &BackgroundThrottle, read: FileRead) -> Option<u128> {
+        let mut reader = ReadPause::default();
+        background.charge(&mut reader, read);
+        reader.until(END).map(|until| until.duration_since(Instant::now()).as_millis())
+    }
+
+    /// Counts the reads that a reader makes without pausing after the partition has grown to
+    /// `readable`.
+    fn reads_at_once(
+        background: &BackgroundThrottle,
+        reader: &mut ReadPause,
+        readable: u64,
+    ) -> u64 {
+        let mut reads = 0;
+        while reader.until(Offset(readable)).is_none() {
+            background.charge(reader, FileRead { readable: Offset(readable), ..read(2) });
+            reads += 1;
+        }
+        reads
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_give_way_only_while_light_writes_are_expected() {
+        let background = BackgroundThrottle::new(BackgroundLimits::default());
+        let next = |took_ms| (pause_ms(&background, read(took_ms)), background.read_bytes_max());
+        background.record_write(group(9), 0);
+        background.record_write(group(9), FOREGROUND_BYTES);
+        assert_eq!(next(2), (None, usize::MAX));
+        background.record_write(group(9), 100);
+        assert_eq!(next(2), (Some(18), READ_BYTES_MAX));
+        assert_eq!(next(3), (Some(45), READ_BYTES_MAX), "all readers share the time");
+        advance(EXPECTED_FOR).await;
+        assert_eq!(next(2), (None, usize::MAX));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_read_gives_way_for_long_and_none_that_has_caught_up() {
+        let background = with_foreground_writes();
+        let reads = [read(5_000), read(1), FileRead { next: END, ..read(1) }];
+        assert_eq!(reads.map(|read| pause_ms(&background, read)), [Some(250), Some(250), None]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_stays_twice_as_fast_as_producers_at_nobodys_cost() {
+        let (background, mut reader) = (with_foreground_writes(), ReadPause::default());
+        let ends = [1_000, 1_049, 1_050, 1_450, 1_475, 1_500];
+        assert_eq!(
+            ends.map(|end| reads_at_once(&background, &mut reader, end)),
+            [1, 0, 1, 8, 0, 1]
+        );
+        assert_eq!(pause_ms(&background, read(1)), Some(27));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_saves_up_little_and_owes_nothing() {
+        let (background, mut reader) = (with_foreground_writes(), ReadPause::default());
+        for _ in 0..10 {
+            assert_eq!(reads_at_once(&background, &mut reader, 1_000), 1);
+            advance(18 * MS).await;
+        }
+        assert_eq!(reads_at_once(&background, &mut reader, 1_050), 1);
+        assert_eq!(reads_at_once(&background, &mut reader, 1_100), 1);
+        assert_eq!(reads_at_once(&background, &mut reader, 9_000_000), 1 + FREED_READS_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_partition_gives_way_to_the_light_writes_of_others_and_not_to_its_own() {
+        let limits = BackgroundLimits::default();
+        let (background, hot, much) =
+            (BackgroundThrottle::new(limits), group(0), limits.write_bytes);
+        background.record_write(hot, 100);
+        assert!(!background.must_wait(hot, much));
+        background.record_write(group(1), 100);
+        background.record_write(hot, 100);
+        background.record_write(hot, 100);
+        assert!(background.must_wait(hot, much) && !background.must_wait(hot, much - 1));
+        advance(EXPECTED_FOR).await;
+        assert!(!background.must_wait(hot, much));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn giving_way_can_be_turned_off() {
+        let background =
+            BackgroundThrottle::new(BackgroundLimits { read_percent: 100, write_bytes: 0 });
+        background.record_write(group(9), 100);
+        assert_eq!(
+            (pause_ms(&background, read(2)), background.read_bytes_max()),
+            (None, usize::MAX)
+        );
+        assert!(!background.must_wait(group(0), 0) && !background.must_wait(group(0), usize::MAX));
+    }
+}

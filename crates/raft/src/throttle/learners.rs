@@ -1,0 +1,108 @@
+//! Throttles replication to new replicas, so that a large reassignment leaves bandwidth for
+//! producers and consumers. Kafka's replication quotas (KIP-73) have the same purpose.
+//!
+//! Only learners that lag far behind are throttled. Voters, and learners that are about to be
+//! promoted, never are. All learners of a node's leaders share one rate.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tidelog_types::{GroupId, NodeId, Term};
+use tokio::time::{Instant, sleep_until};
+
+use super::Throttle;
+
+/// How often a throttled stream checks whether its learner has been promoted.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Limits the rate at which this node replicates to learners.
+#[derive(Debug)]
+pub(crate) struct LearnerThrottle {
+    /// `None` if the rate is unlimited.
+    throttle: Option<Throttle>,
+    /// The throttled learners of each Raft group that this node leads, and the term in which they
+    /// were set. An entry from an earlier term is ignored, since another leader may have promoted
+    /// them.
+    learning: Mutex<BTreeMap<GroupId, (Term, BTreeSet<NodeId>)>>,
+}
+
+impl LearnerThrottle {
+    /// Creates a limit of `rate_max` bytes per second. 0 is unlimited.
+    pub(crate) fn new(rate_max: u64) -> Self {
+        Self { throttle: Throttle::new(rate_max), learning: Mutex::default() }
+    }
+
+    /// Replaces the set of throttled learners of a Raft group.
+    pub(crate) fn set_learners(&self, group: GroupId, term: Term, nodes: BTreeSet<NodeId>) {
+        let mut learning = self.learning.lock().unwrap_or_else(PoisonError::into_inner);
+        if nodes.is_empty() {
+            learning.remove(&group);
+        } else {
+            learning.insert(group, (term, nodes));
+        }
+    }
+
+    /// Charges `bytes` sent to `node`. If the node is throttled, returns when the next request may
+    /// be sent.
+    pub(crate) fn take(
+        &self,
+        group: GroupId,
+        term: Term,
+        node: NodeId,
+        bytes: usize,
+    ) -> Option<Instant> {
+        let throttle = self.throttle.as_ref()?;
+        self.is_learning(group, term, node).then(|| throttle.take(bytes, Instant::now()))
+    }
+
+    /// Waits until `at`, or until the node is no longer throttled. Cancel safe.
+    pub(crate) async fn wait(&self, group: GroupId, term: Term, node: NodeId, at: Instant) {
+        while at > Instant::now() && self.is_learning(group, term, node) {
+            sleep_until(at.min(Instant::now() + CHECK_INTERVAL)).await;
+        }
+    }
+
+    fn is_learning(&self, group: GroupId, term: Term, node: NodeId) -> bool {
+        let learning = self.learning.lock().unwrap_or_else(PoisonError::into_inner);
+        let noted = learning.get(&group);
+        noted.is_some_and(|(noted, nodes)| *noted == term && nodes.contains(&node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tidelog_types::{PartitionId, TopicId};
+
+    use super::*;
+
+    fn node(id: u32) -> NodeId {
+        NodeId::new(id, 1)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn all_learners_share_the_rate_and_nobody_else_waits() {
+        let learner_throttle = LearnerThrottle::new(1_000);
+        let group = |number| GroupId::new(TopicId(300), PartitionId(number));
+        let wait = |number, term, id, bytes| {
+            let until = learner_throttle.take(group(number), Term(term), node(id), bytes);
+            until.map(|at| at.duration_since(Instant::now()).as_millis())
+        };
+        learner_throttle.set_learners(group(0), Term(3), BTreeSet::from([node(4)]));
+        learner_throttle.set_learners(group(1), Term(1), BTreeSet::from([node(5)]));
+        assert_eq!(wait(0, 3, 4, 500), Some(500));
+        assert_eq!(wait(1, 1, 5, 1_000), Some(1_500));
+        // Voters, other Raft groups and other terms are not throttled.
+        assert_eq!(
+            (wait(0, 3, 5, 500), wait(2, 3, 4, 500), wait(0, 4, 4, 500)),
+            (None, None, None)
+        );
+        tokio::time::advance(Duration::from_secs(9)).await;
+        assert_eq!(wait(0, 3, 4, 100), Some(100));
+        learner_throttle.set_learners(group(0), Term(3), BTreeSet::new());
+        assert_eq!(wait(0, 3, 4, 500), None);
+        let unlimited = LearnerThrottle::new(0);
+        unlimited.set_learners(group(0), Term(3), BTreeSet::from([node(4)]));
+        assert_eq!(unlimited.take(group(0), Term(3), node(4), 500), None);
+    }
+}

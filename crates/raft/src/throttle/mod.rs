@@ -1,0 +1,47 @@
+//! Limits the rate of background work, so that it leaves disk and network capacity for
+//! latency-sensitive requests.
+//!
+//! [`Throttle`] is the only rate limiter. The submodules decide what is charged to it and who
+//! waits: [`learners`] for replication to new replicas, [`reads`] for consumers that read from
+//! disk, and [`background`] for work that competes with small writes.
+
+pub(crate) mod background;
+pub(crate) mod learners;
+pub(crate) mod reads;
+
+use std::num::NonZeroU64;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A token bucket that limits a rate in bytes per second. It only does the accounting: the caller
+/// waits until the returned time. Idle time earns no tokens, so there are no bursts.
+#[derive(Debug)]
+pub struct Throttle {
+    rate: NonZeroU64,
+    free_at: Mutex<Instant>,
+}
+
+impl Throttle {
+    /// Creates a limit of `rate` bytes per second. Returns `None` for 0, which means unlimited.
+    #[must_use]
+    pub fn new(rate: u64) -> Option<Self> {
+        Some(Self { rate: NonZeroU64::new(rate)?, free_at: Mutex::new(Instant::now()) })
+    }
+
+    /// Returns when everything taken so far is paid for.
+    #[must_use]
+    pub fn free_at(&self) -> Instant {
+        *self.free_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Charges `bytes`, starting at `at` or after all earlier charges, whichever is later. Returns
+    /// when they are paid for.
+    pub fn take(&self, bytes: usize, at: Instant) -> Instant {
+        let takes = Duration::from_secs_f64(bytes as f64 / self.rate.get() as f64);
+        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        *free_at = at.max(*free_at) + takes;
+        *free_at
+    }
+}
