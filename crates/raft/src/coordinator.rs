@@ -3,17 +3,14 @@
 use std::sync::{Arc, PoisonError, RwLock};
 
 use tidelog_state::group::{Command, Group, Machine, Outcome as Done};
-use tidelog_types::{GroupId, GroupName, NodeId, Term};
+use tidelog_types::{GroupId, GroupName};
 use tokio::sync::watch;
 
 use crate::config::Outcome;
 use crate::environment::clock::Clock;
+use crate::replica::Replica;
 use crate::replica::commands::{self, CommandError};
-use crate::replica::leadership::Leadership;
-use crate::replica::reconfigure::{MemberError, MemberStep, Target};
-use crate::replica::status::RaftStatus;
-use crate::replica::transfer::{TransferError, transferred};
-use crate::replica::{NodeContext, Replica};
+use crate::replica::handle::replica_methods;
 
 /// A handle to a coordinator's replica. Clones refer to the same replica.
 #[derive(Clone, Debug)]
@@ -22,20 +19,15 @@ pub struct Coordinator {
     pub(crate) machine: Arc<RwLock<Machine>>,
     pub(crate) changes: watch::Receiver<u64>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) campaigner: Arc<dyn NodeContext>,
 }
 
 impl Coordinator {
+    replica_methods!();
+
     /// The id of the coordinator's Raft group.
     #[must_use]
     pub fn id(&self) -> GroupId {
         self.replica.group
-    }
-
-    /// Watches this replica's role and its current leader.
-    #[must_use]
-    pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.replica.leadership.clone()
     }
 
     /// Returns a consumer group from the locally applied state.
@@ -78,33 +70,6 @@ impl Coordinator {
     /// [`CommandError::NotLeader`] if a quorum does not confirm that this node is the leader.
     pub async fn linearize(&self) -> Result<(), CommandError> {
         commands::linearize(&self.replica).await
-    }
-
-    /// Transfers leadership to `to`, or to another voter if `to` does not take over in time.
-    ///
-    /// # Errors
-    /// See [`TransferError`].
-    pub async fn transfer_leader(&self, to: NodeId) -> Result<(), TransferError> {
-        transferred(self.replica.transfer(to, &*self.campaigner).await)
-    }
-
-    /// Makes one membership change towards `target`, which the caller must have read after this
-    /// node was elected in `term`. Leader only. If cancelled, the next call finishes the change.
-    ///
-    /// # Errors
-    /// See [`MemberError`].
-    pub async fn step_towards(
-        &self,
-        term: Term,
-        target: &Target,
-    ) -> Result<MemberStep, MemberError> {
-        self.replica.step_towards(term, target, &*self.campaigner).await
-    }
-
-    /// Returns the replica's Raft state, for diagnostics.
-    #[must_use]
-    pub fn raft_status(&self) -> RaftStatus {
-        self.replica.status()
     }
 
     /// The size of the local log in bytes.

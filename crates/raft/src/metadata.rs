@@ -3,17 +3,13 @@
 use std::sync::Arc;
 
 use tidelog_state::metadata::{Command, Machine, Outcome as Changed};
-use tidelog_types::{NodeId, Term};
 use tokio::sync::watch;
 
 use crate::config::Outcome;
 use crate::environment::clock::Clock;
+use crate::replica::Replica;
 use crate::replica::commands::{self, CommandError};
-use crate::replica::leadership::Leadership;
-use crate::replica::reconfigure::{MemberError, MemberStep, Target};
-use crate::replica::status::RaftStatus;
-use crate::replica::transfer::{TransferError, transferred};
-use crate::replica::{NodeContext, Replica};
+use crate::replica::handle::replica_methods;
 use crate::store::machines::Progress;
 
 /// A handle to the metadata replica. Clones refer to the same replica.
@@ -23,10 +19,11 @@ pub struct Metadata {
     pub(crate) machine: watch::Receiver<Arc<Machine>>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) campaigner: Arc<dyn NodeContext>,
 }
 
 impl Metadata {
+    replica_methods!();
+
     /// Watches the applied metadata.
     #[must_use]
     pub fn view(&self) -> watch::Receiver<Arc<Machine>> {
@@ -37,12 +34,6 @@ impl Metadata {
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()
-    }
-
-    /// Watches this replica's role and its current leader.
-    #[must_use]
-    pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.replica.leadership.clone()
     }
 
     /// Whether this replica is a ready leader or has heard from its leader in the last few seconds.
@@ -74,32 +65,5 @@ impl Metadata {
     /// [`CommandError::NotLeader`] if a quorum does not confirm that this node is the leader.
     pub async fn linearize(&self) -> Result<(), CommandError> {
         commands::linearize(&self.replica).await
-    }
-
-    /// Transfers leadership to `to`, or to another voter if `to` does not take over in time.
-    ///
-    /// # Errors
-    /// See [`TransferError`].
-    pub async fn transfer_leader(&self, to: NodeId) -> Result<(), TransferError> {
-        transferred(self.replica.transfer(to, &*self.campaigner).await)
-    }
-
-    /// Makes one membership change towards `target`, which the caller must have read after this
-    /// node was elected in `term`. Leader only. If cancelled, the next call finishes the change.
-    ///
-    /// # Errors
-    /// See [`MemberError`].
-    pub async fn step_towards(
-        &self,
-        term: Term,
-        target: &Target,
-    ) -> Result<MemberStep, MemberError> {
-        self.replica.step_towards(term, target, &*self.campaigner).await
-    }
-
-    /// Returns the replica's Raft state, for diagnostics.
-    #[must_use]
-    pub fn raft_status(&self) -> RaftStatus {
-        self.replica.status()
     }
 }

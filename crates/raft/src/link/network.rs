@@ -32,7 +32,7 @@ use crate::config::{Snapshot, TypeConfig, Vote};
 
 /// The initial and maximum backoff for an unreachable follower. Each attempt first reads a
 /// message's worth of entries, so a dead follower must not be retried often. The backoff is reset
-/// as soon as the follower returns: see `Member::peer_returned`.
+/// as soon as the follower returns: see `Replica::peer_returned`.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 

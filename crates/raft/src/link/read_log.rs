@@ -18,16 +18,13 @@ use tonic::{Status, Streaming};
 
 use super::peer::Peer;
 use super::server::{RequestHandler, SNAPSHOT_BYTES_MAX};
-use super::wire;
+use super::{MESSAGE_BYTES_MAX, wire};
 use crate::config::Vote;
 use crate::environment::executor::{self, Executor};
 
 /// The maximum bytes of entries or checkpoint data in one message. A message always fits at least
 /// one entry.
 const MESSAGE_BYTES: usize = 1024 * 1024;
-
-/// The maximum size of a received message: the largest entry plus its envelope.
-const MESSAGE_BYTES_MAX: usize = super::MESSAGE_BYTES_MAX;
 
 /// The number of messages that the server reads ahead of the client.
 const MESSAGES_AHEAD: usize = 2;

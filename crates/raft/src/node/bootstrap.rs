@@ -12,13 +12,12 @@ use std::{io, iter};
 use openraft::{EntryPayload, Membership};
 use tidelog_log::{Log, NewEntry};
 use tidelog_types::{LogPosition, NodeId};
-use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::debug;
 
 use crate::config::Entry;
 use crate::replica::Replica;
-use crate::store::entry;
+use crate::store::{completion, entry};
 
 /// A node's part in bootstrapping a Raft group when it opens its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,13 +57,11 @@ pub(super) async fn write_if_missing(log: &Arc<Log>, first: NewEntry) -> io::Res
     if log.frontier().last.is_some() || log.purged().is_some() {
         return Ok(());
     }
-    let (done, written) = oneshot::channel();
-    let done = Box::new(move |result| drop(done.send(result)));
+    let (done, written) = completion::channel();
     // Fail on a full disk instead of waiting. Our caller blocks other work, and will retry.
     log.be_patient(false);
     log.append(vec![first], done).map_err(io::Error::other)?;
-    let written = written.await.map_err(|_| io::Error::other("flusher stopped"))?;
-    written.map_err(|err| io::Error::new(err.kind(), err))?;
+    written.await?;
     log.be_patient(true);
     Ok(())
 }

@@ -8,6 +8,7 @@
 //! removed, so it can never miss a deletion.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,6 +25,7 @@ use crate::link::read_log::LogStream;
 use crate::partition::Partition;
 use crate::partition::settings::LatestConfigs;
 use crate::store::suspect::Suspect;
+use crate::throttle::Throttle;
 
 /// The number of bytes read per step.
 const STEP_BYTES: usize = 512 * 1024;
@@ -207,6 +209,7 @@ impl Shared {
             keys_bytes_max: config.keys_bytes_max,
             inflate_bytes_max: COMPACT_DECOMPRESS_BYTES_MAX,
         };
+        let throttle = Throttle::new(config.rate_max);
         let mut pass = log::Compaction::new(log, goal, limits);
         loop {
             let step = move || {
@@ -219,7 +222,9 @@ impl Shared {
             match stepped? {
                 CompactStep::Over(report) => return Ok(report),
                 CompactStep::Read(bytes) => {
-                    sleep(Duration::from_secs_f64(bytes as f64 / config.rate_max as f64)).await;
+                    if let Some(throttle) = &throttle {
+                        throttle.pay(bytes).await;
+                    }
                 }
             }
         }
@@ -254,9 +259,8 @@ pub(super) async fn roll(shared: &Shared, partition: &Partition, now: Timestamp)
         return;
     }
     let roll = move || log.roll_after(age, now);
-    match executor::run(&*shared.env.executor, roll).await {
-        Ok(Ok(())) => {}
-        Ok(Err(err)) => debug!(group = %partition.group(), %err, "cannot roll the active segment"),
-        Err(err) => debug!(group = %partition.group(), %err, "cannot roll the active segment"),
+    let rolled = executor::run(&*shared.env.executor, roll).await;
+    if let Err(err) = rolled.and_then(|rolled| rolled.map_err(io::Error::other)) {
+        debug!(group = %partition.group(), %err, "cannot roll the active segment");
     }
 }

@@ -12,7 +12,6 @@ use tracing::info;
 
 use super::{Kind, Shared};
 use crate::link::peer::PeerStatus;
-use crate::replica::Member;
 use crate::store::disk_space::DiskSpace;
 
 /// How long each voter waits for the previous one to take over, so that they don't split the vote.
@@ -37,11 +36,11 @@ pub(super) async fn follow_deaths(shared: Arc<Shared>, mut died: mpsc::Unbounded
 
 /// Starts a failover in every Raft group that has no leader, and returns their number.
 fn take_over(shared: &Shared) -> usize {
-    let mut leaderless = shared.members();
-    leaderless.retain(|member| member.misses_leader());
+    let mut leaderless = shared.replicas();
+    leaderless.retain(|replica| replica.misses_leader());
     let step = TAKE_OVER_STEP + TAKE_OVER_STEP_EACH * leaderless.len() as u32;
     let step = step.min(TAKE_OVER_STEP_MAX);
-    let taking_over: Vec<_> = leaderless.iter().map(|member| member.take_over(step)).collect();
+    let taking_over: Vec<_> = leaderless.iter().map(|replica| replica.take_over(step)).collect();
     tokio::spawn(join_all(taking_over));
     leaderless.len()
 }
@@ -58,7 +57,7 @@ pub(super) async fn follow_returns(shared: Arc<Shared>) {
         };
         let back: Vec<NodeId> = now.iter().filter(is_back).map(|(node, _)| *node).collect();
         for node in &back {
-            join_all(shared.members().iter().map(|member| member.peer_returned(*node))).await;
+            join_all(shared.replicas().iter().map(|replica| replica.peer_returned(*node))).await;
         }
         if !back.is_empty() {
             take_over(&shared);
@@ -78,15 +77,11 @@ pub(super) async fn hand_over_when_full(shared: Arc<Shared>) {
         let commands: Vec<_> = {
             let groups = shared.groups();
             let of_commands = groups.values().filter(|it| !matches!(it.kind, Kind::Partition(_)));
-            of_commands.map(|hosted| Arc::clone(&hosted.member)).collect()
-        };
-        let hand_over = |member: Arc<dyn Member>| {
-            let (shared, healthy) = (Arc::clone(&shared), &healthy);
-            async move { member.hand_over(healthy, &*shared).await }
+            of_commands.map(|hosted| Arc::clone(&hosted.replica)).collect()
         };
         // Don't cancel a transfer: the leader would keep rejecting writes. Each has its own
         // timeout.
-        join_all(commands.into_iter().map(hand_over)).await;
+        join_all(commands.iter().map(|replica| replica.hand_over(&healthy))).await;
         sleep(HAND_OVER_EVERY).await;
     }
 }

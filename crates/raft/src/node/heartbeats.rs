@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Shared;
-use crate::replica::Member;
+use crate::replica::Replica;
 use crate::replica::quiescence::idle::QuiesceAfter;
 use crate::replica::quiescence::leader::IdleLeader;
 
@@ -49,7 +49,7 @@ struct Sent {
     at: Instant,
     list: u64,
     /// The listed Raft groups, in order. Empty if the heartbeat only repeated the list id.
-    groups: Vec<(Arc<dyn Member>, Term)>,
+    groups: Vec<(Arc<Replica>, Term)>,
     /// `None` if the peer did not respond in time.
     reply: Option<v1::BeatReply>,
 }
@@ -138,10 +138,10 @@ pub(super) async fn send_heartbeats(shared: Arc<Shared>) {
     }
 }
 
-type Due = Vec<(Arc<dyn Member>, v1::SleepingGroup)>;
+type Due = Vec<(Arc<Replica>, v1::SleepingGroup)>;
 
 /// The Raft groups that this node leads and that are quiesced or about to be.
-type Idle = Vec<(GroupId, Arc<dyn Member>, IdleLeader)>;
+type Idle = Vec<(GroupId, Arc<Replica>, IdleLeader)>;
 
 /// Quiesces or wakes each Raft group that is due for it, and returns those to list in heartbeats.
 fn scan(shared: &Shared, support: &Support) -> Idle {
@@ -154,13 +154,13 @@ fn scan(shared: &Shared, support: &Support) -> Idle {
         QuiesceAfter { used, unused }
     });
     for (group, hosted) in groups.iter() {
-        let Some(state) = hosted.member.poll_quiescence(after, &able) else { continue };
+        let Some(state) = hosted.replica.poll_quiescence(after, &able) else { continue };
         if state.others.iter().any(|node| support.get(node) == Some(&false)) {
             // A follower restarted with a version that lacks coalesced heartbeats. It needs regular
             // ones.
-            hosted.member.wake();
+            hosted.replica.wake();
         } else {
-            idle_groups.push((*group, Arc::clone(&hosted.member), state));
+            idle_groups.push((*group, Arc::clone(&hosted.replica), state));
         }
     }
     idle_groups
@@ -169,11 +169,11 @@ fn scan(shared: &Shared, support: &Support) -> Idle {
 /// Builds the list for each peer.
 fn build_lists(idle_groups: Idle, support: &Support) -> BTreeMap<NodeId, Due> {
     let mut beats: BTreeMap<NodeId, Due> = BTreeMap::new();
-    for (group, member, state) in idle_groups {
+    for (group, replica, state) in idle_groups {
         let group = bytes::Bytes::from(group.to_bytes().to_vec());
         for node in state.others.iter().filter(|node| support.get(node) == Some(&true)) {
             let (group, term, last) = (group.clone(), state.term.0, state.last.0);
-            let listed = (Arc::clone(&member), v1::SleepingGroup { group, term, last });
+            let listed = (Arc::clone(&replica), v1::SleepingGroup { group, term, last });
             beats.entry(*node).or_default().push(listed);
         }
     }
@@ -183,8 +183,8 @@ fn build_lists(idle_groups: Idle, support: &Support) -> BTreeMap<NodeId, Due> {
 async fn send(shared: Arc<Shared>, node: NodeId, list: u64, due: Due) -> Sent {
     let at = Instant::now();
     let (mut groups, mut listed) = (Vec::new(), Vec::new());
-    for (member, group) in due {
-        groups.push((member, Term(group.term)));
+    for (replica, group) in due {
+        groups.push((replica, Term(group.term)));
         listed.push(group);
     }
     let response = async {
@@ -203,13 +203,15 @@ fn handle_response(shared: &Shared, sent: Sent) -> bool {
     let Some(reply) = sent.reply.filter(|reply| named || reply.holds) else { return false };
     // Wake these before recording the response, which must not confirm their leadership.
     for index in &reply.awake {
-        if let Some((member, _)) = sent.groups.get(*index as usize) {
-            member.wake();
+        if let Some((replica, _)) = sent.groups.get(*index as usize) {
+            replica.wake();
         }
     }
     shared.heartbeats.record_response(sent.node, sent.at);
     let awake: BTreeSet<u32> = reply.awake.into_iter().collect();
     let agreed = (0..).zip(sent.groups).filter(|(index, _)| !awake.contains(index));
-    agreed.for_each(|(_, (member, term))| member.record_agreement(term, sent.node, sent.at));
+    agreed.for_each(|(_, (replica, term))| {
+        replica.quiescence.record_agreement(term, sent.node, sent.at)
+    });
     awake.is_empty()
 }

@@ -33,8 +33,8 @@ pub(super) async fn clean_once(shared: &Shared) {
             drop(timeout(CLEAN_TIMEOUT, partition.retain(&newest, now)).await);
             compaction::roll(shared, partition, now).await;
         }
-        drop(timeout(CLEAN_TIMEOUT, group.member.clean()).await);
-        recycling::age(shared, group.handler.log()).await;
+        drop(timeout(CLEAN_TIMEOUT, group.replica.clean()).await);
+        recycling::age(shared, group.log()).await;
     }
 }
 

@@ -32,7 +32,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_log::{self as log, CacheBudget, VotesLog};
+use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
 use tidelog_types::{GroupId, NodeId, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -55,10 +55,10 @@ use crate::link::fence::Fence;
 use crate::link::heartbeat_tracker::HeartbeatTracker;
 use crate::link::peer::Probing;
 use crate::link::peers::{Peers, panic_among};
-use crate::link::server::{Host, Introduce, RaftServer, RequestHandler};
+use crate::link::server::{Host, Introduce, RaftServer};
 use crate::partition::Partition;
 use crate::partition::settings::{Configs, LatestConfigs};
-use crate::replica::Member;
+use crate::replica::Replica;
 use crate::store::disk_space::DiskSpace;
 use crate::throttle::Throttle;
 use crate::throttle::background::BackgroundThrottle;
@@ -119,9 +119,14 @@ impl fmt::Debug for Shared {
 /// An open replica.
 #[derive(Debug)]
 struct Hosted {
-    handler: Arc<dyn RequestHandler>,
-    member: Arc<dyn Member>,
+    replica: Arc<Replica>,
     kind: Kind,
+}
+
+impl Hosted {
+    fn log(&self) -> Arc<Log> {
+        Arc::clone(&self.replica.log)
+    }
 }
 
 /// The kind of a Raft group, with its public handle.
@@ -285,12 +290,11 @@ impl Node {
     /// Transfers all leaderships and stops the replicas, waiting at most `within`. Then stops the
     /// node's tasks.
     pub async fn shutdown(&self, within: Duration) {
-        let members: Vec<_> =
-            self.shared.groups().values().map(|hosted| Arc::clone(&hosted.member)).collect();
+        let replicas = self.shared.replicas();
         let live = self.live();
         let orderly = async {
-            join_all(members.iter().map(|member| member.hand_over(&live, &*self.shared))).await;
-            join_all(members.iter().map(|member| member.stop())).await;
+            join_all(replicas.iter().map(|replica| replica.hand_over(&live))).await;
+            join_all(replicas.iter().map(|replica| replica.stop())).await;
         };
         let is_orderly = timeout(within, orderly).await.is_ok();
         if is_orderly {
@@ -298,7 +302,7 @@ impl Node {
         }
         // Flush the lazily recorded commit indexes and durable marks.
         self.shared.votes.tick();
-        let logs = self.shared.groups().values().map(|hosted| hosted.handler.log()).collect();
+        let logs = self.shared.groups().values().map(|hosted| hosted.log()).collect();
         self.stop_tasks();
         if is_orderly {
             self.record_clean_shutdown(logs).await;
@@ -317,9 +321,9 @@ impl Node {
     /// Stops without notifying the peers, as in a crash. For tests.
     #[doc(hidden)]
     pub async fn abandon(&self) {
-        let members = self.shared.members();
+        let replicas = self.shared.replicas();
         self.stop_tasks();
-        join_all(members.iter().map(|member| member.stop())).await;
+        join_all(replicas.iter().map(|replica| replica.stop())).await;
     }
 
     /// Runs one round of log cleaning now. For tests.
@@ -373,7 +377,15 @@ impl Shared {
         LatestConfigs::new(self.configs.get().cloned())
     }
 
-    fn members(&self) -> Vec<Arc<dyn Member>> {
-        self.groups().values().map(|hosted| Arc::clone(&hosted.member)).collect()
+    fn replicas(&self) -> Vec<Arc<Replica>> {
+        self.groups().values().map(|hosted| Arc::clone(&hosted.replica)).collect()
+    }
+
+    fn replica(&self, group: GroupId) -> Option<Arc<Replica>> {
+        self.groups().get(&group).map(|hosted| Arc::clone(&hosted.replica))
+    }
+
+    fn log_of(&self, group: GroupId) -> Option<Arc<Log>> {
+        self.groups().get(&group).map(|hosted| hosted.log())
     }
 }

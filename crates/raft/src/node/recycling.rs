@@ -25,7 +25,7 @@ pub(super) async fn age(shared: &Shared, log: Arc<Log>) {
 
 /// Deletes the recycled segments of all logs. They keep none until their next cleaning round.
 pub(super) async fn delete_all(shared: &Shared) {
-    let logs: Vec<_> = shared.groups().values().map(|hosted| hosted.handler.log()).collect();
+    let logs: Vec<_> = shared.groups().values().map(|hosted| hosted.log()).collect();
     join_all(logs.into_iter().map(|log| keep(shared, log, 0))).await;
 }
 

@@ -9,7 +9,7 @@ use openraft::Raft;
 use tidelog_log::{self as log, Log, NewEntry, NewLog};
 use tidelog_state::group;
 use tidelog_types::{GroupId, LogIndex, NodeId, Term};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tracing::{error, warn};
 
@@ -32,6 +32,7 @@ use crate::replica::catch_up_barrier::CatchUpBarrier;
 use crate::replica::transfer::ask_successor;
 use crate::replica::{PeerHandles, Replica};
 use crate::store::applier::{Applier, Machine};
+use crate::store::completion;
 use crate::store::log_store::LogStore;
 use crate::store::machines::{CoordinatorMachine, MetadataMachine, PartitionMachine, Progress};
 use crate::throttle::reads::ReadShare;
@@ -62,7 +63,6 @@ impl Node {
             machine: published,
             progress: applied,
             clock: Arc::clone(&self.shared.env.clock),
-            campaigner: Arc::clone(&self.shared) as _,
         };
         self.host(&metadata.replica, Kind::Metadata, bootstrap);
         Ok(metadata)
@@ -98,7 +98,7 @@ impl Node {
             (Arc::clone(&self.shared.env.clock), Arc::clone(&self.shared.background));
         let sequencing = SequencerTask::new(replica.clone(), clock, background, queue, sent);
         let sequencing = tokio::spawn(sequencing.run());
-        let (member, shared) = (replica.clone(), Arc::clone(&self.shared));
+        let (handle, shared) = (replica.clone(), Arc::clone(&self.shared));
         tokio::spawn(async move {
             // If the sequencer panics, stop the replica too. It must not look healthy while it
             // cannot write.
@@ -108,9 +108,9 @@ impl Node {
                 error!(%group, "sequencer panicked: stopping the replica");
                 // Transfer leadership first, so that the followers don't have to wait for a
                 // timeout.
-                member.hand_over(&shared.peers.live(), &*shared).await;
-                ask_successor(group, member.successors(), &*shared).await;
-                drop(member.raft.shutdown().await);
+                handle.hand_over(&shared.peers.live()).await;
+                ask_successor(group, handle.successors(), &*shared).await;
+                drop(handle.raft.shutdown().await);
             }
         });
         replica.log.set_durability(config.durability);
@@ -123,7 +123,6 @@ impl Node {
             executor: Arc::clone(&self.shared.env.executor),
             config: Arc::new(Mutex::new(config)),
             cleaned_at: Arc::default(),
-            campaigner: Arc::clone(&self.shared) as _,
             suspects: self.shared.scrubber.suspects(),
             space: self.shared.space.subscribe(),
             cache: Arc::clone(&self.shared.cache),
@@ -167,13 +166,8 @@ impl Node {
         let config = self.commands_log_config();
         let voters = voters.iter().copied().collect();
         let replica = self.open_group(group, config, driven, applied, bootstrap, voters).await?;
-        let coordinator = Coordinator {
-            replica,
-            machine,
-            changes,
-            clock: Arc::clone(&self.shared.env.clock),
-            campaigner: Arc::clone(&self.shared) as _,
-        };
+        let coordinator =
+            Coordinator { replica, machine, changes, clock: Arc::clone(&self.shared.env.clock) };
         self.host(&coordinator.replica, Kind::Coordinator(coordinator.clone()), bootstrap);
         Ok(coordinator)
     }
@@ -222,11 +216,9 @@ impl Node {
             }
         }
         // Record the deletion first, so that a half-deleted directory is never opened as a replica.
-        let (done, deleted) = oneshot::channel();
-        let done = Box::new(move |result| drop(done.send(result)));
+        let (done, deleted) = completion::channel();
         self.shared.votes.give_up(group, released, done);
-        let deleted = deleted.await.map_err(|_| io::Error::other("flusher stopped"))?;
-        deleted.map_err(|err| io::Error::new(err.kind(), err))?;
+        deleted.await?;
         let delete = executor::run(&*self.shared.env.executor, move || Log::delete(&env, group));
         delete.await?.map_err(|source| Error::Log { what: group.to_string(), source })
     }
@@ -239,13 +231,12 @@ impl Node {
     /// The disk failed.
     pub async fn quarantine(&self, group: GroupId) -> Result<bool, Error> {
         let _lock = self.shared.replica_locks.lock(group).await;
-        let member = self.shared.groups().get(&group).map(|hosted| Arc::clone(&hosted.member));
-        let Some(member) = member else { return Ok(false) };
+        let Some(replica) = self.shared.replica(group) else { return Ok(false) };
         let live = self.live();
-        drop(timeout(CAMPAIGN_TIMEOUT, member.hand_over(&live, &*self.shared)).await);
+        drop(timeout(CAMPAIGN_TIMEOUT, replica.hand_over(&live)).await);
         // If the transfer timed out, ask a follower to campaign now instead of waiting for its
         // election timeout.
-        ask_successor(group, member.successors(), &*self.shared).await;
+        ask_successor(group, replica.successors(), &*self.shared).await;
         self.close_group(group).await;
         // Without the marker, the next open could mistake the corruption for a torn write and
         // truncate it.
@@ -262,9 +253,9 @@ impl Node {
             groups.remove(&group)
         };
         let Some(hosted) = hosted else { return };
-        hosted.member.stop().await;
+        hosted.replica.stop().await;
         // Wait for any compaction or repair to release the files before they can be reopened.
-        let log = hosted.handler.log();
+        let log = hosted.log();
         if let Err(err) = executor::run(&*self.shared.env.executor, move || log.retire()).await {
             warn!(%group, %err, "cannot close the log cleanly");
         }
@@ -272,8 +263,7 @@ impl Node {
 
     /// Registers a replica so that peers can reach it, and starts an election if needed.
     fn host(&self, replica: &Replica, kind: Kind, bootstrap: Bootstrap) {
-        let hosted =
-            Hosted { handler: Arc::new(replica.clone()), member: Arc::new(replica.clone()), kind };
+        let hosted = Hosted { replica: Arc::new(replica.clone()), kind };
         let mut groups = self.shared.groups.write().unwrap_or_else(PoisonError::into_inner);
         groups.insert(replica.group, Arc::new(hosted));
         drop(groups);
@@ -367,7 +357,7 @@ impl Node {
         let others = PeerHandles {
             heartbeats: Arc::clone(&shared.heartbeats),
             peers: Arc::clone(&shared.peers),
-            campaigner: Arc::clone(shared) as _,
+            node: Arc::clone(shared) as _,
             rejections,
         };
         let replica = Replica::new(raft, log, barrier, progress, others, close);

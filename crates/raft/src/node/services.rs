@@ -30,7 +30,7 @@ impl Host for Shared {
     }
 
     fn handler(&self, group: GroupId) -> Option<Arc<dyn RequestHandler>> {
-        self.groups().get(&group).map(|hosted| Arc::clone(&hosted.handler))
+        self.replica(group).map(|replica| replica as _)
     }
 
     fn executor(&self) -> Arc<dyn Executor> {
@@ -57,7 +57,7 @@ impl Host for Shared {
     }
 
     fn is_low_on_space(&self) -> bool {
-        let metadata = self.member(GroupId::METADATA);
+        let metadata = self.replica(GroupId::METADATA);
         *self.space.borrow() != DiskSpace::Enough || metadata.is_some_and(|it| it.has_failed())
     }
 

@@ -122,7 +122,10 @@ impl Node {
             fdatasync_calls: flushed.syncs(),
             synced_bytes: flushed.synced_bytes(),
             groups: groups.len(),
-            groups_asleep: groups.values().filter(|hosted| hosted.member.is_quiesced()).count(),
+            groups_asleep: groups
+                .values()
+                .filter(|hosted| !hosted.replica.quiescence.is_awake())
+                .count(),
         }
     }
 }

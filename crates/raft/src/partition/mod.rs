@@ -20,18 +20,15 @@ use bytes::Bytes;
 use tidelog_log::CacheBudget;
 use tidelog_state::partition::Command;
 use tidelog_types::batch::Info;
-use tidelog_types::{GroupId, NodeId, Offset, Term, Timestamp, canary};
+use tidelog_types::{GroupId, Offset, Timestamp, canary};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::sequencing::requests::{Append, Appended, ControlRequest, ProposeError, Reply};
 use self::settings::PartitionConfig;
 use self::watermarks::Watermarks;
 use crate::environment::executor::Executor;
-use crate::replica::leadership::Leadership;
-use crate::replica::reconfigure::{MemberError, MemberStep, Target};
-use crate::replica::status::RaftStatus;
-use crate::replica::transfer::{TransferError, transferred};
-use crate::replica::{NodeContext, Rejected, Replica};
+use crate::replica::handle::replica_methods;
+use crate::replica::{Rejected, Replica};
 use crate::store::disk_space::DiskSpace;
 use crate::store::machines::Progress;
 use crate::store::suspect::Suspect;
@@ -57,7 +54,6 @@ pub struct Partition {
     pub(crate) config: Arc<Mutex<PartitionConfig>>,
     /// The time that the leader's last retention check used. `None` while its clock is not trusted.
     pub(crate) cleaned_at: Arc<Mutex<Option<Timestamp>>>,
-    pub(crate) campaigner: Arc<dyn NodeContext>,
     pub(crate) suspects: mpsc::Sender<Suspect>,
     pub(crate) space: watch::Receiver<DiskSpace>,
     /// The cache budget that all of the node's logs share.
@@ -80,16 +76,12 @@ impl Future for PendingAppend {
 }
 
 impl Partition {
+    replica_methods!();
+
     /// The id of the partition's Raft group.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.replica.group
-    }
-
-    /// Watches this replica's role and its current leader.
-    #[must_use]
-    pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.replica.leadership.clone()
     }
 
     /// Watches the readable range.
@@ -179,33 +171,6 @@ impl Partition {
         let control = ControlRequest::Command { command, reply };
         self.controls.send(control).await.map_err(|_| ProposeError::NotLeader { hint: None })?;
         outcome.await.unwrap_or(Err(ProposeError::Unknown))
-    }
-
-    /// Transfers leadership to `to`, or to another voter if `to` does not take over in time.
-    ///
-    /// # Errors
-    /// See [`TransferError`].
-    pub async fn transfer_leader(&self, to: NodeId) -> Result<(), TransferError> {
-        transferred(self.replica.transfer(to, &*self.campaigner).await)
-    }
-
-    /// Makes one membership change towards `target`, which the caller must have read after this
-    /// node was elected in `term`. Leader only. If cancelled, the next call finishes the change.
-    ///
-    /// # Errors
-    /// See [`MemberError`].
-    pub async fn step_towards(
-        &self,
-        term: Term,
-        target: &Target,
-    ) -> Result<MemberStep, MemberError> {
-        self.replica.step_towards(term, target, &*self.campaigner).await
-    }
-
-    /// Returns the replica's Raft state, for diagnostics.
-    #[must_use]
-    pub fn raft_status(&self) -> RaftStatus {
-        self.replica.status()
     }
 
     /// The size of the local log in bytes.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use openraft::vote::RaftVote;
 use tidelog_proto::v1::VoteReply;
@@ -176,7 +177,7 @@ impl Replica {
     }
 
     /// Whether this replica knows of no working leader.
-    pub(super) fn misses_leader(&self) -> bool {
+    pub(crate) fn misses_leader(&self) -> bool {
         self.lacks_leader(self.me)
     }
 
@@ -192,11 +193,17 @@ impl Replica {
         in_line.position(|voter| *voter == self.me).map(|rank| rank as u32)
     }
 
+    /// Attempts a failover. The second voter in line waits for `step` first, the third for twice
+    /// that, and so on.
+    pub(crate) fn take_over(&self, step: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(self.clone().fail_over(step))
+    }
+
     /// Campaigns to replace a lost leader, once a quorum agrees that the leader is lost.
     ///
     /// If only this node is cut off from the leader, an election would be pointless, and its higher
     /// term would depose a healthy leader when they reconnect.
-    pub(super) async fn fail_over(self, step: Duration) {
+    async fn fail_over(self, step: Duration) {
         let Ok(_attempt) = self.failover.attempt.try_lock() else {
             self.failover.retry.notify_one();
             return;

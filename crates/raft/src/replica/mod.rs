@@ -14,6 +14,7 @@
 pub(crate) mod catch_up_barrier;
 pub(crate) mod commands;
 mod failover;
+pub(crate) mod handle;
 mod handler;
 pub(crate) mod leadership;
 mod metrics;
@@ -28,41 +29,41 @@ mod unsafe_recovery;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use openraft::{Raft, RaftMetrics};
 use tidelog_log::Log;
-use tidelog_types::{GroupId, LogPosition, NodeId, Term};
+use tidelog_types::{GroupId, NodeId, Term};
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tracing::debug;
 
 use self::catch_up_barrier::CatchUpBarrier;
 use self::failover::Failover;
-use self::leadership::{Leadership, Role, failure, successors, track_leadership};
+use self::leadership::{Leadership, failure, track_leadership};
 use self::metrics::latest;
 use self::quiescence::Quiescence;
-use self::quiescence::idle::QuiesceAfter;
-use self::quiescence::leader::IdleLeader;
 use self::read_index::Rounds;
 use self::transfer::ask_successor;
-use crate::config::{TypeConfig, position};
+use crate::config::TypeConfig;
 use crate::link::heartbeat_tracker::HeartbeatTracker;
 use crate::link::peers::Peers;
 use crate::link::rejections::PreVoteRejections;
 use crate::store::applier::Applier;
+use crate::store::completion;
 use crate::store::machines::Progress;
 
 /// The handles through which a replica reaches and observes its peers.
 pub(crate) struct PeerHandles {
     pub(crate) heartbeats: Arc<HeartbeatTracker>,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) campaigner: Arc<dyn NodeContext>,
+    pub(crate) node: Arc<dyn NodeContext>,
     pub(crate) rejections: Arc<PreVoteRejections>,
 }
 
 /// A running openraft instance and our state around it. Clones refer to the same replica.
+///
+/// Methods that the node's public `async fn`s call return boxed futures. Otherwise their openraft
+/// code would be compiled again in every crate that polls them.
 #[derive(Clone)]
 pub(crate) struct Replica {
     pub(crate) group: GroupId,
@@ -75,6 +76,7 @@ pub(crate) struct Replica {
     /// Whether the replica is quiesced.
     pub(crate) quiescence: Arc<Quiescence>,
     pub(crate) rejections: Arc<PreVoteRejections>,
+    node: Arc<dyn NodeContext>,
     failover: Arc<Failover>,
     rounds: Arc<Rounds>,
     /// Set to true to abort whatever openraft is waiting for, so that it can stop.
@@ -106,7 +108,7 @@ impl Replica {
         others: PeerHandles,
         closing: watch::Sender<bool>,
     ) -> Self {
-        let PeerHandles { heartbeats, peers, campaigner, rejections } = others;
+        let PeerHandles { heartbeats, peers, node, rejections } = others;
         let (me, group) = (*raft.node_id(), log.group());
         let (sender, leadership) = watch::channel(Leadership::default());
         let instance = raft.clone();
@@ -115,11 +117,12 @@ impl Replica {
         let tracked = Arc::clone(&quiescence);
         let following =
             track_leadership(Arc::downgrade(&log), group, raft.clone(), progress, tracked, sender);
+        let context = Arc::clone(&node);
         tokio::spawn(async move {
             // If openraft fails, the node stays alive, so the peers' probes won't trigger a
             // failover.
             let successors = following.await;
-            ask_successor(group, successors, &*campaigner).await;
+            ask_successor(group, successors, &*context).await;
         });
         let (is_caught_up, barrier) = (barrier.may_campaign(&log), Arc::new(barrier));
         let (failover, closing) = (Arc::new(Failover::new(peers)), Arc::new(closing));
@@ -132,6 +135,7 @@ impl Replica {
             leadership,
             quiescence,
             rejections,
+            node,
             failover,
             rounds: Arc::default(),
             closing,
@@ -153,104 +157,31 @@ impl Replica {
         let has_ended = self.leadership.has_changed().is_err();
         has_ended.then(|| failure(&self.raft)).flatten()
     }
-}
 
-/// The operations that the node's background tasks perform on a replica of any kind.
-pub(crate) trait Member: Send + Sync + fmt::Debug {
-    /// Whether this replica knows of no working leader.
-    fn misses_leader(&self) -> bool;
-    /// Attempts a failover. The second voter in line waits for `step` first, the third for twice
-    /// that, and so on.
-    fn take_over(&self, step: Duration) -> BoxFuture<'static, ()>;
-    /// If this replica is the leader, transfers leadership to the most up-to-date voter in `live`.
-    fn hand_over<'a>(
-        &'a self,
-        live: &'a BTreeSet<NodeId>,
-        campaign: &'a dyn NodeContext,
-    ) -> BoxFuture<'a, ()>;
-    /// If this replica is the leader, returns the voters that could succeed it, best first.
-    fn successors(&self) -> Vec<NodeId>;
-    /// Resets the replication backoff for `node`, which is reachable again.
-    fn peer_returned(&self, node: NodeId) -> BoxFuture<'static, ()>;
     /// Returns the voters.
-    fn voters(&self) -> BTreeSet<NodeId>;
-    /// Purges the segments that are no longer needed.
-    fn clean(&self) -> BoxFuture<'static, ()>;
+    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
+        latest(&self.raft.metrics(), |metrics| metrics.membership_config.voter_ids().collect())
+    }
+
     /// Returns the voters and learners in this replica's membership.
-    fn all(&self) -> BTreeSet<NodeId>;
+    pub(crate) fn all(&self) -> BTreeSet<NodeId> {
+        self.metrics().membership_config.membership().nodes().map(|(node, ())| *node).collect()
+    }
+
     /// Whether a quorum remains without `lost`. A joint membership needs a majority of both sets.
-    fn has_majority(&self, lost: &BTreeSet<NodeId>) -> bool;
-    /// Returns the current term and the last entry, from which an unsafe recovery would continue.
-    fn recovery_base(&self) -> BoxFuture<'static, Result<(Term, Option<LogPosition>), String>>;
-    /// Performs an unsafe recovery and waits until this replica leads. Appends and commits a
-    /// membership of only this node at `at`, directly after `last`, as if `leader` had sent it.
-    fn recover_alone(
-        &self,
-        leader: NodeId,
-        last: Option<LogPosition>,
-        at: LogPosition,
-    ) -> BoxFuture<'static, Result<(), String>>;
-    /// Offers to quiesce if the replica has been idle for `after` and all members are in `able`,
-    /// the peers that support it. Returns the state to list in the next coalesced heartbeat, if
-    /// any.
-    fn poll_quiescence(
-        &self,
-        after: Option<QuiesceAfter>,
-        able: &BTreeSet<NodeId>,
-    ) -> Option<IdleLeader>;
-    /// Records that `node` agreed to quiesce in `term`, in response to the heartbeat sent at
-    /// `sent`.
-    fn record_agreement(&self, term: Term, node: NodeId, sent: Instant);
-    /// Wakes the replica, because another member is awake.
-    fn wake(&self);
-    /// Whether the replica is quiesced or offering to quiesce.
-    fn is_quiesced(&self) -> bool;
+    pub(crate) fn has_majority(&self, lost: &BTreeSet<NodeId>) -> bool {
+        let metrics = self.metrics();
+        let configs = metrics.membership_config.membership().get_joint_config();
+        configs.iter().all(|voters| voters.difference(lost).count() * 2 > voters.len())
+    }
+
     /// Whether openraft has stopped with an error.
-    fn has_failed(&self) -> bool;
-    /// Stops openraft and waits for the log's last flush.
-    fn stop(&self) -> BoxFuture<'static, ()>;
-}
-
-impl Member for Replica {
-    fn misses_leader(&self) -> bool {
-        Self::misses_leader(self)
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure().is_some()
     }
 
-    fn take_over(&self, step: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(self.clone().fail_over(step))
-    }
-
-    fn hand_over<'a>(
-        &'a self,
-        live: &'a BTreeSet<NodeId>,
-        campaign: &'a dyn NodeContext,
-    ) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let status = self.status();
-            if status.leadership.role != Role::Leader || !status.leadership.ready {
-                return;
-            }
-            let target = self.successors().into_iter().find(|voter| live.contains(voter));
-            let Some(target) = target else { return };
-            if let Err(err) = self.transfer(target, campaign).await {
-                debug!(group = %self.group, %err, "leadership transfer failed");
-            }
-        })
-    }
-
-    fn successors(&self) -> Vec<NodeId> {
-        if self.leadership.borrow().role != Role::Leader {
-            return Vec::new();
-        }
-        let (mut successors, voters) =
-            (successors(&self.metrics(), self.me), Vec::from_iter(self.voters()));
-        successors.retain(|successor| {
-            self.failover.peers.reachability.reaches_quorum(*successor, &voters)
-        });
-        successors
-    }
-
-    fn peer_returned(&self, node: NodeId) -> BoxFuture<'static, ()> {
+    /// Resets the replication backoff for `node`, which is reachable again.
+    pub(crate) fn peer_returned(&self, node: NodeId) -> BoxFuture<'static, ()> {
         let raft = self.raft.clone();
         Box::pin(async move {
             // This fails only if openraft has stopped.
@@ -258,43 +189,8 @@ impl Member for Replica {
         })
     }
 
-    fn voters(&self) -> BTreeSet<NodeId> {
-        latest(&self.raft.metrics(), |metrics| metrics.membership_config.voter_ids().collect())
-    }
-
-    fn all(&self) -> BTreeSet<NodeId> {
-        self.metrics().membership_config.membership().nodes().map(|(node, ())| *node).collect()
-    }
-
-    fn has_majority(&self, lost: &BTreeSet<NodeId>) -> bool {
-        let metrics = self.metrics();
-        let configs = metrics.membership_config.membership().get_joint_config();
-        configs.iter().all(|voters| voters.difference(lost).count() * 2 > voters.len())
-    }
-
-    fn recovery_base(&self) -> BoxFuture<'static, Result<(Term, Option<LogPosition>), String>> {
-        let replica = self.clone();
-        Box::pin(async move {
-            replica.barrier.check_recreated(&replica.log)?;
-            let seen = replica.raft.with_raft_state(|state| {
-                let last = state.log_ids.last().map(position);
-                (Term(state.vote_ref().leader_id().term), last)
-            });
-            seen.await.map_err(|err| err.to_string())
-        })
-    }
-
-    fn recover_alone(
-        &self,
-        leader: NodeId,
-        last: Option<LogPosition>,
-        at: LogPosition,
-    ) -> BoxFuture<'static, Result<(), String>> {
-        let replica = self.clone();
-        Box::pin(async move { replica.recover_alone(leader, last, at).await })
-    }
-
-    fn clean(&self) -> BoxFuture<'static, ()> {
+    /// Purges the segments that are no longer needed.
+    pub(crate) fn clean(&self) -> BoxFuture<'static, ()> {
         if !self.log.has_closed() {
             return Box::pin(std::future::ready(()));
         }
@@ -312,36 +208,8 @@ impl Member for Replica {
         })
     }
 
-    fn poll_quiescence(
-        &self,
-        after: Option<QuiesceAfter>,
-        able: &BTreeSet<NodeId>,
-    ) -> Option<IdleLeader> {
-        if self.quiescence.is_awake() && after.is_some_and(|after| self.has_idled(after)) {
-            self.try_quiesce(able);
-        }
-        self.quiescence.poll()
-    }
-
-    fn record_agreement(&self, term: Term, node: NodeId, sent: Instant) {
-        self.quiescence.record_agreement(term, node, sent);
-    }
-
-    fn wake(&self) {
-        if self.quiescence.wake() {
-            self.spawn_wake_leader();
-        }
-    }
-
-    fn is_quiesced(&self) -> bool {
-        !self.quiescence.is_awake()
-    }
-
-    fn has_failed(&self) -> bool {
-        self.failure().is_some()
-    }
-
-    fn stop(&self) -> BoxFuture<'static, ()> {
+    /// Stops openraft and waits for the log's last flush.
+    pub(crate) fn stop(&self) -> BoxFuture<'static, ()> {
         let raft = self.raft.clone();
         let log = Arc::clone(&self.log);
         let (group, closing) = (self.group, Arc::clone(&self.closing));
@@ -354,8 +222,8 @@ impl Member for Replica {
             }
             // Wait for the last flush, successful or not, so that nothing writes to the files
             // afterwards.
-            let (done, flushed) = tokio::sync::oneshot::channel();
-            log.after_flush(Box::new(move |result| drop(done.send(result))));
+            let (done, flushed) = completion::channel();
+            log.after_flush(done);
             drop(flushed.await);
         })
     }

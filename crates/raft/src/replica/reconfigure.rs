@@ -17,7 +17,7 @@ use openraft::raft::Precondition;
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
 
 use super::leadership::Role;
-use super::{NodeContext, Rejected, Replica};
+use super::{Rejected, Replica};
 use crate::config::{LeaderId, Members, StoredMembership, position};
 
 /// The maximum number of entries that a learner may lag when it is promoted. A higher limit can
@@ -98,7 +98,6 @@ impl Replica {
         &self,
         term: Term,
         target: &Target,
-        campaign: &dyn NodeContext,
     ) -> Result<MemberStep, MemberError> {
         self.linearize().await.map_err(rejected)?;
         let now = *self.leadership.borrow();
@@ -122,10 +121,10 @@ impl Replica {
         // deleted replica on the same node had acked, so its vote is safe to count.
         let has_membership =
             |node: &NodeId| matched(node).is_some_and(|matched| matched >= at.index);
-        let live = |node: &NodeId| campaign.is_live(*node);
+        let live = |node: &NodeId| self.node.is_live(*node);
         let next = next(stored.membership(), target, self.me, lag, has_membership, live);
         // Throttle new learners before replication to them starts.
-        campaign.set_learners(self.group, term, next.learners(target));
+        self.node.set_learners(self.group, term, next.learners(target));
         let change = match next {
             Next::Nothing => {
                 let voters = stored.membership().voter_ids().collect();
@@ -133,7 +132,7 @@ impl Replica {
             }
             Next::Wait(learners) => return Ok(MemberStep::Waiting { learners }),
             Next::HandOver(to) => {
-                self.transfer(to, campaign).await.map_err(rejected)?;
+                self.transfer(to).await.map_err(rejected)?;
                 return Ok(MemberStep::Changed);
             }
             Next::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),

@@ -25,7 +25,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::raft::VoteRequest;
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -33,6 +32,7 @@ use super::Replica;
 use crate::config::Vote;
 use crate::environment::executor::{self, Executor};
 use crate::link::wire;
+use crate::store::completion;
 
 /// The first pause between two polls of the other voters. It doubles up to the maximum.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -70,9 +70,9 @@ impl Replica {
         }
         // The entries that replace the tail must be durable before the replica votes by its own
         // log again after a crash.
-        let (done, flushed) = oneshot::channel();
-        self.log.after_flush(Box::new(move |result| drop(done.send(result))));
-        if !matches!(flushed.await, Ok(Ok(()))) {
+        let (done, flushed) = completion::channel();
+        self.log.after_flush(done);
+        if flushed.await.is_err() {
             return;
         }
         let log = Arc::clone(&self.log);

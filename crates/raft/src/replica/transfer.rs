@@ -1,12 +1,15 @@
 //! Leadership transfer (Raft thesis, section 3.10).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use openraft::errors::Fatal;
 use tidelog_types::{GroupId, LogIndex, NodeId, Term};
 use tokio::time::{Instant, sleep, timeout};
+use tracing::debug;
 
-use super::leadership::Role;
+use super::leadership::{Role, successors};
 use super::{NodeContext, Rejected, Replica};
 use crate::config::TypeConfig;
 
@@ -31,23 +34,12 @@ pub enum TransferError {
     Failed(String),
 }
 
-pub(crate) fn transferred(result: Result<(), Rejected>) -> Result<(), TransferError> {
-    result.map_err(|rejected| match rejected {
-        Rejected::NotLeader(hint) => TransferError::NotLeader { hint },
-        Rejected::Other(reason) => TransferError::Failed(reason),
-    })
-}
-
 impl Replica {
     /// Transfers leadership to `to`, or to another voter if `to` does not take over in time.
     ///
     /// openraft rejects writes as soon as a transfer begins. So we begin only if the target is
     /// alive and has every entry that the log had at the time of the call.
-    pub(crate) async fn transfer(
-        &self,
-        to: NodeId,
-        campaign: &dyn NodeContext,
-    ) -> Result<(), Rejected> {
+    pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), Rejected> {
         let before = *self.leadership.borrow();
         if before.role != Role::Leader {
             return Err(Rejected::NotLeader(before.leader));
@@ -62,7 +54,7 @@ impl Replica {
                 self.group
             )));
         }
-        if !campaign.is_live(to) {
+        if !self.node.is_live(to) {
             return Err(Rejected::Other(format!(
                 "cannot transfer leadership: node {to} is not alive"
             )));
@@ -89,7 +81,7 @@ impl Replica {
         // With a hanging disk we cannot save our vote for the new leader, so we would never see it
         // take over. If the target doesn't campaign, the followers will miss our heartbeats and
         // elect another.
-        if campaign.hangs() {
+        if self.node.hangs() {
             return Ok(());
         }
         // openraft never times out a transfer, and rejects writes until it completes. Ask any other
@@ -97,7 +89,7 @@ impl Replica {
         for voter in
             status.voters.iter().copied().filter(|voter| *voter != self.me && can_lead(*voter))
         {
-            if campaign.campaign(self.group, voter).await && self.led_by_another(before.term).await
+            if self.node.campaign(self.group, voter).await && self.led_by_another(before.term).await
             {
                 return Ok(());
             }
@@ -129,18 +121,51 @@ impl Replica {
         let moved = leadership.wait_for(|now| now.term > term && now.leader.is_some());
         matches!(timeout(TRANSFER_TIMEOUT, moved).await, Ok(Ok(_)))
     }
+
+    /// If this replica is the leader, transfers leadership to the most up-to-date voter in `live`.
+    pub(crate) fn hand_over<'a>(&'a self, live: &'a BTreeSet<NodeId>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let status = self.status();
+            if status.leadership.role != Role::Leader || !status.leadership.ready {
+                return;
+            }
+            let target = self.successors().into_iter().find(|voter| live.contains(voter));
+            let Some(target) = target else { return };
+            if let Err(err) = self.transfer(target).await {
+                debug!(group = %self.group, %err, "leadership transfer failed");
+            }
+        })
+    }
+
+    /// If this replica is the leader, returns the voters that could succeed it, best first.
+    pub(crate) fn successors(&self) -> Vec<NodeId> {
+        if self.leadership.borrow().role != Role::Leader {
+            return Vec::new();
+        }
+        let (mut successors, voters) =
+            (successors(&self.metrics(), self.me), Vec::from_iter(self.voters()));
+        successors.retain(|successor| {
+            self.failover.peers.reachability.reaches_quorum(*successor, &voters)
+        });
+        successors
+    }
 }
 
 /// Asks the first reachable node in `successors` to campaign, because the local leader is stopping
 /// or has stopped.
-pub(crate) async fn ask_successor(
-    group: GroupId,
-    successors: Vec<NodeId>,
-    campaigner: &dyn NodeContext,
-) {
+pub(crate) async fn ask_successor(group: GroupId, successors: Vec<NodeId>, node: &dyn NodeContext) {
     for successor in successors {
-        if campaigner.is_live(successor) && campaigner.campaign(group, successor).await {
+        if node.is_live(successor) && node.campaign(group, successor).await {
             return;
+        }
+    }
+}
+
+impl From<Rejected> for TransferError {
+    fn from(rejected: Rejected) -> Self {
+        match rejected {
+            Rejected::NotLeader(hint) => Self::NotLeader { hint },
+            Rejected::Other(reason) => Self::Failed(reason),
         }
     }
 }

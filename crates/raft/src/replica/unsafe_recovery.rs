@@ -3,22 +3,49 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use openraft::raft::AppendEntriesRequest;
-use tidelog_types::{LogPosition, NodeId};
+use tidelog_types::{LogPosition, NodeId, Term};
 use tokio::time::timeout;
 use tracing::debug;
 
 use super::Replica;
 use super::leadership::Role;
-use crate::config::{Entry, Members, Payload, Vote, log_id};
+use crate::config::{Entry, Members, Payload, Vote, log_id, position};
 
 /// The number of election attempts after an unsafe recovery, and the timeout of each.
 const ELECTION_TRIES: u32 = 20;
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Replica {
-    /// See [`Member::recover_alone`].
-    pub(super) async fn recover_alone(
+    /// Returns the current term and the last entry, from which an unsafe recovery would continue.
+    pub(crate) fn recovery_base(
+        &self,
+    ) -> BoxFuture<'static, Result<(Term, Option<LogPosition>), String>> {
+        let replica = self.clone();
+        Box::pin(async move {
+            replica.barrier.check_recreated(&replica.log)?;
+            let seen = replica.raft.with_raft_state(|state| {
+                let last = state.log_ids.last().map(position);
+                (Term(state.vote_ref().leader_id().term), last)
+            });
+            seen.await.map_err(|err| err.to_string())
+        })
+    }
+
+    /// Performs an unsafe recovery and waits until this replica leads. Appends and commits a
+    /// membership of only this node at `at`, directly after `last`, as if `leader` had sent it.
+    pub(crate) fn recover_alone(
+        &self,
+        leader: NodeId,
+        last: Option<LogPosition>,
+        at: LogPosition,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let replica = self.clone();
+        Box::pin(async move { replica.become_only_member(leader, last, at).await })
+    }
+
+    async fn become_only_member(
         &self,
         leader: NodeId,
         last: Option<LogPosition>,

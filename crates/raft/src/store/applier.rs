@@ -16,11 +16,10 @@ use openraft::{EntryPayload, RaftSnapshotBuilder};
 use tidelog_log::{Error, Frontier, Log, StartPoint};
 use tidelog_state::partition;
 use tidelog_types::{LogIndex, LogPosition, Offset, canary, failpoint};
-use tokio::sync::oneshot;
 use tracing::debug;
 
 use super::log_store::LogStore;
-use super::{disk_space, membership_codec};
+use super::{completion, disk_space, membership_codec};
 use crate::config::{
     Entry, LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, log_id, position,
 };
@@ -266,10 +265,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let held = disk_space::retry_while_full(&*self.executor, self.log.group(), install).await?;
         if held {
             // openraft treats the snapshot's position as durable once this returns.
-            let (done, flushed) = oneshot::channel();
-            self.log.after_flush(Box::new(move |result| drop(done.send(result))));
-            let flushed = flushed.await.map_err(|_| io::Error::other("flusher stopped"))?;
-            flushed.map_err(|err| io::Error::new(err.kind(), err))?;
+            let (done, flushed) = completion::channel();
+            self.log.after_flush(done);
+            flushed.await?;
             Current::set(&self.snapshot, Current::Installed(start.clone()));
         } else {
             Current::set(&self.snapshot, Current::Segment(start.index));

@@ -9,11 +9,11 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader};
 use tidelog_log::{self as log, Log, VotesLog};
 use tidelog_types::{GroupId, LogIndex, canary, failpoint};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 use super::suspect::Suspect;
-use super::{disk_space, entry};
+use super::{completion, disk_space, entry};
 use crate::config::{Entry, LogId, TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
 use crate::environment::executor::{self, Executor};
 use crate::throttle::background::BackgroundThrottle;
@@ -74,7 +74,10 @@ impl LogStore {
 
     /// Waits for a write, which a full disk can delay indefinitely. Fails if the replica closes
     /// first.
-    async fn wait_for_write(&mut self, done: Completion) -> io::Result<()> {
+    async fn wait_for_write(
+        &mut self,
+        done: impl Future<Output = io::Result<()>>,
+    ) -> io::Result<()> {
         let closes = async {
             // The sender was dropped, so no close signal will come.
             if self.closing.wait_for(|closing| *closing).await.is_err() {
@@ -83,7 +86,7 @@ impl LogStore {
         };
         tokio::select! {
             biased;
-            done = settled(done) => done,
+            done = done => done,
             () = closes => Err(io::Error::other("the replica is closed")),
         }
     }
@@ -95,14 +98,14 @@ impl LogStore {
             return Ok(());
         }
         if !canary!(VoteOvertakesAppend) {
-            let (done, flushed) = oneshot::channel();
-            self.log.after_flush(notify(done));
+            let (done, flushed) = completion::channel();
+            self.log.after_flush(done);
             self.wait_for_write(flushed).await?;
         }
 
         failpoint!("replica", "vote", Before);
-        let (done, saved) = oneshot::channel();
-        self.votes.save_vote(self.group, stored_vote(vote), notify(done));
+        let (done, saved) = completion::channel();
+        self.votes.save_vote(self.group, stored_vote(vote), done);
         self.wait_for_write(saved).await?;
         failpoint!("replica", "vote", After);
         Ok(())
@@ -329,21 +332,4 @@ async fn with_timers_stopped<T>(
     let done = work.await;
     timers.inspect(|hook| hook(false));
     done
-}
-
-fn notify(done: oneshot::Sender<Result<(), Arc<io::Error>>>) -> log::Done {
-    Box::new(move |result| {
-        // The receiver is dropped only when the replica stops.
-        let _ = done.send(result);
-    })
-}
-
-type Completion = oneshot::Receiver<Result<(), Arc<io::Error>>>;
-
-async fn settled(done: Completion) -> io::Result<()> {
-    match done.await {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(err)) => Err(io::Error::new(err.kind(), err)),
-        Err(_) => Err(io::Error::other("flusher stopped")),
-    }
 }

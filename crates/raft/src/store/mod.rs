@@ -8,6 +8,7 @@
 //! disk or a corrupt segment can be fixed, so in those cases the store waits instead of failing.
 
 pub(crate) mod applier;
+pub(crate) mod completion;
 pub(crate) mod disk_space;
 pub(crate) mod entry;
 pub(crate) mod log_store;

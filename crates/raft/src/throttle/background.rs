@@ -12,6 +12,8 @@ use std::time::Duration;
 use tidelog_types::{GroupId, Offset};
 use tokio::time::Instant;
 
+use super::Throttle;
+
 /// A write below this size is a foreground write: its producer is limited by latency, not by
 /// throughput.
 const FOREGROUND_BYTES: usize = 32 * 1024;
@@ -57,17 +59,16 @@ pub(crate) struct BackgroundThrottle {
     /// The last two partitions that had a foreground write, newest first, with the time of the
     /// write.
     foreground: Mutex<[Option<(GroupId, Instant)>; 2]>,
-    /// The end of the last queued read pause.
-    paused_until: Mutex<Instant>,
+    /// Refills at `read_percent` tokens per second. A second of reading costs `100 - read_percent`
+    /// tokens. `None` if reads are not limited.
+    read_time: Option<Throttle>,
 }
 
 impl BackgroundThrottle {
     pub(crate) fn new(limits: BackgroundLimits) -> Arc<Self> {
-        Arc::new(Self {
-            limits,
-            foreground: Mutex::default(),
-            paused_until: Mutex::new(Instant::now()),
-        })
+        let percent = limits.read_percent.max(1);
+        let read_time = Throttle::new(percent.into()).filter(|_| percent < 100);
+        Arc::new(Self { limits, foreground: Mutex::default(), read_time })
     }
 
     /// Records that a local replica, leader or follower, appends `bytes` of records.
@@ -91,7 +92,7 @@ impl BackgroundThrottle {
 
     /// The maximum size of a disk read right now.
     pub(crate) fn read_bytes_max(&self) -> usize {
-        if self.throttles_reads() { READ_BYTES_MAX } else { usize::MAX }
+        if self.read_throttle().is_some() { READ_BYTES_MAX } else { usize::MAX }
     }
 
     /// Charges a completed `read` as a pause before the reader's next one. Charging afterwards
@@ -100,17 +101,21 @@ impl BackgroundThrottle {
     pub(crate) fn charge(&self, reader: &mut ReadPause, read: FileRead) {
         let FileRead { began, took, from, next, readable } = read;
         // A reader that has caught up is not background work.
-        if next >= readable || !self.throttles_reads() {
+        let Some(throttle) = self.read_throttle().filter(|_| next < readable) else {
             reader.0 = None;
             return;
-        }
+        };
         let half = (next.0 - from.0).div_ceil(2);
         let earliest = readable.0.saturating_sub(FREED_READS_MAX * half);
         let since = reader.0.map_or(readable.0, |last| last.grown_to.0.clamp(earliest, readable.0));
         // A read that skipped its pause only keeps up with the producers. Don't charge it to the
         // time that all readers share.
         let running = reader.0.map(|last| last.until).filter(|until| *until > began);
-        let until = running.unwrap_or_else(|| self.pause_for(took));
+        let until = running.unwrap_or_else(|| {
+            let tokens = took.as_secs_f64() * f64::from(100 - self.limits.read_percent.max(1));
+            let now = Instant::now();
+            throttle.charge(tokens, now, Some(now + PAUSE_MAX))
+        });
         reader.0 = Some(Pause { until, grown_to: Offset(since + half) });
     }
 
@@ -119,17 +124,9 @@ impl BackgroundThrottle {
         foreground.into_iter().flatten().any(|(group, at)| to(group) && at.elapsed() < EXPECTED_FOR)
     }
 
-    fn throttles_reads(&self) -> bool {
-        self.limits.read_percent < 100 && self.expects_foreground(|_| true)
-    }
-
-    /// Queues the pause for a read that `took` this long behind all other pauses, and returns its
-    /// end.
-    fn pause_for(&self, took: Duration) -> Instant {
-        let (now, percent) = (Instant::now(), self.limits.read_percent.max(1));
-        let mut until = lock(&self.paused_until);
-        *until = (now.max(*until) + took * (100 - percent) / percent).min(now + PAUSE_MAX);
-        *until
+    /// Returns the limit on read time, if it applies right now.
+    fn read_throttle(&self) -> Option<&Throttle> {
+        self.read_time.as_ref().filter(|_| self.expects_foreground(|_| true))
     }
 }
 

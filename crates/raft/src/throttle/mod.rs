@@ -13,7 +13,7 @@ use std::num::NonZeroU64;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 /// A token bucket that limits a rate in bytes per second. It only does the accounting: the caller
 /// waits until the returned time. Idle time earns no tokens, so there are no bursts.
@@ -39,9 +39,20 @@ impl Throttle {
     /// Charges `bytes`, starting at `at` or after all earlier charges, whichever is later. Returns
     /// when they are paid for.
     pub fn take(&self, bytes: usize, at: Instant) -> Instant {
-        let takes = Duration::from_secs_f64(bytes as f64 / self.rate.get() as f64);
+        self.charge(bytes as f64, at, None)
+    }
+
+    /// Charges `bytes` that were just processed, and waits until they are paid for.
+    pub(crate) async fn pay(&self, bytes: u64) {
+        sleep_until(self.charge(bytes as f64, Instant::now(), None)).await;
+    }
+
+    /// Like [`Self::take`], but forgives whatever would not be paid for by `latest`.
+    fn charge(&self, tokens: f64, at: Instant, latest: Option<Instant>) -> Instant {
+        let cost = Duration::from_secs_f64(tokens / self.rate.get() as f64);
         let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
-        *free_at = at.max(*free_at) + takes;
+        let paid = at.max(*free_at) + cost;
+        *free_at = latest.map_or(paid, |latest| paid.min(latest));
         *free_at
     }
 }

@@ -16,7 +16,6 @@ use tidelog_log::{
     self as log, Damage, DamagedFile, Log, Mending, NewEntry, Salvaged, Scrub, Scrubbed,
 };
 use tidelog_types::{GroupId, LogIndex, NodeId};
-use tokio::sync::oneshot;
 use tonic::{Code, Status};
 use tracing::{debug, info};
 
@@ -24,6 +23,7 @@ use crate::config::{Vote, stored_vote};
 use crate::environment::executor;
 use crate::link::read_log::LogStream;
 use crate::node::{Kind, Node, Shared};
+use crate::store::completion;
 
 /// The number of bytes verified per step.
 const SCRUB_BYTES: usize = 1024 * 1024;
@@ -98,7 +98,7 @@ impl Node {
             let (env, config) = (env.clone(), config.clone());
             move || Log::salvage(&env, group, &config)
         };
-        let mut salvaged = executor::run(&*shared.env.executor, salvage).await??;
+        let salvaged = executor::run(&*shared.env.executor, salvage).await??;
         let mut problem = String::new();
         for voter in voters.iter().filter(|voter| **voter != self.id()) {
             let from = match &salvaged {
@@ -114,20 +114,18 @@ impl Node {
                 }
             };
             self.follow_vote(group, reading.vote.as_ref()).await?;
-            let begin = match (reading.start.take(), salvaged) {
+            let start = match (reading.start.take(), salvaged) {
                 // The leader has purged everything before its checkpoint, so we don't need those
                 // entries either.
-                (Some(start), _) => Some(Some(start)),
-                (None, Salvaged::Nothing) => Some(None),
+                (Some(start), _) => Some(start),
+                (None, Salvaged::Nothing) => None,
                 (None, Salvaged::Prefix(log)) => return self.fill(&log, reading, voters).await,
             };
-            let start = begin.flatten();
             let (env, config) = (env.clone(), config.clone());
             let begin = move || Log::begin_again(&env, group, &config, start.as_ref());
             let log = executor::run(&*shared.env.executor, begin).await??;
             return self.fill(&log, reading, voters).await;
         }
-        drop(std::mem::replace(&mut salvaged, Salvaged::Nothing));
         Err(RepairError::NoHelp(problem))
     }
 
@@ -156,9 +154,9 @@ impl Node {
         let held = votes.get(group).and_then(|record| record.vote);
         // Save the vote even if it is unchanged. An earlier attempt may have failed to sync it.
         let vote = held.filter(|held| !vote.may_replace(held)).unwrap_or(vote);
-        let (done, saved) = oneshot::channel();
-        votes.save_vote(group, vote, Box::new(move |result| drop(done.send(result))));
-        settled(saved.await)
+        let (done, saved) = completion::channel();
+        votes.save_vote(group, vote, done);
+        Ok(saved.await?)
     }
 
     /// Completes the log from `reading` and then closes it, so that it can be reopened safely.
@@ -209,8 +207,8 @@ impl Node {
         let mut next = Some(first);
         while let Some(entries) = next {
             copied.count(&entries);
-            let (done, flushed) = oneshot::channel();
-            let appended = log.append(entries, Box::new(move |result| drop(done.send(result))));
+            let (done, flushed) = completion::channel();
+            let appended = log.append(entries, done);
             if let Err(err) = appended {
                 // The local log diverges from the leader's, so its conflicting entries were never
                 // committed.
@@ -218,7 +216,7 @@ impl Node {
                 self.discard(log).await?;
                 return Err(err.into());
             }
-            settled(flushed.await)?;
+            flushed.await?;
             next = reading.next().await?;
         }
         let end = log.frontier().next_index();
@@ -401,11 +399,4 @@ impl Shared {
             "node {voter} has compacted up to offset {to}, but {needed} is required"
         )))
     }
-}
-
-fn settled(
-    flushed: Result<Result<(), Arc<std::io::Error>>, oneshot::error::RecvError>,
-) -> Result<(), RepairError> {
-    let flushed = flushed.map_err(|_| std::io::Error::other("flusher stopped"))?;
-    Ok(flushed.map_err(|err| std::io::Error::new(err.kind(), err))?)
 }

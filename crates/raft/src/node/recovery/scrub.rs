@@ -16,6 +16,7 @@ use crate::environment::executor;
 use crate::node::Shared;
 use crate::sources::with_sources;
 use crate::store::suspect::Suspect;
+use crate::throttle::Throttle;
 
 /// The number of bytes read per step.
 const STEP_BYTES: usize = 256 * 1024;
@@ -197,7 +198,7 @@ async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
         sleep(IDLE.min(every)).await;
         let logs: BTreeMap<GroupId, u64> = {
             let groups = shared.groups();
-            groups.iter().map(|(group, hosted)| (*group, hosted.handler.log().bytes())).collect()
+            groups.iter().map(|(group, hosted)| (*group, hosted.log().bytes())).collect()
         };
         // Read at twice the required rate, to also cover what is appended meanwhile.
         let needed = logs.values().sum::<u64>().saturating_mul(2) / every.as_secs().max(1);
@@ -222,10 +223,6 @@ async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
 }
 
 impl Shared {
-    fn log_of(&self, group: GroupId) -> Option<Arc<Log>> {
-        self.groups().get(&group).map(|hosted| hosted.handler.log())
-    }
-
     /// Scrubs the vote journal and one Raft group's whole log, at `rate` bytes per second. Returns
     /// `None` if the replica is not open.
     pub(in crate::node) async fn scrub_group(
@@ -261,13 +258,16 @@ impl Shared {
 
     /// Scrubs a whole log and repairs any corruption.
     async fn scrub_log(&self, log: &Arc<Log>, rate: u64, report: &mut ScrubReport) {
+        let throttle = Throttle::new(rate);
         let mut pass = Scrub::new(Arc::clone(log));
         while let Some((next, scrubbed)) = self.step(log.group(), pass).await {
             pass = next;
             match scrubbed {
                 Scrubbed::Clean(bytes) => {
                     report.bytes += bytes;
-                    sleep(Duration::from_secs_f64(bytes as f64 / rate as f64)).await;
+                    if let Some(throttle) = &throttle {
+                        throttle.pay(bytes).await;
+                    }
                 }
                 Scrubbed::Damaged(damage) => {
                     if self.check_segment(log, damage.segment, report).await {
@@ -440,6 +440,6 @@ impl Shared {
     }
 
     fn voters_of(&self, group: GroupId) -> BTreeSet<NodeId> {
-        self.groups().get(&group).map(|hosted| hosted.member.voters()).unwrap_or_default()
+        self.groups().get(&group).map(|hosted| hosted.replica.voters()).unwrap_or_default()
     }
 }

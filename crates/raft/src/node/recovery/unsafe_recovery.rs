@@ -28,7 +28,6 @@ use tracing::warn;
 use crate::config::{log_id, position};
 use crate::link::wire;
 use crate::node::{Node, Shared};
-use crate::replica::Member;
 
 /// Why an unsafe recovery was rejected or failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,13 +70,13 @@ impl Node {
     /// not open.
     #[must_use]
     pub fn members(&self, group: GroupId) -> BTreeSet<NodeId> {
-        self.shared.member(group).map(|member| member.all()).unwrap_or_default()
+        self.shared.replica(group).map(|replica| replica.all()).unwrap_or_default()
     }
 
     /// Whether the local replica's membership still has a quorum without the `lost` nodes.
     #[must_use]
     pub fn has_majority(&self, group: GroupId, lost: &BTreeSet<NodeId>) -> bool {
-        self.shared.member(group).is_some_and(|member| member.has_majority(lost))
+        self.shared.replica(group).is_some_and(|replica| replica.has_majority(lost))
     }
 
     /// Asks `node` for the status of its replicas. With `fence`, `node` also fences `lost` and
@@ -170,14 +169,14 @@ impl Node {
         let shared = &self.shared;
         let lost = self.lost();
         let not_here = || RecoverError(format!("this broker has no open replica of {group}"));
-        let member = shared.member(group).ok_or_else(not_here)?;
-        let members = member.all();
+        let replica = shared.replica(group).ok_or_else(not_here)?;
+        let members = replica.all();
         // An empty replica that was created to replace the lost ones has no membership yet.
-        if !members.is_empty() && member.has_majority(&lost) {
+        if !members.is_empty() && replica.has_majority(&lost) {
             return Err(RecoverError("the Raft group still has a quorum".to_owned()));
         }
         // The local term may have advanced since the survey.
-        let (term, last) = member.recovery_base().await.map_err(RecoverError)?;
+        let (term, last) = replica.recovery_base().await.map_err(RecoverError)?;
         let term = Term(term.0.max(above.0) + TERMS_AHEAD);
         let index = last.map_or(LogIndex::ZERO, |last| last.index.next());
         let at = LogPosition { term, index };
@@ -189,7 +188,7 @@ impl Node {
         })?;
         shared.fence.record_recovery(group, at, shared.env.clock.now()).await?;
         warn!(%group, ?last, %term, ?lost, "unsafe recovery: continuing from the local replica");
-        member.recover_alone(lost_leader, last, at).await.map_err(RecoverError)?;
+        replica.recover_alone(lost_leader, last, at).await.map_err(RecoverError)?;
         Ok(at)
     }
 }
@@ -223,16 +222,12 @@ impl Drop for RecoveryLock {
 const TERMS_AHEAD: u64 = 1_000;
 
 impl Shared {
-    pub(in crate::node) fn member(&self, group: GroupId) -> Option<Arc<dyn Member>> {
-        self.groups().get(&group).map(|hosted| Arc::clone(&hosted.member))
-    }
-
     fn log_status(&self, group: GroupId) -> Option<LogStatus> {
         let record = self.votes.get(group).filter(|record| !record.deleted)?;
         let term = record.vote.map_or(Term(0), |vote| vote.term);
-        let handler = self.groups().get(&group).map(|hosted| Arc::clone(&hosted.handler));
-        let is_out = handler.is_none();
-        let log = handler.map(|handler| handler.log()).or_else(|| self.behind.find(group));
+        let open = self.log_of(group);
+        let is_out = open.is_none();
+        let log = open.or_else(|| self.behind.find(group));
         let Some(log) = log else {
             return Some(LogStatus { term, is_out, ..LogStatus::default() });
         };

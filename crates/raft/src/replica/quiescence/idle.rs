@@ -140,4 +140,25 @@ impl Replica {
                 metrics.last_applied.as_ref().map(|at| position(at).index)
             }))
     }
+
+    /// Offers to quiesce if the replica has been idle for `after` and all members are in `able`,
+    /// the peers that support it. Returns the state to list in the next coalesced heartbeat, if
+    /// any.
+    pub(crate) fn poll_quiescence(
+        &self,
+        after: Option<QuiesceAfter>,
+        able: &BTreeSet<NodeId>,
+    ) -> Option<IdleLeader> {
+        if self.quiescence.is_awake() && after.is_some_and(|after| self.has_idled(after)) {
+            self.try_quiesce(able);
+        }
+        self.quiescence.poll()
+    }
+
+    /// Wakes the replica, because another member is awake.
+    pub(crate) fn wake(&self) {
+        if self.quiescence.wake() {
+            self.spawn_wake_leader();
+        }
+    }
 }
