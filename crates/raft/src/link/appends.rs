@@ -189,6 +189,7 @@ where
         };
         let permit = stream.reserve(bytes).await.map_err(lost)?;
         stream.send(RequestBody::Append(message), bytes, permit).map_err(lost)?;
+        debug_assert!(self.outstanding < STREAM_WINDOW, "the append window was exceeded");
         self.outstanding += 1;
         let link = self.link;
         let next_at = link.peers.learner_throttle.take(link.group, term, link.peer.node(), bytes);

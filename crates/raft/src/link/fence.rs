@@ -107,6 +107,10 @@ impl Fence {
         let write_lock = Arc::clone(&self.write_lock).lock_owned().await;
         let mut next = Recoveries::clone(&self.written.borrow());
         change(&mut next);
+        assert!(
+            self.nodes().iter().all(|node| next.lost.contains_key(node)),
+            "fencing is permanent"
+        );
         let (disk, path, bytes) = (Arc::clone(&self.disk), self.path.clone(), next.encode());
         let written = Arc::clone(&self.written);
         let write = move || {

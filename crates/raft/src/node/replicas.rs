@@ -265,8 +265,9 @@ impl Node {
     fn host(&self, replica: &Replica, kind: Kind, bootstrap: Bootstrap) {
         let hosted = Hosted { replica: Arc::new(replica.clone()), kind };
         let mut groups = self.shared.groups.write().unwrap_or_else(PoisonError::into_inner);
-        groups.insert(replica.group, Arc::new(hosted));
+        let previous = groups.insert(replica.group, Arc::new(hosted));
         drop(groups);
+        debug_assert!(previous.is_none(), "the replica of {} is open twice", replica.group);
         // Pause the timers during a bootstrap. A leader is usually elected long before any timeout.
         replica.quiescence.pause_timers(bootstrap != Bootstrap::Over);
         match bootstrap {

@@ -76,6 +76,7 @@ pub(crate) async fn track_leadership(
     loop {
         let now = observe(&raft, &latest(&server, Clone::clone), &progress, &quiescence, me);
         let before = *sender.borrow();
+        debug_assert!(now.term >= before.term, "the term of {group} moved back");
         if now != before {
             sender.send_replace(now);
             // A change of leader needs the timers running.

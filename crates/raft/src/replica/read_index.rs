@@ -53,6 +53,7 @@ impl Rounds {
             return Ok(last.is_confirmed);
         }
         let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        assert!(number > before, "a read needs a round that began after its call");
         let asked = ask();
         // Spawn the round, so that it continues for the other callers if this one is cancelled.
         let round = tokio::spawn(async move {

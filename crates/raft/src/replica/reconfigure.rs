@@ -132,6 +132,7 @@ impl Replica {
             }
             Next::Wait(learners) => return Ok(MemberStep::Waiting { learners }),
             Next::HandOver(to) => {
+                assert_ne!(to, self.me, "a leader that is being removed cannot succeed itself");
                 self.transfer(to).await.map_err(rejected)?;
                 return Ok(MemberStep::Changed);
             }

@@ -144,6 +144,11 @@ impl Applier {
         }
         let outcome = self.machine.apply(entry)?;
         if let Some(header) = &entry.header {
+            debug_assert_eq!(header.position, at, "the header belongs to another entry");
+            debug_assert!(
+                header.next_offset() >= self.frontier.next_offset,
+                "offsets moved back at {at}"
+            );
             self.frontier = header.frontier();
         }
         self.applied = Some(at);

@@ -196,6 +196,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
             }
             entries.extend(more);
         }
+        debug_assert!(
+            entries
+                .windows(2)
+                .all(|pair| pair[1].position().index == pair[0].position().index.next()),
+            "the entries of {wanted:?} are not contiguous"
+        );
         Ok(entries)
     }
 

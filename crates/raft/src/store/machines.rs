@@ -71,7 +71,11 @@ impl Machine for PartitionMachine {
                 }
             }
         };
-        Ok(Outcome::Partition(self.state.apply(entry.position(), event)))
+        let (log_start, high_watermark) = (self.state.log_start(), self.state.high_watermark());
+        let outcome = self.state.apply(entry.position(), event);
+        assert!(self.state.high_watermark() >= high_watermark, "the high watermark moved back");
+        assert!(self.state.log_start() >= log_start, "the log start offset moved back");
+        Ok(Outcome::Partition(outcome))
     }
 
     fn encode(&self) -> Vec<u8> {

@@ -141,6 +141,10 @@ impl SequencerTask {
                 }
                 Some((ordinal, bytes, settlement)) = self.in_flight.next() => {
                     self.bytes_in_flight -= bytes;
+                    assert!(
+                        !self.in_flight.is_empty() || self.bytes_in_flight == 0,
+                        "bytes are in flight without an entry"
+                    );
                     self.settle(ordinal, settlement);
                 }
                 () = sleep(RESTART_PAUSE), if state == Some(State::Drained) => self.restart().await,
@@ -260,6 +264,10 @@ impl SequencerTask {
     /// Handles a control request. No entry is open, because [`SequencerTask::take`] seals before it
     /// returns.
     async fn handle_control(&mut self, control: ControlRequest) {
+        debug_assert!(
+            self.open.body.is_empty(),
+            "a control request would overtake accepted batches"
+        );
         if !self.has_sequencer() {
             return control.reject(self.rejection());
         }
@@ -324,6 +332,8 @@ impl SequencerTask {
             open.body.len(),
             "the entry must hold exactly the accepted batches"
         );
+        assert_eq!(open.batches.len(), open.body.len(), "each batch has one header");
+        debug_assert!(open.offsets <= u64::from(u32::MAX), "the record count must fit an entry");
         let proposal = Proposal::Records(Records {
             append_time: sealed.append_time,
             ordinal: sealed.ordinal,

@@ -44,6 +44,10 @@ impl IdleLeader {
 impl Quiescence {
     /// Stops an idle leader's timers and offers to quiesce in the next coalesced heartbeat.
     pub(crate) fn offer(&self, state: IdleLeader) {
+        debug_assert!(
+            state.voters.iter().all(|voter| state.others.contains(voter)),
+            "every voter must agree to quiesce"
+        );
         self.change(|phase| {
             if !matches!(phase, Phase::Awake { lease_renewed: true, .. }) {
                 return false;
