@@ -37,7 +37,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[tokio::test(start_paused = true)]
-    async fn tasks_that_begin_apart_wake_together() {
+    async fn tasks_that_start_at_different_times_wake_together() {
         let (ticker, origin) = (Ticker::from_now(), Instant::now());
         advance(70 * MS).await;
         let slow = ticker.tick(1_000 * MS);

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_shut_out_stays_out_when_the_node_comes_back() {
+    async fn fencing_survives_a_restart() {
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
         disk.create_dir("data".as_ref()).unwrap();
         let open = || Fence::open(Arc::clone(&disk), "data".into(), Arc::new(InlineExecutor));

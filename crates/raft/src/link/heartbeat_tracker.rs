@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_list_holds_until_a_group_stirs() {
+    async fn a_list_can_be_repeated_until_a_replica_changes() {
         let (heartbeats, leader) = (HeartbeatTracker::default(), NodeId::new(2, 1));
         assert!(!heartbeats.repeat_list(leader, 1), "no list was sent yet");
         heartbeats.record_list(leader, 1, true, heartbeats.change_count());

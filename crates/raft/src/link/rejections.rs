@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_silent_is_not_waited_for() {
+    fn a_dead_voter_counts_as_a_rejection() {
         let [me, silent, late] = [1, 2, 3].map(|broker| NodeId::new(broker, 1));
         let (voters, live, rejections) =
             ([me, silent, late].into(), [me, late].into(), PreVoteRejections::default());
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_is_possible_until_half_have_refused() {
+    fn a_majority_is_possible_until_half_have_rejected() {
         for (count, needed) in [(2, 1), (3, 2), (4, 2), (5, 3)] {
             let voters = (1..=count).map(|broker| NodeId::new(broker, 1)).collect();
             let rejections = PreVoteRejections::default();

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_follows_the_middle_one_once_most_are_far_from_it() {
+    fn a_clock_that_is_far_from_the_majority_uses_the_median() {
         assert_eq!(classify_hours(50, &[]), ClockStatus::InSync, "alone");
         assert_eq!(classify_hours(50, &[10, 50]), ClockStatus::InSync);
         assert_eq!(classify_hours(10, &[10, 50]), ClockStatus::InSync);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_can_tell_the_later_clocks_are_in_doubt() {
+    fn in_a_tie_the_later_clocks_are_suspect() {
         assert_eq!(classify_hours(50, &[10]), ClockStatus::Suspect);
         assert_eq!(classify_hours(10, &[50]), ClockStatus::InSync);
         assert_eq!(classify_hours(50, &[10, 10, 50]), ClockStatus::Suspect);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_that_all_disagree_go_by_the_same_time() {
+    fn brokers_that_all_disagree_use_the_same_time() {
         assert_eq!(classify_hours(10, &[20, 50]), skewed(10));
         assert_eq!(classify_hours(20, &[10, 50]), skewed(0));
         assert_eq!(classify_hours(50, &[10, 20]), skewed(-30));

@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_finds_no_room_is_believed() {
+    fn a_blocked_write_marks_the_disk_as_full() {
         assert_eq!(level(DiskSpace::Enough, 5_000, 1_000, 1), DiskSpace::Full);
         assert_eq!(level(DiskSpace::Enough, 5_000, 0, 1), DiskSpace::Full);
         assert_eq!(level(DiskSpace::Full, 0, 0, 0), DiskSpace::Enough);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn it_gets_worse_at_once_and_better_with_a_margin() {
+    fn the_state_worsens_immediately_and_improves_with_a_margin() {
         use DiskSpace::{Enough, Low, VeryLow};
         let steps = [
             (1_000, Enough),

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn one_at_a_time_for_each_group() {
+    async fn each_raft_group_has_its_own_lock() {
         let locks = ReplicaLocks::default();
         let group = |partition| GroupId::new(TopicId(1), PartitionId(partition));
         let first = locks.lock(group(0)).await;

@@ -155,7 +155,7 @@ mod tests {
     /// If a round were cancelled with its caller, each waiter would restart it with less time left,
     /// and none would finish.
     #[tokio::test(start_paused = true)]
-    async fn a_round_outlives_who_began_it() {
+    async fn a_round_continues_when_its_caller_is_cancelled() {
         let rounds = Arc::new(Rounds::default());
         let reads = (0..60).map(async |number| {
             sleep(Duration::from_millis(100) * number).await;

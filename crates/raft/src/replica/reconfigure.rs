@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_heir_is_who_lacks_least() {
+    fn the_successor_is_the_voter_with_the_least_lag() {
         assert_eq!(step(&[&[1, 2, 3]], &[4], &[2, 3, 4], &[2]), Next::HandOver(node(3)));
         assert_eq!(step(&[&[1, 2, 3], &[2, 3, 4]], &[], &[2, 3, 4], &[2]), Next::HandOver(node(3)));
     }
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_is_not_to_stay_hands_over_first() {
+    fn a_leader_that_is_being_removed_transfers_leadership_first() {
         let three: &[&[u32]] = &[&[1, 2, 3]];
         assert_eq!(step(three, &[], &[2, 3], &[]), Next::HandOver(node(2)));
         assert_eq!(step(three, &[4, 5, 6], &[4, 5, 6], &[5]), Next::Wait(vec![(node(5), 1_001)]));
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn who_should_follow_without_a_vote_does() {
+    fn target_learners_are_added_and_kept() {
         let target = |voters: &[u32], learners: &[u32]| Target {
             voters: nodes(voters),
             learners: nodes(learners),
@@ -311,7 +311,7 @@ mod tests {
 
     /// In a short log, a learner that has no entries at all is still within the lag limit.
     #[test]
-    fn nobody_votes_before_it_holds_the_membership_by_which_it_learns() {
+    fn a_learner_is_promoted_only_after_it_has_the_entry_that_added_it() {
         let members = Members::new_with_defaults(vec![nodes(&[1, 2, 3])], nodes(&[4]));
         let next =
             |whole: bool| next(&members, &voting(&[1, 2, 4]), node(1), |_| 9, |_| whole, |_| true);
@@ -327,12 +327,12 @@ mod tests {
     }
 
     #[test]
-    fn leadership_goes_to_nobody_who_is_gone() {
+    fn leadership_is_not_transferred_to_a_dead_voter() {
         assert_eq!(step_among(&[1, 3, 4], &[4], &[2, 3, 4]), Next::HandOver(node(3)));
     }
 
     #[test]
-    fn nobody_votes_among_members_without_a_majority() {
+    fn new_voters_need_a_live_majority() {
         let waits = Next::Wait(Vec::new());
         assert_eq!(step_among(&[1, 3], &[], &[1, 2]), waits);
         assert_eq!(step_among(&[1, 2], &[], &[1, 2]), Next::Vote(nodes(&[1, 2])));

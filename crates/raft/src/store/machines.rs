@@ -222,7 +222,7 @@ mod tests {
     /// To wait for a particular entry, callers must watch the progress. An entry that changes
     /// nothing is never published in the state.
     #[test]
-    fn progress_tells_of_entries_that_change_nothing_and_the_published_machine_does_not() {
+    fn a_no_op_advances_the_progress_but_publishes_no_state() {
         let (published, machine) = watch::channel(Arc::default());
         let (progress, applied) = watch::channel(Progress::default());
         let mut driven = MetadataMachine::new(published, progress);

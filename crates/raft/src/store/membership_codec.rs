@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn membership_survives_the_round_trip_and_cuts_are_refused() {
+    fn membership_round_trips_and_truncated_input_is_rejected() {
         let voters =
             |list: &[u32]| list.iter().map(|b| NodeId::new(*b, 1)).collect::<BTreeSet<_>>();
         let members =

@@ -296,7 +296,7 @@ fn storage_suite_passes_on_the_simulated_disk() {
 
 /// After a power loss, another leader may have written a different entry at the saved commit index.
 #[tokio::test]
-async fn a_noted_commit_of_another_history_is_not_believed() {
+async fn a_saved_commit_that_does_not_match_the_log_is_ignored() {
     let disk = SimDisk::new();
     let root = PathBuf::from("data");
     disk.create_dir(&root).unwrap();

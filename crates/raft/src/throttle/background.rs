@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn reads_give_way_only_while_light_writes_are_expected() {
+    async fn reads_are_throttled_only_after_a_foreground_write() {
         let background = BackgroundThrottle::new(BackgroundLimits::default());
         let next = |took_ms| (pause_ms(&background, read(took_ms)), background.read_bytes_max());
         background.record_write(group(9), 0);
@@ -232,14 +232,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn no_read_gives_way_for_long_and_none_that_has_caught_up() {
+    async fn pauses_are_capped_and_a_caught_up_reader_has_none() {
         let background = with_foreground_writes();
         let reads = [read(5_000), read(1), FileRead { next: END, ..read(1) }];
         assert_eq!(reads.map(|read| pause_ms(&background, read)), [Some(250), Some(250), None]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_stays_twice_as_fast_as_producers_at_nobodys_cost() {
+    async fn a_reader_may_always_read_twice_as_fast_as_producers_write() {
         let (background, mut reader) = (with_foreground_writes(), ReadPause::default());
         let ends = [1_000, 1_049, 1_050, 1_450, 1_475, 1_500];
         assert_eq!(
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_saves_up_little_and_owes_nothing() {
+    async fn a_reader_has_bounded_credit_and_no_debt() {
         let (background, mut reader) = (with_foreground_writes(), ReadPause::default());
         for _ in 0..10 {
             assert_eq!(reads_at_once(&background, &mut reader, 1_000), 1);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_partition_gives_way_to_the_light_writes_of_others_and_not_to_its_own() {
+    async fn only_foreground_writes_of_other_partitions_throttle_a_partition() {
         let limits = BackgroundLimits::default();
         let (background, hot, much) =
             (BackgroundThrottle::new(limits), group(0), limits.write_bytes);
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn giving_way_can_be_turned_off() {
+    async fn throttling_can_be_disabled() {
         let background =
             BackgroundThrottle::new(BackgroundLimits { read_percent: 100, write_bytes: 0 });
         background.record_write(group(9), 100);

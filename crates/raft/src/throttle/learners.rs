@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn all_learners_share_the_rate_and_nobody_else_waits() {
+    async fn learners_share_the_rate_and_other_nodes_are_not_throttled() {
         let learner_throttle = LearnerThrottle::new(1_000);
         let group = |number| GroupId::new(TopicId(300), PartitionId(number));
         let wait = |number, term, id, bytes| {

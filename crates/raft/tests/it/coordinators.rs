@@ -53,7 +53,7 @@ fn commit(partitions: u32, metadata: usize) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_that_is_too_large_is_refused_and_harms_no_replica() {
+async fn an_oversized_command_is_rejected_and_stops_no_replica() {
     let cluster = Cluster::start(3, PartitionConfig::default()).await;
     let coordinators = coordinators(&cluster).await;
     let leader = leader(&coordinators).await;

@@ -153,7 +153,7 @@ async fn all_groups_share_one_connection_per_ordered_pair_of_nodes() {
 /// The followers keep committing while the leader's disk hangs, so the node must detect the hang
 /// itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_hangs_is_noticed_and_takes_no_more() {
+async fn a_hanging_disk_is_detected_and_writes_are_rejected() {
     let cluster = Cluster::start(3, PartitionConfig::default()).await;
     cluster.produce(0, &["a".to_owned()]).await;
     let leader = cluster.leader().await;

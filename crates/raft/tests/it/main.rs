@@ -2,21 +2,21 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod behind;
-mod bulk;
+mod address_change;
+mod bootstrap;
 mod cluster;
 mod coordinators;
-mod founding;
 mod hazards;
-mod late;
-mod members;
-mod moved;
+mod late_messages;
 mod one_way;
 mod partitions;
+mod power_loss;
+mod quiescence;
 mod quorums;
-mod recover;
+mod reconfigure;
+mod recycling;
 mod repair;
-mod sleep;
-mod spares;
+mod throttling;
 mod torn_tails;
+mod unsafe_recovery;
 mod world;

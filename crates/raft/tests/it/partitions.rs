@@ -33,7 +33,7 @@ async fn acked_records_are_read_on_every_replica_in_order() {
 
 /// Formatting a partition with `Debug` must not recurse forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partition_can_be_shown() {
+async fn a_partition_can_be_debug_formatted() {
     let cluster = Cluster::start(3, PartitionConfig::default()).await;
     let shown = format!("{:?}", cluster.partition(cluster.leader().await));
     assert!(shown.contains("Partition"), "{shown}");
@@ -131,7 +131,7 @@ async fn leadership_is_not_handed_to_a_dead_node_and_writes_do_not_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_room_of_a_batch_is_free_once_it_is_written_though_nobody_waits_for_that() {
+async fn a_reservation_is_released_after_the_write_even_if_the_caller_is_gone() {
     let cluster = Cluster::start(3, PartitionConfig::default()).await;
     let partition = cluster.partition(cluster.leader().await).clone();
     let batch = crate::cluster::batch(0, &[text(0)]);
@@ -156,7 +156,7 @@ async fn an_orderly_shutdown_is_not_a_failure() {
 
 /// A producer declares a batch's record count, and only a reader can check it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn batches_that_claim_more_records_than_an_entry_can_count_stop_nobody() {
+async fn batches_whose_record_counts_overflow_an_entry_do_not_stop_the_replica() {
     // The byte positions of these fields in a batch header.
     let (attributes, last_delta, count) = (21, 23, 57);
     let cluster = Cluster::start(3, PartitionConfig::default()).await;
@@ -207,7 +207,7 @@ async fn a_leader_whose_clock_is_days_off_stamps_records_with_the_time_of_the_ot
 
 /// A node that is low on space gets no new replicas, and a drain may have no other destination.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_clock_is_in_doubt_should_not_lead_but_is_not_low_on_space() {
+async fn a_node_with_a_suspect_clock_should_not_lead_but_is_not_low_on_space() {
     let mut cluster = Cluster::start(2, PartitionConfig::default()).await;
     let ahead = *cluster.ids().first().unwrap();
     cluster.kill(ahead).await;
@@ -221,7 +221,7 @@ async fn a_node_whose_clock_is_in_doubt_should_not_lead_but_is_not_low_on_space(
 
 /// The broker must exit when a task panics, because the node would otherwise look healthy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_tells_that_one_of_its_tasks_panicked() {
+async fn a_node_reports_a_panicked_task() {
     let cluster = Cluster::start(1, PartitionConfig::default()).await;
     let node = cluster.running.values().next().unwrap().node.clone();
     assert!(node.panicked().now_or_never().is_none());
@@ -231,7 +231,7 @@ async fn a_node_tells_that_one_of_its_tasks_panicked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_behind_a_lost_quorum_is_told_to_try_elsewhere() {
+async fn queued_batches_are_rejected_when_the_quorum_is_lost() {
     let mut cluster = Cluster::start(3, PartitionConfig::default()).await;
     cluster.produce(0, &[text(0)]).await;
     let leader = cluster.leader().await;
@@ -257,7 +257,7 @@ async fn what_waits_behind_a_lost_quorum_is_told_to_try_elsewhere() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn follower_behind_the_log_start_gets_a_start_point_and_what_is_retained() {
+async fn a_follower_behind_the_log_start_gets_a_checkpoint_and_the_retained_entries() {
     let config = PartitionConfig { segment_bytes: 16 * 1024, ..PartitionConfig::default() };
     let mut cluster = Cluster::start(3, config).await;
     let leader = cluster.leader().await;
@@ -319,7 +319,7 @@ impl Configs for Told {
 
 /// A leader that is cut off from the metadata may miss a change to unlimited retention.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_trimmed_by_what_a_leader_was_told_once() {
+async fn a_leader_does_not_trim_by_a_stale_configuration() {
     let old = PartitionConfig {
         segment_bytes: 4 * 1024,
         retention_bytes: Some(1),
@@ -349,7 +349,7 @@ async fn nothing_is_trimmed_by_what_a_leader_was_told_once() {
 /// A new leader must trust a clock that shows the oldest segment's expiry, a full `retention` after
 /// it was written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_trims_at_its_first_look_what_has_just_expired() {
+async fn a_new_leader_trims_expired_segments_in_its_first_round() {
     let retention = Duration::from_secs(7 * 24 * 60 * 60);
     let config = PartitionConfig {
         segment_bytes: 4 * 1024,
@@ -372,7 +372,7 @@ async fn a_new_leader_trims_at_its_first_look_what_has_just_expired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_keep_records_out_of_the_cache_of_the_system_and_the_leader_does_not() {
+async fn only_the_leader_keeps_records_in_the_page_cache() {
     let cluster = Cluster::simulated(3, Timings::Patient).await;
     let leader = cluster.leader().await;
     for sequence in 0..6 {

@@ -95,7 +95,7 @@ async fn goes_on(cluster: &Cluster, sequence: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rot_in_closed_segments_is_mended_while_the_group_goes_on() {
+async fn corrupt_closed_segments_are_repaired_online() {
     let (cluster, count) = written().await;
     let leader = cluster.leader().await;
     for id in cluster.ids() {
@@ -115,7 +115,7 @@ async fn rot_in_closed_segments_is_mended_while_the_group_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rot_is_found_and_mended_without_anybody_asking() {
+async fn the_scrubber_finds_and_repairs_corruption() {
     let (cluster, count) = written_to(Cluster::scrubbing(ScrubConfig::default()).await).await;
     let id = *cluster.ids().first().unwrap();
     flip(&cluster, id, &segments(&cluster, id)[1]);
@@ -125,7 +125,7 @@ async fn rot_is_found_and_mended_without_anybody_asking() {
 
 /// The retry of a repair must not wait for a slow scrub pass.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_nobody_helps_with_is_mended_later_while_reading_goes_on() {
+async fn a_failed_repair_is_retried_during_a_scrub_pass() {
     let all_the_time = ScrubConfig { every: Duration::from_millis(1), ..ScrubConfig::default() };
     let (mut cluster, count) = written_to(Cluster::scrubbing(all_the_time).await).await;
     let id = *cluster.ids().first().unwrap();
@@ -147,7 +147,7 @@ async fn what_nobody_helps_with_is_mended_later_while_reading_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_reader_meets_is_mended_at_once() {
+async fn corruption_that_a_reader_finds_is_repaired_immediately() {
     let (mut cluster, count) = written().await;
     // Empty the cache, so that reads go to the disk.
     let id = cluster.leader().await;
@@ -167,7 +167,7 @@ async fn what_a_reader_meets_is_mended_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_whose_last_segment_rots_steps_out_and_comes_back() {
+async fn a_replica_with_a_corrupt_active_segment_is_quarantined_and_repaired() {
     let (mut cluster, count) = written().await;
     for id in cluster.ids() {
         let file = segments(&cluster, id).pop().unwrap();
@@ -187,7 +187,7 @@ async fn a_replica_whose_last_segment_rots_steps_out_and_comes_back() {
 
 /// A read error would stop the leader, and the partition with it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_cannot_read_its_last_segment_to_a_follower_steps_out() {
+async fn a_leader_that_cannot_replicate_its_active_segment_is_quarantined() {
     let (mut cluster, mut count) = written().await;
     let leader = cluster.leader().await;
     let follower = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -223,7 +223,7 @@ async fn a_leader_that_cannot_read_its_last_segment_to_a_follower_steps_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_recovery_refuses_is_filled_up_from_its_leader() {
+async fn a_replica_that_fails_recovery_is_repaired_from_its_leader() {
     let (mut cluster, count) = written().await;
     let mut sequence = count;
     for id in cluster.ids() {
@@ -250,7 +250,7 @@ async fn a_replica_that_recovery_refuses_is_filled_up_from_its_leader() {
 
 /// A segment that all other replicas have deleted cannot be repaired, and is not needed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_in_what_the_others_have_deleted_keeps_no_replica_out() {
+async fn corruption_in_a_segment_that_others_deleted_does_not_block_a_repair() {
     let (mut cluster, count) = written().await;
     let leader = cluster.leader().await;
     let id = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -278,7 +278,7 @@ async fn damage_in_what_the_others_have_deleted_keeps_no_replica_out() {
 /// Two of three replicas acked a record, and one of them loses it to corruption while the leader is
 /// down. That replica must not elect the third, which never had the record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_replica_elects_nobody_who_lacks_what_it_acked() {
+async fn a_corrupt_replica_does_not_elect_a_leader_that_lacks_acked_records() {
     let (mut cluster, count) = written().await;
     let leader = cluster.leader().await;
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
@@ -317,7 +317,7 @@ fn set_back(cluster: &mut Cluster, id: NodeId, to: SimDisk) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_whose_disk_was_set_back_is_sent_again_what_it_had() {
+async fn a_rolled_back_replica_gets_its_entries_again() {
     let (mut cluster, count) = written().await;
     let leader = cluster.leader().await;
     let id = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -335,7 +335,7 @@ async fn a_replica_whose_disk_was_set_back_is_sent_again_what_it_had() {
 /// Two of three replicas acked a record, and one's disk was rolled back. That replica must not
 /// elect the third.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_whose_disk_was_set_back_elects_nobody_who_lacks_what_it_acked() {
+async fn a_rolled_back_replica_does_not_elect_a_leader_that_lacks_acked_records() {
     let (mut cluster, count) = written().await;
     let leader = cluster.leader().await;
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
@@ -359,7 +359,7 @@ async fn a_replica_whose_disk_was_set_back_elects_nobody_who_lacks_what_it_acked
 
 /// An isolated candidate has voted for itself in a term that the others never saw.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_voted_for_a_later_term_is_filled_up_too() {
+async fn a_replica_that_voted_in_a_later_term_is_repaired() {
     let (mut cluster, count) = written().await;
     let leader = cluster.leader().await;
     let id = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
@@ -383,7 +383,7 @@ async fn a_replica_that_voted_for_a_later_term_is_filled_up_too() {
 
 /// An isolated leader's entries were never committed, and may outnumber those of the next leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_replica_that_holds_more_than_its_leader_is_filled_up_too() {
+async fn a_corrupt_replica_with_a_longer_log_than_its_leader_is_repaired() {
     let (mut cluster, count) = written().await;
     let leader = cluster.leader().await;
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
@@ -423,7 +423,7 @@ async fn a_damaged_replica_that_holds_more_than_its_leader_is_filled_up_too() {
 
 /// The read error may be temporary, and this is the only copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_is_alone_is_left_as_it_is_when_it_cannot_be_read() {
+async fn an_unreadable_sole_replica_is_left_untouched() {
     let mut cluster = Cluster::simulated(1, Timings::Usual).await;
     cluster.produce(0, &records(10)).await;
     let id = *cluster.ids().first().unwrap();
@@ -440,7 +440,7 @@ async fn a_replica_that_is_alone_is_left_as_it_is_when_it_cannot_be_read() {
 
 /// Recovery reads only from the newest checkpoint, but openraft also probes earlier entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_that_only_the_engine_meets_takes_the_replica_out_too() {
+async fn corruption_that_only_openraft_finds_quarantines_the_replica() {
     let (mut cluster, count) = written().await;
     let id = *cluster.ids().first().unwrap();
     let all = segments(&cluster, id);
@@ -461,7 +461,7 @@ async fn damage_that_only_the_engine_meets_takes_the_replica_out_too() {
 
 /// openraft stops if it cannot read a snapshot, so it must never see a corrupt checkpoint.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damaged_start_points_stop_no_replica() {
+async fn corrupt_checkpoints_do_not_stop_a_replica() {
     let (cluster, count) = written().await;
     let leader = cluster.leader().await;
     let all = segments(&cluster, leader);
@@ -485,7 +485,7 @@ async fn damaged_start_points_stop_no_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_start_point_that_rots_while_its_node_is_down_is_counted() {
+async fn a_corrupt_checkpoint_found_at_startup_is_counted() {
     let (mut cluster, count) = written().await;
     let id = cluster.leader().await;
     cluster.kill(id).await;
@@ -527,7 +527,7 @@ async fn a_replica_that_cannot_save_its_leaders_vote_takes_no_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_read_that_fails_at_a_start_takes_no_replica_out() {
+async fn one_failed_read_at_startup_does_not_quarantine_a_replica() {
     let (mut cluster, count) = written().await;
     let id = cluster.leader().await;
     cluster.kill(id).await;
@@ -538,7 +538,7 @@ async fn one_read_that_fails_at_a_start_takes_no_replica_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_knows_of_nobody_calls_back_who_has_called() {
+async fn a_node_without_addresses_connects_to_its_callers() {
     let (mut cluster, _) = written().await;
     let (id, caller) = (*cluster.ids().first().unwrap(), *cluster.ids().last().unwrap());
     cluster.running[&id].node.set_addresses(BTreeMap::new());

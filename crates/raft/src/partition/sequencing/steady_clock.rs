@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_steady_clock_leaves_leaps_out_and_takes_them_back() {
+    async fn a_steady_clock_ignores_a_brief_forward_jump() {
         let mut steady = SteadyClock::default();
         assert_eq!(steady.read(Timestamp(1_000)), Timestamp(1_000));
         tokio::time::advance(Duration::from_millis(50)).await;
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_steady_clock_believes_a_leap_that_lasts() {
+    async fn a_steady_clock_accepts_a_lasting_jump() {
         const KEPT: Duration = Duration::from_millis(PRODUCER_KEPT_MS_MIN as u64);
         const HOUR: i64 = 60 * 60 * 1_000;
         let (mut steady, begun) = (SteadyClock::default(), Instant::now());
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_steady_clock_keeps_up_however_often_it_is_looked_at() {
+    async fn frequent_reads_do_not_slow_a_steady_clock() {
         let (mut steady, begun) = (SteadyClock::default(), Instant::now());
         for _ in 0..10_000 {
             let now = Timestamp(begun.elapsed().as_millis() as i64);

@@ -61,7 +61,7 @@ fn quiesced() -> Replica {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_sleeps_only_once_every_member_agrees() {
+async fn quiescing_needs_the_agreement_of_every_member() {
     let replica = Replica::new();
     replica.quiescence.offer(state());
     replica.agree(&[2, 3]);
@@ -78,7 +78,7 @@ async fn a_group_sleeps_only_once_every_member_agrees() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn agreement_with_an_earlier_offer_counts_for_nothing() {
+async fn agreement_with_an_earlier_offer_is_ignored() {
     let (replica, before) = (Replica::new(), Instant::now());
     advance(MOMENT).await;
     replica.quiescence.offer(state());
@@ -92,7 +92,7 @@ async fn agreement_with_an_earlier_offer_counts_for_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_sleeps_on_while_a_quorum_answers() {
+async fn a_leader_stays_quiesced_while_a_quorum_responds() {
     let replica = quiesced();
     for _ in 0..5 {
         advance(CONFIRMED_MAX - MOMENT).await;
@@ -111,7 +111,7 @@ async fn a_leader_sleeps_on_while_a_quorum_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_sleeps_under_one_leader_and_wakes_when_that_is_silent() {
+async fn a_follower_quiesces_under_one_leader_and_wakes_when_it_is_silent() {
     let replica = Replica::new();
     assert!(!replica.quiescence.follow(node(2), TERM, 1, || false), "the follower lacks entries");
     assert!(replica.quiescence.follow(node(2), TERM, 1, || true));
@@ -128,7 +128,7 @@ async fn a_follower_sleeps_under_one_leader_and_wakes_when_that_is_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_sleeps_on_while_the_list_that_named_it_last_is_repeated() {
+async fn a_follower_stays_quiesced_while_its_list_is_repeated() {
     let replica = Replica::new();
     let (heartbeats, leader) = (Arc::clone(&replica.heartbeats), node(2));
     assert!(replica.quiescence.follow(leader, TERM, 1, || true));
@@ -171,7 +171,7 @@ async fn a_follower_has_no_timers_while_it_hears_its_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_of_one_needs_nobody() {
+async fn a_sole_member_quiesces_immediately() {
     let replica = Replica::new();
     let none: Arc<[NodeId]> = Arc::from([]);
     let state = IdleLeader { others: Arc::clone(&none), voters: none, ..state() };

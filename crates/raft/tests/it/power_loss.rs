@@ -86,7 +86,7 @@ async fn who_has_lost_power_elects_nobody_who_lacks_what_it_acked() {
 /// All machines lose power at once. One disk had synced everything, so the others continue from its
 /// log and nothing is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_goes_on_with_the_longest_log_after_a_power_loss_of_all() {
+async fn replicas_continue_from_the_longest_log_after_a_total_power_loss() {
     let mut cluster = Cluster::replicated().await;
     let last = runs_ahead(&cluster).await;
     let ids = cluster.ids();
@@ -107,7 +107,7 @@ async fn a_group_goes_on_with_the_longest_log_after_a_power_loss_of_all() {
 /// A replica has moved, the metadata doesn't show it yet, and only the new replica had synced
 /// everything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_votes_since_a_move_is_asked_for_its_log_too() {
+async fn a_new_voter_is_asked_for_its_log_after_a_power_loss() {
     let mut cluster = Cluster::replicated_on(4).await;
     cluster.move_to(&[1, 2, 4]).await;
     let [first, second, new] = [1, 2, 4].map(|broker| NodeId::new(broker, 1));
@@ -133,7 +133,7 @@ async fn who_votes_since_a_move_is_asked_for_its_log_too() {
 /// Two machines never return from the power loss. The third one's records must still be
 /// recoverable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_that_is_left_goes_on_after_a_power_loss_of_all() {
+async fn the_only_survivor_of_a_total_power_loss_can_recover() {
     let mut cluster = Cluster::replicated().await;
     let last = runs_ahead(&cluster).await;
     let survivor = cluster.leader().await;
@@ -153,7 +153,7 @@ async fn the_last_that_is_left_goes_on_after_a_power_loss_of_all() {
 
 /// A clean shutdown leaves nothing unsynced, so no replica has to catch up after the reboot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_stopped_in_order_opens_at_once() {
+async fn a_replica_opens_immediately_after_a_clean_shutdown() {
     let mut cluster = Cluster::replicated().await;
     let last = runs_ahead(&cluster).await;
     produce(&cluster, last..last + 5).await;

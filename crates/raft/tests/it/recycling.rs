@@ -31,14 +31,14 @@ async fn with_spares() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn they_go_when_the_disk_runs_low() {
+async fn recycled_segments_are_deleted_when_the_disk_runs_low() {
     let cluster = with_spares().await;
     cluster.worlds[&ME].sim.as_ref().unwrap().limit(FREE_MIN);
     until("they are gone", || !has_spares(&cluster)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn they_go_with_an_orderly_stop() {
+async fn recycled_segments_are_deleted_on_a_clean_shutdown() {
     let cluster = with_spares().await;
     cluster.running[&ME].node.shutdown(TIMEOUT).await;
     assert!(!has_spares(&cluster));

@@ -40,7 +40,7 @@ async fn two_of_five(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_of_three_goes_on_with_all_that_it_holds() {
+async fn one_of_three_replicas_recovers_with_all_its_records() {
     let mut cluster = Cluster::reserved(3).await;
     for (broker, bootstrap) in [
         (1, tidelog_raft::Bootstrap::Leads),
@@ -82,7 +82,7 @@ async fn one_of_three_goes_on_with_all_that_it_holds() {
 
 /// The lost nodes are a majority of the old membership, and could elect a leader among themselves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_was_lost_and_comes_back_is_told_and_changes_nothing() {
+async fn a_lost_node_that_returns_is_fenced() {
     let mut cluster = Cluster::start(3, tidelog_raft::PartitionConfig::default()).await;
     cluster.produce(0, &text(&["a"])).await;
     cluster.read(node(1), Offset(1)).await;
@@ -112,7 +112,7 @@ async fn who_was_lost_and_comes_back_is_told_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn others_that_are_left_learn_from_the_one_that_goes_on() {
+async fn other_survivors_catch_up_from_the_recovered_replica() {
     let mut cluster = Cluster::start(5, tidelog_raft::PartitionConfig::default()).await;
     two_of_five(&mut cluster).await;
     let (first, group) = (cluster.running[&node(1)].node.clone(), cluster.group);
@@ -135,7 +135,7 @@ async fn others_that_are_left_learn_from_the_one_that_goes_on() {
 
 /// With equal logs, both survivors would qualify for the recovery, and both would accept writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_that_could_go_on_one_does() {
+async fn only_one_of_two_survivors_can_recover() {
     let mut cluster = Cluster::start(5, tidelog_raft::PartitionConfig::default()).await;
     two_of_five(&mut cluster).await;
     let lost = nodes(&[3, 4, 5]);
@@ -153,7 +153,7 @@ async fn of_two_that_could_go_on_one_does() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_who_answers_is_lost() {
+async fn a_live_node_cannot_be_declared_lost() {
     let cluster = Cluster::start(3, tidelog_raft::PartitionConfig::default()).await;
     let first = &cluster.running[&node(1)].node;
     let refused = first.fence_nodes(&nodes(&[2, 3])).await.unwrap_err();

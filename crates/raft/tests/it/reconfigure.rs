@@ -74,7 +74,7 @@ async fn replicas_move_one_by_one_and_all_at_once_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_joins_is_sent_no_more_than_the_rate_allows() {
+async fn replication_to_a_learner_is_throttled() {
     const RATE: u64 = 4 << 20;
     const ENTRIES: usize = 3_000;
     let cluster = Cluster::with_a_spare_at(RATE).await;
@@ -93,7 +93,7 @@ async fn who_joins_is_sent_no_more_than_the_rate_allows() {
 
 /// Just after a restart, a node may briefly act on very old metadata.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_gave_a_replica_up_is_no_founder_any_more() {
+async fn a_node_that_deleted_its_replica_does_not_bootstrap_again() {
     let mut cluster = Cluster::with_spares(5).await;
     cluster.produce(0, &records(1)).await;
     cluster.move_to(&[1, 4, 5]).await;
@@ -152,7 +152,7 @@ async fn who_comes_back_empty_elects_nobody_who_missed_that_it_left() {
 
 /// The node was assigned a replica, but the assignment changed before it created one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn giving_up_what_was_never_there_is_no_error() {
+async fn deleting_a_missing_replica_succeeds() {
     let cluster = Cluster::start(1, PartitionConfig::default()).await;
     let never = GroupId::new(TopicId(0xbeef << 100), PartitionId(7));
     for _ in 0..2 {

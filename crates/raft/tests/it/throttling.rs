@@ -48,7 +48,7 @@ async fn write_lightly(partition: &Partition, sequence: i32) {
 }
 
 #[tokio::test]
-async fn a_hot_partition_has_one_full_entry_on_its_way_beside_light_writes_and_loses_nothing() {
+async fn a_throttled_partition_has_one_entry_in_flight_and_loses_nothing() {
     let cluster = Cluster::simulated(1, Timings::Patient).await;
     cluster.produce(0, &heavy()).await;
     let (hot, quiet) = (cluster.partition(NODE), neighbour(&cluster).await);
@@ -73,7 +73,7 @@ async fn a_hot_partition_has_one_full_entry_on_its_way_beside_light_writes_and_l
 }
 
 #[tokio::test]
-async fn reads_from_files_are_small_and_paid_for_beside_light_writes() {
+async fn disk_reads_are_throttled_during_foreground_writes() {
     let mut cluster = Cluster::simulated(1, Timings::Usual).await;
     for sequence in 0..4 {
         cluster.produce(sequence, &heavy()).await;

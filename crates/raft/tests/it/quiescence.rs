@@ -23,7 +23,7 @@ fn terms(cluster: &Cluster) -> BTreeSet<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_group_sleeps_under_its_leader_and_takes_the_next_write_at_once() {
+async fn an_idle_partition_quiesces_and_accepts_the_next_write_immediately() {
     let cluster = Cluster::quiescing(3).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;
@@ -51,7 +51,7 @@ async fn an_idle_group_sleeps_under_its_leader_and_takes_the_next_write_at_once(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reads_that_need_a_quorum_get_one_of_a_sleeping_group() {
+async fn linearizable_reads_work_on_a_quiesced_partition() {
     let cluster = Cluster::quiescing(3).await;
     let leader = cluster.leader().await;
     sleeps(&cluster).await;
@@ -60,7 +60,7 @@ async fn reads_that_need_a_quorum_get_one_of_a_sleeping_group() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sleeping_group_has_a_new_leader_as_soon_as_its_own_dies() {
+async fn a_quiesced_partition_fails_over_as_soon_as_its_leader_dies() {
     let mut cluster = Cluster::quiescing(3).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;
@@ -76,7 +76,7 @@ async fn a_sleeping_group_has_a_new_leader_as_soon_as_its_own_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_comes_back_wakes_its_group_and_deposes_nobody() {
+async fn a_returning_follower_wakes_the_leader_without_deposing_it() {
     let mut cluster = Cluster::quiescing(3).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;
@@ -113,7 +113,7 @@ async fn a_sleeping_leader_that_is_cut_off_ceases_to_serve_and_another_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sleeping_group_can_be_handed_over_and_moved() {
+async fn a_quiesced_partition_can_change_its_leader_and_members() {
     let cluster = Cluster::quiescing(4).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;

@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, until};
 /// The leader knows only the old address, and the broker cannot register its new one until the
 /// leader reaches it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_moved_is_found_by_those_that_it_calls() {
+async fn peers_find_a_moved_node_at_its_advertised_address() {
     let mut cluster = Cluster::reserved(3).await;
     let nodes = [1, 2, 3].map(|broker| NodeId::new(broker, 1));
     for node in nodes {

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, until};
 
 /// The designated leader dies before any other voter has opened its replica or heard from it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn others_found_a_group_whose_first_candidate_died() {
+async fn the_bootstrap_completes_when_the_designated_leader_dies() {
     let (first, second, third) = (NodeId::new(1, 1), NodeId::new(2, 1), NodeId::new(3, 1));
     let mut cluster = Cluster::reserved(3).await;
     cluster.open(first, Bootstrap::Leads).await;
@@ -28,7 +28,7 @@ async fn others_found_a_group_whose_first_candidate_died() {
 /// A voter that was down during the creation has stale metadata and bootstraps again. That must be
 /// harmless.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_founds_late_joins_what_is_there() {
+async fn a_voter_that_bootstraps_late_joins_the_existing_raft_group() {
     let (first, second, third) = (NodeId::new(1, 1), NodeId::new(2, 1), NodeId::new(3, 1));
     let mut cluster = Cluster::reserved(3).await;
     cluster.open(second, Bootstrap::Follows).await;
@@ -47,7 +47,7 @@ async fn a_voter_that_founds_late_joins_what_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_many_groups_those_that_are_only_founded_sleep_early() {
+async fn unused_partitions_quiesce_early_when_there_are_many() {
     const UNUSED: u32 = 100;
     let mut cluster = Cluster::reserved(1).await;
     cluster.sleep_after = Some(Duration::from_secs(3_600));
