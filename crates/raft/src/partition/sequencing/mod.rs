@@ -275,7 +275,7 @@ impl SequencerTask {
             ControlRequest::Command { command, reply } => self.command(command, reply).await,
             // The caller may have stopped waiting.
             ControlRequest::Retain { earlier, reply } => {
-                drop(reply.send(self.time_to_clean(earlier)))
+                let _ = reply.send(self.time_to_clean(earlier));
             }
         }
     }
