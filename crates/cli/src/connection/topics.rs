@@ -1,13 +1,29 @@
 //! Looks up a topic's partitions, replicas and limits.
 
 use tidelog_client::{Admin, BrokerId, Client, Error};
-use tidelog_types::{TopicName, TopicPartition};
+use tidelog_types::{PartitionId, TopicName, TopicPartition};
 
 use crate::terminal::Failure;
 
 /// Returns the topic's number of partitions.
 pub(crate) async fn partition_count(client: &Client, topic: &TopicName) -> Result<u32, Failure> {
     Ok(limits(client, topic).await?.partitions)
+}
+
+/// Returns the partitions of `topic` with these numbers, or all of them if `numbers` is empty.
+/// Fails if one of them does not exist.
+pub(crate) async fn select_partitions(
+    client: &Client,
+    topic: &TopicName,
+    numbers: &[u32],
+) -> Result<Vec<TopicPartition>, Failure> {
+    let count = partition_count(client, topic).await?;
+    let name = |number| TopicPartition { topic: topic.clone(), partition: PartitionId(number) };
+    match numbers.iter().find(|number| **number >= count) {
+        Some(number) => Err(unknown_partition(&name(*number), count)),
+        None if numbers.is_empty() => Ok((0..count).map(name).collect()),
+        None => Ok(numbers.iter().copied().map(name).collect()),
+    }
 }
 
 /// The topic settings that a producer needs.

@@ -1,6 +1,5 @@
 //! Parses and formats times and durations.
 
-use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -73,15 +72,15 @@ pub(crate) enum Moment {
 impl Moment {
     /// Resolves the moment against the current time. An out-of-range year is a usage error.
     pub(crate) fn timestamp(&self, zone: Zone) -> Result<Timestamp, Failure> {
-        self.resolve(now(), zone).map_err(|error| Failure::usage(error.to_string()))
+        self.resolve(now(), zone).map_err(Failure::usage)
     }
 
     /// Converts the moment to a timestamp.
     ///
     /// # Errors
     /// If the year is out of range.
-    fn resolve(&self, now: Timestamp, zone: Zone) -> Result<Timestamp, InvalidMoment> {
-        let out_of_range = |_| InvalidMoment { message: format!("{self:?} is out of range") };
+    fn resolve(&self, now: Timestamp, zone: Zone) -> Result<Timestamp, String> {
+        let out_of_range = |_| format!("{self:?} is out of range");
         match self {
             Self::At(timestamp) => Ok(*timestamp),
             Self::Clock(clock) => {
@@ -97,14 +96,14 @@ impl Moment {
 }
 
 impl FromStr for Moment {
-    type Err = InvalidMoment;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, InvalidMoment> {
-        let invalid = || InvalidMoment {
-            message: format!(
+    fn from_str(text: &str) -> Result<Self, String> {
+        let invalid = || {
+            format!(
                 "{text:?} is not a time: write 2026-11-02T10:00:00Z, 2026-11-02, Unix seconds or \
                  milliseconds, now, or - or + with a duration in {DURATION_UNITS}"
-            ),
+            )
         };
         if text == "now" {
             return Ok(Self::Shifted(SignedDuration::ZERO));
@@ -122,7 +121,7 @@ impl FromStr for Moment {
             return Ok(Self::Shifted(signed(span).ok_or_else(invalid)?));
         }
         if let Some(timestamp) = epoch::parse(text) {
-            return timestamp.map(Self::At).map_err(|message| InvalidMoment { message });
+            return timestamp.map(Self::At);
         }
         if let Ok(time) = text.parse::<jiff::Timestamp>() {
             return Ok(Self::At(Timestamp(time.as_millisecond())));
@@ -130,20 +129,6 @@ impl FromStr for Moment {
         text.parse().map(Self::Clock).map_err(|_| invalid())
     }
 }
-
-/// A time that could not be parsed or is out of range.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct InvalidMoment {
-    message: String,
-}
-
-impl fmt::Display for InvalidMoment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for InvalidMoment {}
 
 /// Parses a duration such as `5s`, `1m30s`, `250ms` or `7d`. A day has 24 hours.
 ///
@@ -188,7 +173,7 @@ mod tests {
     fn invalid_times_are_rejected_with_examples() {
         for text in ["", "-", "yesterday", "1h", "--1h", "-1", "2026-13-01", "1h ago"] {
             let error = text.parse::<Moment>().unwrap_err();
-            assert!(error.to_string().contains("2026-11-02T10:00:00Z"), "{text}");
+            assert!(error.contains("2026-11-02T10:00:00Z"), "{text}");
         }
     }
 

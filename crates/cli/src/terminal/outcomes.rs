@@ -22,6 +22,12 @@ impl Outcomes {
         self.failed.push(failure);
     }
 
+    /// Records an item's result, and returns its value if it succeeded.
+    pub(crate) fn record<T>(&mut self, result: Result<T, impl Into<Failure>>) -> Option<T> {
+        self.succeeded += usize::from(result.is_ok());
+        result.map_err(|error| self.fail(error.into())).ok()
+    }
+
     /// Returns success, or all failures. Their exit code is 3 if at least one item succeeded.
     pub(crate) fn finish(self) -> Result<ExitCode, Failure> {
         let Some(mut failure) = self.failed.into_iter().reduce(Failure::and) else {

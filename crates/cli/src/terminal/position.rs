@@ -50,15 +50,15 @@ impl FromStr for From {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some(moment) = time(text) {
-            return moment.parse().map(Self::Time).map_err(display);
+            return moment.parse().map(Self::Time);
         }
-        let back = text.strip_prefix('-').filter(|count| is_number(count));
+        let back = text.strip_prefix('-').filter(|count| is_number(count) && count.len() <= 18);
+        if let Some(count) = back.and_then(|count| count.parse().ok()) {
+            return Ok(Self::Last(count));
+        }
         match text {
             "start" | "earliest" | "beginning" | "oldest" => Ok(Self::Start),
             "end" | "latest" | "newest" => Ok(Self::End),
-            _ if back.is_some_and(|count| count.len() <= 18) => {
-                Ok(Self::Last(back.unwrap_or_default().parse().map_err(display)?))
-            }
             _ => offset(text).map(Self::Offset).ok_or_else(|| {
                 format!(
                     "{text:?} is not a position: expected start, end, an offset, -N, @TIME or @-1h"
@@ -73,7 +73,7 @@ impl FromStr for Until {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some(moment) = time(text) {
-            return moment.parse().map(Self::Time).map_err(display);
+            return moment.parse().map(Self::Time);
         }
         match text {
             "end" | "latest" | "newest" => Ok(Self::End),
@@ -89,7 +89,7 @@ impl FromStr for To {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some(moment) = time(text) {
-            return moment.parse().map(Self::Time).map_err(display);
+            return moment.parse().map(Self::Time);
         }
         let number =
             || is_number(text.strip_prefix('-').unwrap_or(text)).then(|| text.parse().ok());
@@ -108,10 +108,6 @@ impl FromStr for To {
 fn time(text: &str) -> Option<&str> {
     let is_date = text.split_once('-').is_some_and(|(year, _)| year.len() == 4 && is_number(year));
     text.strip_prefix('@').or(is_date.then_some(text))
-}
-
-fn display(error: impl std::fmt::Display) -> String {
-    error.to_string()
 }
 
 fn is_number(text: &str) -> bool {

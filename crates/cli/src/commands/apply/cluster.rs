@@ -102,10 +102,7 @@ impl Changes {
     fn record(&mut self, pair: &Pair, of: Vec<Difference>, result: Result<(), Error>) {
         let applied = result.is_ok();
         self.differences.extend(of.into_iter().map(|difference| difference.applied(applied)));
-        match result {
-            Ok(()) => self.outcomes.succeed(),
-            Err(error) => self.outcomes.fail(with_location(pair, error)),
-        }
+        self.outcomes.record(result.map_err(|error| with_location(pair, error)));
     }
 }
 

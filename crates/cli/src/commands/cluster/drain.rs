@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::connection::connect;
 use crate::terminal::progress::Reporter;
-use crate::terminal::{Exit, Failure, Globals, Interrupt, Page, parse_duration, plural};
+use crate::terminal::{Failure, Globals, Interrupt, Page, parse_duration, plural};
 
 /// How often to poll the drain's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -123,7 +123,7 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
 }
 
 fn with_resume_hint(failure: Failure, id: u32) -> Failure {
-    failure.exit(Exit::Failed).next_step(format!(
+    failure.next_step(format!(
         "the drain continues: run this again to wait, or cancel it: tidelog cluster drain {id} \
          --cancel"
     ))

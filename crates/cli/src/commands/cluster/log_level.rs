@@ -52,12 +52,10 @@ pub(super) async fn run(globals: &Globals, args: &LogLevelArgs) -> Result<ExitCo
         if !args.brokers.is_empty() && !args.brokers.contains(&id) {
             continue;
         }
-        match change(&client, broker, &args.filter).await {
-            Ok(previous) => {
-                changed.push(Changed { broker: id, filter: args.filter.clone(), previous });
-                outcomes.succeed();
-            }
-            Err(failure) => outcomes.fail(failure.at(|why| format!("broker {id}: {why}"))),
+        let result = change(&client, broker, &args.filter).await;
+        let result = result.map_err(|failure| failure.at(|why| format!("broker {id}: {why}")));
+        if let Some(previous) = outcomes.record(result) {
+            changed.push(Changed { broker: id, filter: args.filter.clone(), previous });
         }
     }
     let row = |changed: &Changed| {

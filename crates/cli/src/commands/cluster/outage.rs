@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::SignedDuration;
 use serde::Serialize;
 use tidelog_client::admin::OutageFacts;
-use tidelog_types::Timestamp;
+use tidelog_types::{BrokerId, Timestamp};
 
 use crate::terminal::{Zone, plural};
 
@@ -36,10 +36,7 @@ pub(super) struct RebuildTarget {
 impl From<OutageFacts> for Outage {
     fn from(info: OutageFacts) -> Self {
         let ms = |span: Duration| span.as_millis() as u64;
-        let share = |(broker, replicas): (tidelog_types::BrokerId, u32)| RebuildTarget {
-            broker: broker.0,
-            replicas,
-        };
+        let share = |(id, replicas): (BrokerId, u32)| RebuildTarget { broker: id.0, replicas };
         Self {
             broker: info.broker.0,
             gone_ms: info.gone.map(ms),

@@ -25,13 +25,8 @@ struct Removed {
 pub(super) async fn run(globals: &Globals, args: &RemoveArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let id = args.broker;
-    confirm(
-        globals,
-        &format!(
-            "this permanently removes broker {id}, and its data directory can never rejoin the \
-             cluster"
-        ),
-    )?;
+    let effect = "its data directory can never rejoin the cluster";
+    confirm(globals, &format!("this permanently removes broker {id}, and {effect}"))?;
     client.admin().remove_broker(BrokerId(id)).await?;
     let removed = Removed { broker: id };
     let sentence = format!("removed broker {id} from the cluster; its process will exit");

@@ -2,12 +2,12 @@
 
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Position, Until as ReadUntil};
-use tidelog_types::{Offset, PartitionId, TopicPartition};
+use tidelog_types::{Offset, TopicPartition};
 
 use super::args::ConsumeArgs;
 use super::bounded::BoundedReader;
 use crate::connection::offsets::last_records;
-use crate::connection::{offsets, partition_count, unknown_partition};
+use crate::connection::{offsets, select_partitions};
 use crate::terminal::moment::{Moment, now};
 use crate::terminal::position::{From, Until};
 use crate::terminal::{Failure, Globals, Zone};
@@ -54,18 +54,7 @@ pub(super) async fn partitions(
 ) -> Result<Vec<TopicPartition>, Failure> {
     let mut all = Vec::new();
     for topic in &args.topics {
-        let count = partition_count(client, topic).await?;
-        let named: Vec<u32> = match args.partitions.is_empty() {
-            true => (0..count).collect(),
-            false => args.partitions.clone(),
-        };
-        for partition in named.into_iter().map(PartitionId) {
-            let name = TopicPartition { topic: topic.clone(), partition };
-            if partition.0 >= count {
-                return Err(unknown_partition(&name, count));
-            }
-            all.push(name);
-        }
+        all.extend(select_partitions(client, topic, &args.partitions).await?);
     }
     Ok(all)
 }

@@ -8,7 +8,7 @@ use tidelog_types::{GroupName, Offset, TopicPartition};
 
 use super::args::{DeleteOffsetsArgs, Selector};
 use super::name::group_name;
-use crate::connection::{connect, partition_count, unknown_partition};
+use crate::connection::{connect, select_partitions};
 use crate::terminal::{Column, Failure, Globals, Outcomes, Page, confirm, plural, shell_word};
 
 /// A committed offset that was deleted.
@@ -37,18 +37,10 @@ pub(super) async fn run(globals: &Globals, args: &DeleteOffsetsArgs) -> Result<E
     let mut outcomes = Outcomes::default();
     let mut deleted = Vec::new();
     for ((partition, result), (_, offset)) in results.into_iter().zip(committed) {
-        match result {
-            Ok(()) => {
-                deleted.push(Deleted {
-                    topic: partition.topic.to_string(),
-                    partition: partition.partition.0,
-                    committed: offset.0,
-                });
-                outcomes.succeed();
-            }
-            Err(error) => {
-                outcomes.fail(Failure::from(error).at(|message| format!("{partition}: {message}")));
-            }
+        let locate = |error| Failure::from(error).at(|why| format!("{partition}: {why}"));
+        if outcomes.record(result.map_err(locate)).is_some() {
+            let (topic, partition) = (partition.topic.to_string(), partition.partition.0);
+            deleted.push(Deleted { topic, partition, committed: offset.0 });
         }
     }
     if !deleted.is_empty() {
@@ -89,17 +81,10 @@ async fn missing(
     selector: &Selector,
 ) -> Result<Failure, Failure> {
     let Selector { topic, partition } = selector;
-    let count = partition_count(client, topic).await?;
-    let name = match partition {
-        Some(partition) => {
-            let name = TopicPartition { topic: topic.clone(), partition: *partition };
-            if partition.0 >= count {
-                return Ok(unknown_partition(&name, count));
-            }
-            name.to_string()
-        }
-        None => topic.to_string(),
-    };
+    // Report an unknown topic or partition as such.
+    let number = partition.map(|partition| partition.0);
+    let selected = select_partitions(client, topic, number.as_slice()).await?;
+    let name = if partition.is_some() { selected[0].to_string() } else { topic.to_string() };
     Ok(Failure::new(format!("group {group} has no committed offsets for {name}")).next_step(
         format!("list its offsets: tidelog group describe {} --lag", shell_word(group.as_str())),
     ))

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 use serde::Serialize;
 use tidelog_client::admin::{Admin, OffsetAt, PerItem, Sought};
 use tidelog_client::{Client, Position};
-use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, TopicPartition};
+use tidelog_types::{ErrorCode, GroupName, Offset, TopicPartition};
 
 use super::args::{SeekArgs, Selector};
 use super::name::group_name;
-use crate::connection::{connect, partition_count, unknown_partition};
+use crate::connection::{connect, select_partitions};
 use crate::terminal::position::To;
 use crate::terminal::{Column, Failure, Globals, Outcomes, Page, Zone, confirm, or_dash, plural};
 
@@ -64,15 +64,8 @@ pub(super) async fn run(globals: &Globals, args: &SeekArgs) -> Result<ExitCode, 
     let mut outcomes = Outcomes::default();
     let mut resets = Vec::new();
     for (at, reset) in admin.seek_group(group.as_str(), targets, false).await? {
-        match reset {
-            Ok(reset) => {
-                resets.push(OffsetReset::new(&at, reset, true));
-                outcomes.succeed();
-            }
-            Err(error) => {
-                outcomes.fail(Failure::from(error).at(|message| format!("{at}: {message}")));
-            }
-        }
+        let reset = reset.map_err(|error| Failure::from(error).at(|why| format!("{at}: {why}")));
+        resets.extend(outcomes.record(reset).map(|reset| OffsetReset::new(&at, reset, true)));
     }
     print(globals, &resets)?;
     outcomes.finish()
@@ -115,18 +108,8 @@ async fn partitions(
     }
     let mut named = BTreeSet::new();
     for Selector { topic, partition } in selectors {
-        let count = partition_count(client, topic).await?;
-        let partitions = match partition {
-            Some(one) => one.0..one.0.saturating_add(1),
-            None => 0..count,
-        };
-        for partition in partitions.map(PartitionId) {
-            let name = TopicPartition { topic: topic.clone(), partition };
-            if partition.0 >= count {
-                return Err(unknown_partition(&name, count));
-            }
-            named.insert(name);
-        }
+        let number = partition.map(|partition| partition.0);
+        named.extend(select_partitions(client, topic, number.as_slice()).await?);
     }
     Ok(named)
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::args::MoveArgs;
 use crate::commands::topic::{PartitionView, describe};
 use crate::connection::connect;
-use crate::terminal::{Column, Exit, Failure, Globals, Page, confirm, ids, plural};
+use crate::terminal::{Column, Failure, Globals, Page, confirm, ids, plural};
 
 /// How often `--wait` polls the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -74,9 +74,7 @@ pub(super) async fn run(globals: &Globals, args: &MoveArgs) -> Result<ExitCode, 
     }
     let failure =
         Failure::new(format!("timed out with {} still moving", plural(rest as u64, "partition")));
-    Err(failure
-        .exit(Exit::Failed)
-        .next_step("follow the progress: tidelog partition list --moving"))
+    Err(failure.next_step("follow the progress: tidelog partition list --moving"))
 }
 
 /// Asks for confirmation if a move reduces a partition's number of replicas.

@@ -12,7 +12,7 @@ use tidelog_types::Timestamp;
 
 use super::args::UnsafeRecoverArgs;
 use crate::connection::connect;
-use crate::terminal::{Column, Exit, Failure, Globals, Page, Zone, confirm, plural};
+use crate::terminal::{Column, Failure, Globals, Page, Zone, confirm, plural};
 
 /// The timeout for recovering all Raft groups.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -70,8 +70,7 @@ pub(super) async fn run(globals: &Globals, args: &UnsafeRecoverArgs) -> Result<E
         return Ok(ExitCode::SUCCESS);
     }
     if ready == 0 {
-        let failure = Failure::new(format!("nothing can be recovered from broker {from}"));
-        return Err(failure.exit(Exit::Failed));
+        return Err(Failure::new(format!("nothing can be recovered from broker {from}")));
     }
     confirm(globals, &consequence(args, &plan, ready))?;
     let done = admin.unsafe_recover_at(&address, from, &plan.lost, &args.partitions, TIMEOUT);
@@ -82,21 +81,18 @@ pub(super) async fn run(globals: &Globals, args: &UnsafeRecoverArgs) -> Result<E
         return Ok(ExitCode::SUCCESS);
     }
     let failure = Failure::new(format!("{} could not be recovered", plural(left, "Raft group")));
-    Err(failure.exit(Exit::Failed).next_step("see the STATE column for the reason, then try again"))
+    Err(failure.next_step("see the STATE column for the reason, then try again"))
 }
 
 /// Describes the irreversible effects for the confirmation prompt.
 fn consequence(args: &UnsafeRecoverArgs, plan: &UnsafeRecovery, ready: u64) -> String {
-    let (lost, from) = (ids(&plan.lost), args.from);
+    let lost: Vec<_> = plan.lost.iter().map(ToString::to_string).collect();
+    let (lost, from) = (lost.join(", "), args.from);
     let groups = plural(ready, "Raft group");
     format!(
         "this permanently excludes brokers {lost} and recovers {groups} from broker {from}: \
          acknowledged records that broker {from} lacks will be lost"
     )
-}
-
-fn ids(brokers: &[BrokerId]) -> String {
-    brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 impl Report {

@@ -71,9 +71,7 @@ pub(super) async fn run(globals: &Globals, args: &ScrubArgs) -> Result<ExitCode,
     }
     let failure =
         Failure::new(format!("some replicas of {name} are corrupt or could not be scrubbed"));
-    Err(failure
-        .exit(Exit::Failed)
-        .next_step(format!("check their status: tidelog partition raft {name}")))
+    Err(failure.next_step(format!("check their status: tidelog partition raft {name}")))
 }
 
 async fn scrub(

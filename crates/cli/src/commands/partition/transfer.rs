@@ -7,7 +7,7 @@ use tidelog_types::BrokerId;
 
 use super::args::TransferArgs;
 use crate::connection::connect;
-use crate::terminal::{Exit, Failure, Globals, Page};
+use crate::terminal::{Failure, Globals, Page};
 
 /// The partition's leader after the transfer.
 #[derive(Debug, Serialize)]
@@ -38,7 +38,7 @@ pub(super) async fn run(globals: &Globals, args: &TransferArgs) -> Result<ExitCo
         return Ok(ExitCode::SUCCESS);
     }
     let missed = format!("broker {} did not become leader; the leader is broker {leader}", args.to);
-    Err(Failure::new(missed).exit(Exit::Failed).next_step(format!(
+    Err(Failure::new(missed).next_step(format!(
         "check whether it has caught up: tidelog partition raft {}",
         args.partition
     )))

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use clap::Args;
 use tidelog_client::{Client, Position, Until};
-use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
+use tidelog_types::{Offset, TopicName, TopicPartition};
 
 use crate::commands::consume::{BoundedReader, RecordFormat, Sink, consumed, print_records};
 use crate::connection::offsets::last_records;
-use crate::connection::{connect, partition_count};
+use crate::connection::{connect, select_partitions};
 use crate::terminal::record::Consumed;
 use crate::terminal::{Failure, Globals, Interrupt, block_on};
 
@@ -44,9 +44,7 @@ pub(crate) fn run(globals: &Globals, args: TailArgs) -> Result<ExitCode, Failure
 async fn tail(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let mut interrupt = Interrupt::listen_with_stdout()?;
-    let count = partition_count(&client, &args.topic).await?;
-    let name = |partition| TopicPartition { topic: args.topic.clone(), partition };
-    let partitions: Vec<_> = (0..count).map(|number| name(PartitionId(number))).collect();
+    let partitions = select_partitions(&client, &args.topic, &[]).await?;
     let ranges = tokio::select! {
         biased;
         () = interrupt.requested() => return Ok(ExitCode::SUCCESS),

@@ -22,14 +22,8 @@ pub(super) async fn run(globals: &Globals, args: &AddPartitionsArgs) -> Result<E
     let before = partition_count(&client, &args.topic).await?;
     if args.total > before {
         let more = plural(u64::from(args.total - before), "partition");
-        confirm(
-            globals,
-            &format!(
-                "this adds {more} to {} permanently, so existing keys may map to different \
-                 partitions",
-                args.topic
-            ),
-        )?;
+        let effect = "so existing keys may map to different partitions";
+        confirm(globals, &format!("this adds {more} to {} permanently, {effect}", args.topic))?;
     }
     client.admin().create_partitions(&args.topic, args.total).await?;
     let added = Added {

@@ -64,12 +64,8 @@ pub(super) async fn run(globals: &Globals, args: &CreateArgs) -> Result<ExitCode
 
 fn new_topic(name: &TopicName, args: &CreateArgs) -> NewTopic {
     let mut topic = NewTopic::new(name.clone());
-    if let Some(partitions) = args.partitions {
-        topic = topic.partitions(partitions);
-    }
-    if let Some(replication_factor) = args.replication_factor {
-        topic = topic.replication_factor(replication_factor);
-    }
+    topic.partitions = args.partitions;
+    topic.replication_factor = args.replication_factor;
     args.configs.iter().fold(topic, |topic, (key, value)| topic.config(key, value))
 }
 

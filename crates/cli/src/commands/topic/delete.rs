@@ -43,13 +43,7 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
     let mut outcomes = Outcomes::default();
     let mut deleted = Vec::new();
     for (name, result) in client.admin().delete_topics(names).await? {
-        match result {
-            Ok(()) => {
-                deleted.push(Deleted { name: name.to_string() });
-                outcomes.succeed();
-            }
-            Err(error) => outcomes.fail(error.into()),
-        }
+        deleted.extend(outcomes.record(result).map(|()| Deleted { name: name.to_string() }));
     }
     globals.output().items("topic.delete", &deleted, |_| {
         Page::new().table(COLUMNS, deleted.iter().map(|topic| vec![topic.name.clone()]))

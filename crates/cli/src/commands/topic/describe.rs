@@ -11,16 +11,8 @@ use crate::terminal::{Failure, Globals, Outcomes, Page};
 pub(super) async fn run(globals: &Globals, args: &DescribeArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let mut outcomes = Outcomes::default();
-    let mut found = Vec::new();
-    for (_, topic) in describe_with_offsets(&client, &args.topics).await? {
-        match topic {
-            Ok(topic) => {
-                found.push(topic);
-                outcomes.succeed();
-            }
-            Err(failure) => outcomes.fail(failure),
-        }
-    }
+    let topics = describe_with_offsets(&client, &args.topics).await?;
+    let found: Vec<_> = topics.into_iter().filter_map(|(_, it)| outcomes.record(it)).collect();
     if !found.is_empty() {
         globals.output().items("topic.describe", &found, |zone| {
             found.iter().fold(Page::new(), |page, topic| topic.describe(page, zone))

@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::admin::OffsetAt;
-use tidelog_types::{ErrorCode, Offset, PartitionId, TopicPartition};
+use tidelog_types::{ErrorCode, Offset, TopicPartition};
 
 use super::args::TrimArgs;
-use crate::connection::{connect, offsets, partition_count, unknown_partition};
+use crate::connection::{connect, offsets, select_partitions};
 use crate::terminal::position::To;
 use crate::terminal::{Column, Failure, Globals, Outcomes, Page, confirm, plural};
 
@@ -48,7 +48,10 @@ const COLUMNS: &[Column] =
 /// Deletes the oldest records, after showing how many and asking for confirmation.
 pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
-    let partitions = partitions(&client, args).await?;
+    let mut numbers = args.partitions.clone();
+    numbers.sort_unstable();
+    numbers.dedup();
+    let partitions = select_partitions(&client, &args.topic, &numbers).await?;
     let plans = plan(&client, globals, partitions, &args.before).await?;
     // Validate every partition before trimming any, because a trim cannot be undone.
     if let Some(short) = plans.iter().find(|plan| plan.before > plan.end) {
@@ -64,24 +67,17 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
     let mut outcomes = Outcomes::default();
     let mut trimmed = Vec::new();
     for ((partition, result), before) in results.into_iter().zip(starts) {
-        match result {
-            Ok(log_start) => {
-                trimmed.push(Trimmed {
-                    topic: partition.topic.to_string(),
-                    partition: partition.partition.0,
-                    log_start: log_start.0,
-                    deleted: log_start.0.saturating_sub(before.0),
-                });
-                outcomes.succeed();
-            }
-            Err(error) => {
-                let mut failure = Failure::from(error).at(|why| format!("{partition}: {why}"));
-                if failure.is(ErrorCode::OffsetOutOfRange) {
-                    failure = failure.next_step(TRIM_ALL_HINT);
-                }
-                outcomes.fail(failure);
-            }
-        }
+        let result = result.map_err(|error| {
+            let failure = Failure::from(error).at(|why| format!("{partition}: {why}"));
+            let is_past_end = failure.is(ErrorCode::OffsetOutOfRange);
+            if is_past_end { failure.next_step(TRIM_ALL_HINT) } else { failure }
+        });
+        trimmed.extend(outcomes.record(result).map(|log_start| Trimmed {
+            topic: partition.topic.to_string(),
+            partition: partition.partition.0,
+            log_start: log_start.0,
+            deleted: log_start.0.saturating_sub(before.0),
+        }));
     }
     let row = |done: &Trimmed| {
         let name = format!("{}/{}", done.topic, done.partition);
@@ -90,23 +86,6 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
     let page = |_| Page::new().table(COLUMNS, trimmed.iter().map(row));
     globals.output().items("topic.trim", &trimmed, page)?;
     outcomes.finish()
-}
-
-/// Returns the partitions selected with `-p`, or all partitions of the topic.
-async fn partitions(client: &Client, args: &TrimArgs) -> Result<Vec<TopicPartition>, Failure> {
-    let count = partition_count(client, &args.topic).await?;
-    let named =
-        |number| TopicPartition { topic: args.topic.clone(), partition: PartitionId(number) };
-    if args.partitions.is_empty() {
-        return Ok((0..count).map(named).collect());
-    }
-    let mut numbers = args.partitions.clone();
-    numbers.sort_unstable();
-    numbers.dedup();
-    match numbers.iter().find(|number| **number >= count) {
-        Some(number) => Err(unknown_partition(&named(*number), count)),
-        None => Ok(numbers.into_iter().map(named).collect()),
-    }
 }
 
 /// Resolves `before` to a new log start offset for each partition.

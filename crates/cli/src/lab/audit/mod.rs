@@ -2,7 +2,7 @@
 //!
 //! A run fills a [`Ledger`] with the number of records each producer sent, the acks it received,
 //! the result of a final complete read, and the records that other readers saw during the run.
-//! [`Ledger::check`] compares them and returns a [`Verdict`]. Only [`file`] does I/O, and records
+//! [`Ledger::check`] compares them and returns a [`Verdict`]. Only [`mod@file`] does I/O, and records
 //! are reduced to a [`RecordId`] and a fingerprint. This keeps the checker small enough to review,
 //! and lets its tests inject one fault at a time.
 //!
