@@ -1,60 +1,39 @@
 //! `/metrics`, `/healthz` and `/readyz`, over HTTP/1.1.
 
-use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
-use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::{CONNECTION, CONTENT_TYPE};
+use axum::response::IntoResponse;
+use axum::routing::get;
 use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tidelog_core::{Core, Listener, ListenerName, METRICS_CONTENT_TYPE, limits};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tracing::{debug, warn};
+use tracing::debug;
 
-use crate::core::Core;
-use crate::environment::Listener;
-use crate::{limits, metrics};
+use crate::listener::accept;
 
-/// The broker that the endpoints report on.
-#[derive(Clone, Debug)]
-pub(crate) enum Subject {
-    /// A started broker.
-    Broker(Arc<Core>),
-    /// A broker that is still waiting for its id.
-    AwaitingId,
-}
-
-/// Serves HTTP until the future is dropped.
-pub(crate) async fn serve(subject: Subject, listener: &mut dyn Listener) {
+/// Serves HTTP until the future is dropped. `core` is `None` while the broker waits for its id.
+pub(crate) async fn serve(core: Option<Arc<Core>>, listener: &mut dyn Listener) {
     let permits = Arc::new(Semaphore::new(limits::HTTP_CONNECTIONS_MAX));
     let pages = Arc::new(Semaphore::new(limits::METRICS_PAGES_MAX));
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
-        let io = match listener.accept().await {
-            Ok(io) => io,
-            Err(err) => {
-                warn!(%err, listener = "http", "failed to accept a connection");
-                crate::server::pause_after_failed_accept().await;
-                continue;
-            }
-        };
-        let (subject, pages) = (subject.clone(), Arc::clone(&pages));
-        let state = Arc::new(Connection { subject, pages, page: OnceLock::new() });
+        let (io, permit) = accept(ListenerName::Http, listener, &permits).await;
+        let state =
+            Connection { core: core.clone(), pages: Arc::clone(&pages), page: OnceLock::new() };
+        let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(limits::HTTP_HEAD_TIMEOUT)
+            .serve_connection(TokioIo::new(io), TowerToHyperService::new(router(state)));
         connections.spawn(async move {
-            let answer = service_fn(move |request| {
-                let state = Arc::clone(&state);
-                async move { Ok::<_, Infallible>(state.answer(&request).await) }
-            });
-            let connection = http1::Builder::new()
-                .timer(TokioTimer::new())
-                .header_read_timeout(limits::HTTP_HEAD_TIMEOUT)
-                .serve_connection(TokioIo::new(io), answer);
             // Limit the connection's lifetime, or a client that never reads would hold its permits
             // forever.
             match timeout(limits::HTTP_CONNECTION_TIMEOUT, connection).await {
@@ -67,10 +46,24 @@ pub(crate) async fn serve(subject: Subject, listener: &mut dyn Listener) {
     }
 }
 
+fn router(connection: Connection) -> Router {
+    Router::new()
+        // Liveness checks only that the process responds. A restart would not fix other problems.
+        .route("/healthz", get("ok\n"))
+        .route("/readyz", get(readiness))
+        .route("/metrics", get(metrics))
+        .method_not_allowed_fallback((
+            StatusCode::METHOD_NOT_ALLOWED,
+            "only GET and HEAD are allowed\n",
+        ))
+        .fallback((StatusCode::NOT_FOUND, "not found: try /metrics, /healthz or /readyz\n"))
+        .with_state(Arc::new(connection))
+}
+
 /// The state of one HTTP connection.
 #[derive(Debug)]
 struct Connection {
-    subject: Subject,
+    core: Option<Arc<Core>>,
     /// Limits how many metrics pages are in memory at once.
     pages: Arc<Semaphore>,
     /// This connection's permit. It is held until the connection closes, because only then is the
@@ -78,53 +71,30 @@ struct Connection {
     page: OnceLock<OwnedSemaphorePermit>,
 }
 
+type NotReady = (StatusCode, String);
+
 impl Connection {
-    async fn answer(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
-        if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            return text(
-                StatusCode::METHOD_NOT_ALLOWED,
-                "only GET and HEAD are allowed\n".to_owned(),
-            );
-        }
-        match (request.uri().path(), &self.subject) {
-            // Liveness checks only that the process responds. A restart would not fix other
-            // problems.
-            ("/healthz", _) => text(StatusCode::OK, "ok\n".to_owned()),
-            ("/readyz", Subject::Broker(core)) => match core.not_ready() {
-                None => text(StatusCode::OK, "ready\n".to_owned()),
-                Some(reason) => not_ready(&reason),
-            },
-            ("/metrics", Subject::Broker(core)) => self.metrics(core).await,
-            ("/readyz" | "/metrics", Subject::AwaitingId) => {
-                not_ready("waiting for a seed to assign this broker an id")
-            }
-            _ => text(
-                StatusCode::NOT_FOUND,
-                "not found: try /metrics, /healthz or /readyz\n".to_owned(),
-            ),
-        }
-    }
-
-    async fn metrics(&self, core: &Core) -> Response<Full<Bytes>> {
-        if self.page.get().is_none() {
-            let page = Arc::clone(&self.pages).acquire_owned().await;
-            // A connection's requests are sequential, so no other request can have set the permit.
-            let _ = self.page.set(page.expect("the semaphore is never closed"));
-        }
-        let mut response = text(StatusCode::OK, metrics::page(core).await);
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        response
+    fn core(&self) -> Result<&Core, NotReady> {
+        self.core
+            .as_deref()
+            .ok_or_else(|| not_ready("waiting for a seed to assign this broker an id"))
     }
 }
 
-fn not_ready(reason: &str) -> Response<Full<Bytes>> {
-    text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"))
+async fn readiness(State(connection): State<Arc<Connection>>) -> Result<&'static str, NotReady> {
+    connection.core()?.not_ready().map_or(Ok("ready\n"), |reason| Err(not_ready(&reason)))
 }
 
-fn text(status: StatusCode, text: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(text)));
-    *response.status_mut() = status;
-    let plain = HeaderValue::from_static(metrics::CONTENT_TYPE);
-    response.headers_mut().insert(CONTENT_TYPE, plain);
-    response
+async fn metrics(State(connection): State<Arc<Connection>>) -> Result<impl IntoResponse, NotReady> {
+    let core = connection.core()?;
+    if connection.page.get().is_none() {
+        let page = Arc::clone(&connection.pages).acquire_owned().await;
+        // A connection's requests are sequential, so no other request can have set the permit.
+        let _ = connection.page.set(page.expect("the semaphore is never closed"));
+    }
+    Ok(([(CONTENT_TYPE, METRICS_CONTENT_TYPE), (CONNECTION, "close")], core.metrics().await))
+}
+
+fn not_ready(reason: &str) -> NotReady {
+    (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"))
 }

@@ -1,82 +1,35 @@
-//! The Tidelog broker: serves clients, hosts partition replicas and takes part in the cluster.
+//! The Tidelog broker: starts and stops, accepts connections, and speaks the client protocols.
 //!
-//! Every partition is a Raft group. One more Raft group replicates the cluster metadata to all
-//! brokers, and its leader is the controller, as in Kafka's KRaft mode (KIP-500).
+//! [`Broker::start`] takes a [`Config`] and an [`Environment`], which supplies the network, disk,
+//! clock and randomness. The simulator replaces all four.
 //!
-//! `services::produce` validates a batch, reserves memory for it and queues it on a
-//! [`tidelog_raft::Partition`]. `services::produce_lanes` returns the responses in order for each
-//! partition. `services::fetch` streams committed batches as far as the consumer's credit allows.
+//! This crate decides nothing about topics, partitions or consumer groups. A protocol front end
+//! reads a request from its wire, opens a `Session` of `tidelog-core`, calls one of its methods and
+//! writes the response. The crate does not depend on Raft, the log or the state machines, so a
+//! front end cannot bypass authorization, limits or metrics.
 //!
-//! Modules:
-//! - [`config`], [`limits`]: settings and fixed limits. Each generates its page in `docs`.
-//! - [`Environment`]: the network, disk, clock, randomness and key-value store, which tests
-//!   replace.
-//! - `identity`, `formation`, `introducer`, `registry`: bootstrap, handshake and registration.
-//! - `cluster`: looks up brokers and leaders, and proposes metadata changes.
-//! - `reconcile`, `leaders`, `hosted`: open and delete local replicas, and manage their leadership.
-//! - `view`: the copy of the metadata that describe and list calls read.
-//! - `services`, `server`, `guard`, `http`: the three listeners.
-//! - `counters`, `metrics`: monitoring.
+//! | Listener | Front end | Callers |
+//! |---|---|---|
+//! | `client` | `grpc` | producers, consumers and operators |
+//! | `internal` | `grpc` | other brokers: Raft, metadata commands and forwarded calls |
+//! | `http` | `http` | monitoring: `/metrics`, `/healthz` and `/readyz` |
 //!
-//! Invariants:
-//! - Only Raft decides what is committed, and the broker never reads above the high watermark.
-//! - A batch's bytes are not copied between the socket and the log.
-//! - Only a committed metadata command deletes a replica.
-//! - No call waits for a memory budget. Producers are told to retry, and consumers get smaller
-//!   responses.
+//! A graceful [`Broker::stop`] resembles Kafka's controlled shutdown: the broker first transfers
+//! its leaderships, then ends the streams so that clients are redirected, and closes the
+//! connections last.
 
 pub mod access;
 mod broker;
-mod budget;
-mod closable;
-mod cluster;
-pub mod config;
-mod connectivity;
-mod controller;
-mod core;
-mod counters;
-#[cfg(test)]
-mod docs_test;
-mod drainer;
-mod environment;
-#[cfg(tidelog_faults)]
-pub mod faults;
-mod formation;
-mod formats;
-mod groups;
-mod grpc_health;
-mod guard;
-mod hosted;
+mod grpc;
 mod http;
-mod identity;
-mod intake;
-mod introducer;
-mod join;
-mod leaders;
-mod lifecycle;
-pub mod limits;
-mod log_names;
+mod listener;
 pub mod logging;
-mod metrics;
-mod missed;
-mod mover;
-mod others;
-mod producer_ids;
-mod reconcile;
-mod registry;
-mod repair;
-mod server;
-mod services;
-mod view;
-mod voters;
 
-pub use broker::{Broker, ListenerAddress, RunError, StartError};
-pub use config::Config;
-pub use environment::{
-    BoundNetwork, Environment, Listener, ListenerName, LogFilter, Network, TcpNetwork, software,
+pub use broker::{Broker, Builder, ListenerAddress};
+#[cfg(tidelog_faults)]
+pub use tidelog_core::faults;
+pub use tidelog_core::{
+    BoundNetwork, Config, Environment, Format, FormationError, Identity, IdentityError, Listener,
+    ListenerName, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap, Pair, Put, RunError,
+    SledMaps, Software, StartError, TcpNetwork, config, formats, limits, software,
 };
-pub use formation::FormationError;
-pub use formats::{Format, formats};
-pub use identity::{Identity, IdentityError};
-pub use tidelog_state::metadata::Software;
-pub use view::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put, SledMaps};

@@ -2,26 +2,35 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tidelog_proto::v1::Error;
+use tidelog_raft::RaftServer;
 use tidelog_types::ErrorCode;
 use tokio::sync::{Semaphore, watch};
 
-use crate::access::{Access, AllowAll};
-use crate::budget::Budget;
+use crate::auth::Authorizer;
+use crate::bootstrap::handshake::Handshake;
+use crate::bootstrap::identity::Identity;
 use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::counters::Counters;
+use crate::coordinator::{Lags, Sessions};
 use crate::environment::Environment;
-use crate::groups::{Lags, Sessions};
 use crate::limits;
+use crate::limits::budget::Budget;
+use crate::metrics::counters::Counters;
+use crate::peer::raft::SwitchingRaft;
+use crate::{GaugeGuard, metrics};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
 #[derive(Debug)]
-pub(crate) struct Core {
+pub struct Core {
     pub(crate) config: Config,
     pub(crate) env: Environment,
-    pub(crate) access: Arc<dyn Access>,
+    pub(crate) authorizer: Arc<dyn Authorizer>,
+    pub(crate) handshake: Arc<Handshake>,
+    pub(crate) raft: SwitchingRaft,
     pub(crate) counters: Counters,
     /// The sessions of consumer group members.
     pub(crate) sessions: Sessions,
@@ -32,20 +41,21 @@ pub(crate) struct Core {
     /// The budget for batches that were read for consumers.
     pub(crate) fetched: Arc<Budget>,
     /// The budget for partially received requests and large unsent responses.
-    pub(crate) received: Arc<Budget>,
+    received: Arc<Budget>,
     /// Slots for decompressing large batches and batches for `FetchRecords`.
-    pub(crate) inflating: Arc<Semaphore>,
+    pub(crate) decompression_slots: Arc<Semaphore>,
     /// Slots for validating small compressed batches.
-    pub(crate) searching: Arc<Semaphore>,
+    pub(crate) validation_slots: Arc<Semaphore>,
     pub(crate) phase: watch::Sender<Phase>,
-    /// Whether the data directory already belonged to a cluster when the broker started.
-    was_member: bool,
-    /// True from the start of a graceful stop, while the broker still serves and transfers leadership.
-    pub(crate) stop_requested: AtomicBool,
+    /// The identity in the data directory at startup, if it already belonged to a cluster.
+    pub(crate) identity: Option<Identity>,
+    /// True from the start of a graceful stop, while the broker still serves and transfers
+    /// leadership.
+    stop_requested: AtomicBool,
     /// True once streams should end.
     pub(crate) stopping: watch::Sender<bool>,
     /// True once connections that are still open should be closed.
-    pub(crate) closing: watch::Sender<bool>,
+    closing: watch::Sender<bool>,
 }
 
 /// Whether the broker has found its cluster.
@@ -58,24 +68,32 @@ pub(crate) enum Phase {
 }
 
 impl Core {
-    pub(crate) fn new(config: Config, env: Environment, was_member: bool) -> Arc<Self> {
+    pub(crate) fn new(
+        config: Config,
+        env: Environment,
+        identity: Option<Identity>,
+        authorizer: Arc<dyn Authorizer>,
+    ) -> Arc<Self> {
+        let handshake = Arc::new(Handshake::new(&config, env.software.levels, identity.as_ref()));
         let (in_flight, fetched) = (config.limits.in_flight_bytes, config.limits.fetch_bytes);
         let received = config.limits.receive_bytes;
         let validations_max = limits::validations_max(&config);
         Arc::new(Self {
             config,
             env,
-            access: Arc::new(AllowAll),
+            authorizer,
+            raft: SwitchingRaft::new(RaftServer::unformed(Arc::clone(&handshake) as _)),
+            handshake,
             counters: Counters::default(),
             sessions: Sessions::default(),
             lags: Lags::default(),
             in_flight: Budget::new(in_flight.bytes()),
             fetched: Budget::new(fetched.bytes()),
             received: Budget::new(received.bytes()),
-            inflating: Arc::new(Semaphore::new(limits::INFLATING_MAX)),
-            searching: Arc::new(Semaphore::new(validations_max)),
+            decompression_slots: Arc::new(Semaphore::new(limits::DECOMPRESSIONS_MAX)),
+            validation_slots: Arc::new(Semaphore::new(validations_max)),
             phase: watch::Sender::new(Phase::Waiting("the other brokers".into())),
-            was_member,
+            identity,
             stop_requested: AtomicBool::new(false),
             stopping: watch::Sender::new(false),
             closing: watch::Sender::new(false),
@@ -86,7 +104,7 @@ impl Core {
     pub(crate) fn cluster(&self) -> Result<Arc<Cluster>, Error> {
         match &*self.phase.borrow() {
             Phase::Running(cluster) => Ok(Arc::clone(cluster)),
-            Phase::Waiting(_) if self.was_member => Err(self.unavailable("starting")),
+            Phase::Waiting(_) if self.identity.is_some() => Err(self.unavailable("starting")),
             Phase::Waiting(reason) => Err(Error::new(
                 ErrorCode::ClusterNotFormed,
                 format!("broker {} is waiting for {reason}", self.config.broker().0),
@@ -101,8 +119,8 @@ impl Core {
     }
 
     /// The reason why the broker is not ready, or `None` if it is ready.
-    pub(crate) fn not_ready(&self) -> Option<String> {
-        if self.stop_requested.load(Ordering::Relaxed) || *self.stopping.borrow() {
+    pub fn not_ready(&self) -> Option<String> {
+        if self.stop_requested.load(Ordering::Relaxed) || self.is_stopping() {
             return Some("stopping".to_owned());
         }
         match self.cluster() {
@@ -112,25 +130,91 @@ impl Core {
     }
 
     /// Whether the broker belongs to a cluster but has not loaded that cluster's metadata yet.
-    pub(crate) fn is_restarting(&self) -> bool {
-        self.was_member
+    pub fn is_restarting(&self) -> bool {
+        self.identity.is_some()
             && self.running().is_none_or(|cluster| cluster.machine().cluster().is_none())
     }
 
     /// The error that sends a client to another broker while this one is "starting" or "stopping".
-    pub(crate) fn unavailable(&self, state: &str) -> Error {
+    pub fn unavailable(&self, state: &str) -> Error {
         let message = format!("broker {} is {state}", self.config.broker().0);
         Error::new(ErrorCode::BrokerNotAvailable, message).with_retry_after(limits::RETRY_AFTER)
     }
 
     /// Completes once streams should end.
-    pub(crate) fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         until_set(self.stopping.subscribe())
     }
 
     /// Completes once connections should be closed.
-    pub(crate) fn closed(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub fn closed(&self) -> impl Future<Output = ()> + Send + use<> {
         until_set(self.closing.subscribe())
+    }
+
+    /// Whether streams should end.
+    pub fn is_stopping(&self) -> bool {
+        *self.stopping.borrow()
+    }
+
+    /// The effective configuration.
+    pub const fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// The memory budget for partially received requests and large unsent responses.
+    pub const fn receive_budget(&self) -> &Arc<Budget> {
+        &self.received
+    }
+
+    /// Counts a client's call or stream as open.
+    ///
+    /// # Errors
+    /// If `limits.calls` are open already.
+    pub fn admit_call(&self) -> Result<GaugeGuard, Error> {
+        self.counters.calls.admit(self.config.limits.calls as usize, "calls (limits.calls)")
+    }
+
+    /// The number of calls that [`Core::admit_call`] admitted and that are still open.
+    pub fn open_calls(&self) -> u64 {
+        self.counters.calls.value()
+    }
+
+    /// The metrics, in Prometheus' text format.
+    #[inline(never)]
+    pub fn metrics(&self) -> BoxFuture<'_, String> {
+        Box::pin(metrics::page(self))
+    }
+
+    /// Reports the broker as not ready, transfers leadership within `timeout`, and stops Raft.
+    #[inline(never)]
+    pub fn shut_down(&self, timeout: Duration) -> BoxFuture<'static, ()> {
+        self.stop_requested.store(true, Ordering::Relaxed);
+        let cluster = self.running();
+        Box::pin(async move {
+            if let Some(cluster) = cluster {
+                cluster.node.shutdown(timeout).await;
+            }
+        })
+    }
+
+    /// Stops Raft without notifying the other brokers, like a crash.
+    #[inline(never)]
+    pub fn abandon(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if let Some(cluster) = self.running() {
+                cluster.node.abandon().await;
+            }
+        })
+    }
+
+    /// Ends all streams and long polls.
+    pub fn end_streams(&self) {
+        self.stopping.send_replace(true);
+    }
+
+    /// Closes the connections that are still open.
+    pub fn close_connections(&self) {
+        self.closing.send_replace(true);
     }
 }
 

@@ -1,24 +1,24 @@
 //! The broker's external dependencies, which the simulator and tests can replace.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
-use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
 
-use futures_util::future::BoxFuture;
+use std::path::Path;
+use std::sync::Arc;
+
 use tidelog_log::Histogram;
 use tidelog_log::disk::{BoundedDisk, Disk, OsDisk, TimedDisk};
 use tidelog_log::flusher::ThreadFlusher;
-use tidelog_raft::{BoxedIo, SystemClock, TcpConnector, ThreadExecutor};
+use tidelog_raft::{SystemClock, TcpConnector, ThreadExecutor};
 use tidelog_state::metadata::Software;
 use tidelog_types::FeatureLevels;
-use tokio::net::TcpListener;
 
-use crate::config::{Config, HostPort};
+use uuid::Uuid;
+
+use crate::cluster::view::{OpenMap, SledMaps};
+use crate::config::Config;
 use crate::limits;
-use crate::view::{OpenMap, SledMaps};
+use crate::network::{Network, TcpNetwork};
 
 /// A broker's access to the network, disk, clock and randomness.
 #[derive(Clone, Debug)]
@@ -51,15 +51,7 @@ impl Environment {
     /// # Errors
     /// When a thread cannot be spawned.
     pub fn system(config: &Config) -> io::Result<Self> {
-        let random = std::collections::hash_map::RandomState::new();
-        let drawn = std::sync::atomic::AtomicU64::new(0);
-        // `RandomState` is the standard library's only source of system randomness. Hashing a
-        // counter with its random keys yields a new value on each call.
-        let entropy: Arc<dyn Fn() -> u64 + Send + Sync> = Arc::new(move || {
-            use std::hash::BuildHasher;
-            let number = drawn.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            random.hash_one((number, std::time::SystemTime::now(), std::process::id()))
-        });
+        let entropy = Arc::new(|| getrandom::u64().expect("the operating system has randomness"));
         let syncs = Arc::new(Histogram::default());
         let boot = boot(entropy());
         let node = tidelog_raft::Environment {
@@ -90,17 +82,10 @@ impl Environment {
         tidelog_raft::run_blocking(&*self.node.executor, work).await
     }
 
-    /// 128 random bits.
-    pub(crate) fn random_u128(&self) -> u128 {
+    /// A random UUID. It comes from `entropy`, so that simulations are repeatable.
+    pub(crate) fn random_uuid(&self) -> Uuid {
         let draw = || u128::from((self.node.entropy)());
-        draw() << 64 | draw()
-    }
-
-    /// A random UUID of version 4.
-    pub(crate) fn random_uuid(&self) -> u128 {
-        const VERSION: u128 = 0xf << 76;
-        const VARIANT: u128 = 0x3 << 62;
-        self.random_u128() & !VERSION & !VARIANT | 0x4 << 76 | 0x2 << 62
+        uuid::Builder::from_random_bytes((draw() << 64 | draw()).to_be_bytes()).into_uuid()
     }
 }
 
@@ -133,118 +118,6 @@ fn bounded_disk(config: &Config) -> Arc<dyn Disk> {
     match limits::log_files_max(config, files) {
         Some(files_max) => Arc::new(BoundedDisk::new(Arc::new(OsDisk), files_max)),
         None => Arc::new(OsDisk),
-    }
-}
-
-/// One of a broker's listeners.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ListenerName {
-    /// gRPC for clients.
-    Client,
-    /// gRPC between brokers.
-    Internal,
-    /// HTTP for monitoring.
-    Http,
-}
-
-impl ListenerName {
-    /// The name, as in the configuration and in the broker registry.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Client => "client",
-            Self::Internal => "internal",
-            Self::Http => "http",
-        }
-    }
-}
-
-impl fmt::Display for ListenerName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-/// Creates listeners.
-pub trait Network: Send + Sync + fmt::Debug + 'static {
-    /// Listens at `address`.
-    fn bind<'a>(
-        &'a self,
-        name: ListenerName,
-        address: &'a HostPort,
-    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
-}
-
-/// Accepts connections.
-pub trait Listener: Send + 'static {
-    /// The bound address.
-    ///
-    /// # Errors
-    /// When the operating system cannot report the address.
-    fn address(&self) -> io::Result<SocketAddr>;
-
-    /// Accepts the next connection. Cancel safe.
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>>;
-}
-
-/// TCP, with `TCP_NODELAY` on each connection.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct TcpNetwork;
-
-impl Network for TcpNetwork {
-    fn bind<'a>(
-        &'a self,
-        _name: ListenerName,
-        address: &'a HostPort,
-    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        Box::pin(async move {
-            let listener = TcpListener::bind((address.host.as_str(), address.port)).await?;
-            Ok(Box::new(listener) as Box<dyn Listener>)
-        })
-    }
-}
-
-impl Listener for TcpListener {
-    fn address(&self) -> io::Result<SocketAddr> {
-        self.local_addr()
-    }
-
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>> {
-        Box::pin(async move {
-            let (stream, _) = TcpListener::accept(self).await?;
-            stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as BoxedIo)
-        })
-    }
-}
-
-/// Listeners that are already bound, for tests that let the system choose ports.
-#[derive(Default)]
-pub struct BoundNetwork(Mutex<HashMap<ListenerName, Box<dyn Listener>>>);
-
-impl BoundNetwork {
-    /// The three listeners of one broker.
-    #[must_use]
-    pub fn new(listeners: HashMap<ListenerName, Box<dyn Listener>>) -> Self {
-        Self(Mutex::new(listeners))
-    }
-}
-
-impl fmt::Debug for BoundNetwork {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BoundNetwork").finish_non_exhaustive()
-    }
-}
-
-impl Network for BoundNetwork {
-    fn bind<'a>(
-        &'a self,
-        name: ListenerName,
-        _address: &'a HostPort,
-    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        let listener = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
-        let taken = || io::Error::new(io::ErrorKind::AddrInUse, "listener is already in use");
-        Box::pin(std::future::ready(listener.ok_or_else(taken)))
     }
 }
 

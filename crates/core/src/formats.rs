@@ -3,7 +3,7 @@
 use tidelog_log::formats;
 use tidelog_state::{group, metadata, partition};
 
-use crate::identity;
+use crate::bootstrap::identity;
 
 /// A versioned file or wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

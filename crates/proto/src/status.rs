@@ -89,6 +89,9 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::ReplicaQuarantined
         | ErrorCode::StorageError => Code::Unavailable,
         ErrorCode::RequestTimedOut => Code::DeadlineExceeded,
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed => Code::PermissionDenied,
         ErrorCode::TopicAlreadyExists => Code::AlreadyExists,
         ErrorCode::InvalidTopic
         | ErrorCode::InvalidTimestamp

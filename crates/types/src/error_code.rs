@@ -28,7 +28,7 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// All codes, in the order of their numbers.
+            /// All codes.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// The number on the wire.
@@ -160,6 +160,12 @@ error_codes! {
     ReplicaQuarantined = 1003, "REPLICA_QUARANTINED", Retry;
     /// The request uses a kind of group, member or feature that this version does not support.
     Unsupported = 1004, "UNSUPPORTED", Invalid;
+    /// The caller lacks a permission on the topic.
+    TopicAuthorizationFailed = 29, "TOPIC_AUTHORIZATION_FAILED", Invalid;
+    /// The caller lacks a permission on the consumer group.
+    GroupAuthorizationFailed = 30, "GROUP_AUTHORIZATION_FAILED", Invalid;
+    /// The caller lacks a permission on the cluster.
+    ClusterAuthorizationFailed = 31, "CLUSTER_AUTHORIZATION_FAILED", Invalid;
 }
 
 impl fmt::Display for ErrorCode {

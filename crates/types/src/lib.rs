@@ -101,3 +101,4 @@ macro_rules! failpoint {
 macro_rules! failpoint {
     ($what:literal, $step:literal, $phase:ident) => {};
 }
+pub mod partitioner;

@@ -25,49 +25,35 @@ use tokio::time::{Sleep, sleep};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
-use tower::{Layer, Service};
+use tower::Service;
 
-use crate::budget::{Budget, Lease};
-use crate::core::Core;
-use crate::limits;
+use tidelog_core::{Budget, Core, Reservation, exhausted, limits};
 
 /// The methods with streaming requests, which may idle between messages. All other requests must
 /// end after one message.
 const STREAMS: [&str; 4] = ["Produce", "Fetch", "Subscribe", "ServerReflectionInfo"];
 
-/// Puts an [`Intake`] in front of the services.
-#[derive(Clone, Debug)]
-pub(crate) struct IntakeLayer(pub(crate) Arc<Core>);
-
-impl<S> Layer<S> for IntakeLayer {
-    type Service = Intake<S>;
-
-    fn layer(&self, inner: S) -> Intake<S> {
-        Intake { core: Arc::clone(&self.0), inner }
-    }
-}
-
 /// Admits calls up to `limits.calls`.
 #[derive(Clone, Debug)]
-pub(crate) struct Intake<S> {
-    core: Arc<Core>,
-    inner: S,
+pub(crate) struct Admission<S> {
+    pub(super) core: Arc<Core>,
+    pub(super) inner: S,
 }
 
 /// Resources to hold until a response has been sent. Services add this to the response's
 /// extensions.
 #[derive(Clone, Debug)]
-pub(crate) struct Held {
+pub(crate) struct ResponseGuard {
     _held: Arc<dyn Send + Sync + std::fmt::Debug>,
 }
 
-impl Held {
+impl ResponseGuard {
     pub(crate) fn new(held: impl Send + Sync + std::fmt::Debug + 'static) -> Self {
         Self { _held: Arc::new(held) }
     }
 }
 
-impl<S> Service<Request<Body>> for Intake<S>
+impl<S> Service<Request<Body>> for Admission<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     S::Future: Send + 'static,
@@ -84,34 +70,30 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let most = u64::from(self.core.config.limits.calls);
-        let Some(place) = self.core.counters.calls.enter(most) else {
-            let message = "too many concurrent calls (limits.calls); retry later";
-            return Either::Left(at_once(Ok(exhausted(message).into_http())));
+        let permit = match self.core.admit_call() {
+            Ok(permit) => permit,
+            Err(error) => return Either::Left(at_once(Ok(Status::from(error).into_http()))),
         };
-        let received = Arc::clone(&self.core.received);
+        let received = Arc::clone(self.core.receive_budget());
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
         let streams = STREAMS.contains(&method);
-        let lease = (!streams).then(|| Lease::new(Arc::clone(&received)));
+        let memory = (!streams).then(|| received.empty());
         let request = request.map(|body| Body::new(RequestBody::new(body, received, streams)));
-        let answer = self.inner.call(request);
+        let response = self.inner.call(request);
         Either::Right(Box::pin(async move {
-            let mut answer = answer.await?;
-            // A call that fails before its first response has its status in the headers ("trailers-only").
-            // gRPC requires END_STREAM on that frame, and hyper sets it only for a body that has ended.
-            if answer.body().is_end_stream() {
-                return Ok(answer);
+            let mut response = response.await?;
+            // A call that fails before its first response has its status in the headers
+            // ("trailers-only"). gRPC requires END_STREAM on that frame, and hyper sets it only for
+            // a body that has ended.
+            if response.body().is_end_stream() {
+                return Ok(response);
             }
-            let held = answer.extensions_mut().remove::<Held>();
-            let lease = lease.filter(|_| held.is_none());
-            let guards = (held, place);
-            Ok(answer.map(|body| Body::new(ResponseBody::new(body, lease, guards))))
+            let held = response.extensions_mut().remove::<ResponseGuard>();
+            let memory = memory.filter(|_| held.is_none());
+            let guards = (held, permit);
+            Ok(response.map(|body| Body::new(ResponseBody::new(body, memory, guards))))
         }))
     }
-}
-
-fn exhausted(message: &str) -> Status {
-    Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER).into()
 }
 
 /// A request body that reserves memory for partially received messages. A unary request keeps its
@@ -119,8 +101,8 @@ fn exhausted(message: &str) -> Status {
 struct RequestBody {
     body: Body,
     streams: bool,
-    place: Cursor,
-    lease: Lease,
+    cursor: Cursor,
+    memory: Reservation,
     /// The timeout for the rest of the current message.
     timeout: Option<Pin<Box<Sleep>>>,
     rejected: bool,
@@ -128,25 +110,26 @@ struct RequestBody {
 
 impl RequestBody {
     fn new(body: Body, budget: Arc<Budget>, streams: bool) -> Self {
-        let lease = Lease::new(budget);
-        Self { body, streams, place: Cursor::default(), lease, timeout: None, rejected: false }
+        let memory = budget.empty();
+        Self { body, streams, cursor: Cursor::default(), memory, timeout: None, rejected: false }
     }
 
     fn reserve(&mut self, bytes: &[u8]) -> Result<(), Status> {
-        let whole = self.place.advance(bytes);
+        let whole = self.cursor.advance(bytes);
         if whole && self.streams {
             self.timeout = None;
         }
-        if !self.lease.grow(bytes.len()) {
+        if !self.memory.grow(bytes.len()) {
             return Err(exhausted(
                 "too many bytes in partially received requests (limits.receive_bytes); retry later",
-            ));
+            )
+            .into());
         }
         Ok(())
     }
 
     fn late(&mut self, cx: &mut Context<'_>) -> Option<Status> {
-        if self.place.pending == 0 && self.streams {
+        if self.cursor.pending == 0 && self.streams {
             return None;
         }
         let timer = || Box::pin(sleep(limits::MESSAGE_TIMEOUT));
@@ -171,7 +154,7 @@ impl HttpBody for RequestBody {
         }
         // tonic polls again only after consuming all complete messages, so release their bytes.
         if this.streams {
-            this.lease.shrink_to(this.place.pending);
+            this.memory.shrink_to(this.cursor.pending);
         }
         let polled = Pin::new(&mut this.body).poll_frame(cx);
         if polled.is_pending() {
@@ -240,20 +223,20 @@ struct ResponseBody<T> {
     /// The unsent rest of a frame that is sent in chunks.
     rest: Bytes,
     /// The reservation for `rest`, unless the service has made its own.
-    lease: Option<Lease>,
+    memory: Option<Reservation>,
     rejected: bool,
     _guards: T,
 }
 
 impl<T> ResponseBody<T> {
-    fn new(body: Body, lease: Option<Lease>, guards: T) -> Self {
-        Self { body, rest: Bytes::new(), lease, rejected: false, _guards: guards }
+    fn new(body: Body, memory: Option<Reservation>, guards: T) -> Self {
+        Self { body, rest: Bytes::new(), memory, rejected: false, _guards: guards }
     }
 
     /// Accepts a response frame if the budget covers everything after its first chunk.
     fn take(&mut self, frame: Bytes) -> Result<(), Status> {
         let rest = frame.len().saturating_sub(CHUNK_BYTES_MAX);
-        if self.lease.as_mut().is_some_and(|lease| !lease.grow(rest)) {
+        if self.memory.as_mut().is_some_and(|memory| !memory.grow(rest)) {
             let message =
                 "too many bytes in responses that clients have not read (limits.receive_bytes)";
             let rejected = Error::new(ErrorCode::ResourceExhausted, message);
@@ -296,8 +279,8 @@ impl<T: Unpin> HttpBody for ResponseBody<T> {
         let bytes = self.rest.len().min(CHUNK_BYTES_MAX);
         let piece = self.rest.split_to(bytes);
         let left = self.rest.len();
-        if let Some(lease) = &mut self.lease {
-            lease.shrink_to(left);
+        if let Some(memory) = &mut self.memory {
+            memory.shrink_to(left);
         }
         Poll::Ready(Some(Ok(Frame::data(piece))))
     }
@@ -394,7 +377,7 @@ mod tests {
         let budget = Budget::new(2 * CHUNK_BYTES_MAX);
         let response_body = || {
             let body = Body::new(Pieces([vec![0; 3 * CHUNK_BYTES_MAX]].into()));
-            ResponseBody::new(body, Some(Lease::new(Arc::clone(&budget))), ())
+            ResponseBody::new(body, Some(budget.empty()), ())
         };
         let mut first = response_body();
         for left in [2, 1, 0] {

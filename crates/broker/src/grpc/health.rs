@@ -1,7 +1,7 @@
 //! The standard `grpc.health.v1.Health` service. It reports the same readiness as `/readyz`.
 //!
-//! We don't use the implementation in `tonic-health`: its `Watch` streams repeat an unchanged status
-//! and never end, which blocks a graceful stop.
+//! We don't use the implementation in `tonic-health`: its `Watch` streams repeat an unchanged
+//! status and never end, which blocks a graceful stop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use crate::core::Core;
+use tidelog_core::Core;
 
 /// The service names that a client can ask about. The empty name stands for the whole broker.
 const SERVICES: [&str; 6] = [
@@ -70,11 +70,11 @@ struct Watch {
 }
 
 impl Watch {
-    /// Waits for a status that differs from the last one sent. Fails once the broker stops, but only
-    /// after the client was told `NOT_SERVING`.
+    /// Waits for a status that differs from the last one sent. Fails once the broker stops, but
+    /// only after the client was told `NOT_SERVING`.
     async fn next(&mut self) -> Result<HealthCheckResponse, Status> {
         loop {
-            let is_stopping = *self.core.stopping.borrow();
+            let is_stopping = self.core.is_stopping();
             let status = status(&self.core, &self.service);
             if self.sent.replace(status) != Some(status) {
                 return Ok(HealthCheckResponse { status: status.into() });

@@ -1,7 +1,7 @@
 //! How client calls behave while the broker starts, catches up or stops.
 //!
-//! - Calls that describe the cluster fail with `BROKER_NOT_AVAILABLE` while a restarted broker loads
-//!   its metadata. An empty description would claim that the cluster has not formed.
+//! - Calls that describe the cluster fail with `BROKER_NOT_AVAILABLE` while a restarted broker
+//!   loads its metadata. An empty description would claim that the cluster has not formed.
 //! - After that, a broker that is not ready answers them, because operators need an answer when the
 //!   cluster has no quorum. It marks the response, so that clients can prefer another broker's.
 //! - Long polls and idle streams end as soon as the broker stops.
@@ -18,27 +18,15 @@ use tidelog_proto::v1::Error;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Request, Response};
-use tower::{Layer, Service};
+use tower::Service;
 
-use crate::core::Core;
-
-/// Puts a [`Lifecycle`] in front of the services.
-#[derive(Clone, Debug)]
-pub(crate) struct LifecycleLayer(pub(crate) Arc<Core>);
-
-impl<S> Layer<S> for LifecycleLayer {
-    type Service = Lifecycle<S>;
-
-    fn layer(&self, inner: S) -> Lifecycle<S> {
-        Lifecycle { core: Arc::clone(&self.0), inner }
-    }
-}
+use tidelog_core::Core;
 
 /// Applies the rules of this module to the calls of the inner service.
 #[derive(Clone, Debug)]
 pub(crate) struct Lifecycle<S> {
-    core: Arc<Core>,
-    inner: S,
+    pub(super) core: Arc<Core>,
+    pub(super) inner: S,
 }
 
 type Call = BoxFuture<'static, Result<Response<Body>, Infallible>>;

@@ -1,46 +1,107 @@
-//! The two gRPC listeners, with their services and limits.
+//! The gRPC front end, on the client listener and the internal listener.
+//!
+//! `services` maps each RPC to a [`Session`](tidelog_core::Session) method. `produce` and `fetch`
+//! implement the two streams that carry record batches. A client's call first passes `admission`,
+//! which bounds memory, and `lifecycle`, which handles a starting or stopping broker.
+
+mod admission;
+mod fetch;
+mod health;
+mod lanes;
+mod lifecycle;
+mod produce;
+mod services;
 
 use std::convert::Infallible;
-use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::stream::{Stream, unfold};
-use tidelog_proto::framing::{EXCHANGE, FETCH, PRODUCE};
+use futures_util::stream::{StreamExt, unfold};
+use tidelog_core::{Core, Listener, ListenerName, limits};
+use tidelog_proto::framing::{FETCH, Incoming, PRODUCE};
 use tidelog_proto::v1::admin_service_server::AdminServiceServer;
 use tidelog_proto::v1::group_service_server::GroupServiceServer;
 use tidelog_proto::v1::log_service_server::LogServiceServer;
 use tidelog_proto::v1::metadata_service_server::MetadataServiceServer;
-use tidelog_proto::v1::raft_service_server::RaftServiceServer;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminServiceServer;
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
 use tonic::transport::Server;
-use tonic::transport::server::Router;
 use tonic_health::pb::health_server::HealthServer;
-use tower::layer::util::{Identity, Stack};
-use tower::{Layer, Service};
-use tracing::{error, warn};
+use tower::ServiceExt;
+use tower::util::BoxCloneService;
+use tracing::error;
 
-use crate::closable::Closable;
-use crate::controller::ControllerServer;
-use crate::core::Core;
-use crate::environment::{Listener, ListenerName};
-use crate::grpc_health::GrpcHealth;
-use crate::guard::Guarded;
-use crate::intake::IntakeLayer;
-use crate::lifecycle::LifecycleLayer;
-use crate::limits;
-use crate::services::{Api, ProduceStream, SwitchingRaft, open_fetch};
+use self::admission::Admission;
+use self::health::GrpcHealth;
+use self::lifecycle::Lifecycle;
+use self::produce::ProduceStream;
+use self::services::Services;
+use crate::listener::accept;
+use crate::listener::closable::Closable;
+use crate::listener::guarded::Guarded;
 
-/// The delay after a failed accept, which usually means that the process is out of file
-/// descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+macro_rules! limited {
+    ($server:expr) => {
+        $server
+            .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(limits::MESSAGE_BYTES_MAX)
+    };
+}
 
-pub(crate) async fn pause_after_failed_accept() {
-    tokio::time::sleep(ACCEPT_PAUSE).await;
+/// Serves the client listener until the broker stops.
+pub(crate) fn serve_clients(
+    core: &Arc<Core>,
+    listener: Box<dyn Listener>,
+) -> impl Future<Output = ()> + use<> {
+    let services = Services { core: Arc::clone(core), listener: ListenerName::Client };
+    let inner = forwardable(&services)
+        .add_service(limited!(MetadataServiceServer::new(services.clone())))
+        .add_service(limited!(TopicAdminServiceServer::new(services.clone())))
+        .add_service(HealthServer::new(GrpcHealth(Arc::clone(core))))
+        .add_service(reflection().build_v1().expect(DESCRIPTORS_ARE_VALID))
+        // Many tools, and Python's grpcio-reflection, only know this older version.
+        .add_service(reflection().build_v1alpha().expect(DESCRIPTORS_ARE_VALID));
+    let inner = Lifecycle { core: Arc::clone(core), inner: inner.prepare() };
+    let service = Admission { core: Arc::clone(core), inner }.boxed_clone();
+    let files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    serve(services, builder(), service, listener, limits::connections_max(core.config(), files_max))
+}
+
+/// Serves the internal listener until the broker stops.
+pub(crate) fn serve_peers(
+    core: &Arc<Core>,
+    listener: Box<dyn Listener>,
+) -> impl Future<Output = ()> + use<> {
+    let services = Services { core: Arc::clone(core), listener: ListenerName::Internal };
+    let service = core.add_peer_services(forwardable(&services)).prepare().boxed_clone();
+    let server = builder()
+        .max_concurrent_streams(limits::INTERNAL_STREAMS_PER_CONNECTION_MAX)
+        .initial_stream_window_size(limits::INTERNAL_STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(limits::INTERNAL_CONNECTION_WINDOW_BYTES);
+    serve(services, server, service, listener, limits::INTERNAL_CONNECTIONS_MAX)
+}
+
+/// The services that both listeners have, because brokers forward their calls.
+fn forwardable(services: &Services) -> Routes {
+    let (producers, consumers) = (services.clone(), services.clone());
+    let produce = PRODUCE.served_by(limits::MESSAGE_BYTES_MAX, move |requests: Incoming<_>| {
+        let session = producers.session(requests.metadata());
+        std::future::ready(Ok(ProduceStream::new(&session, requests.boxed())))
+    });
+    let fetch = FETCH.served_by(limits::MESSAGE_BYTES_MAX, move |requests: Incoming<_>| {
+        fetch::open(consumers.session(requests.metadata()), requests.boxed())
+    });
+    // These exact paths take precedence over the generated `LogService`, which would copy batches.
+    let streams = Routes::default()
+        .into_axum_router()
+        .route_service(PRODUCE.path(), produce)
+        .route_service(FETCH.path(), fetch);
+    Routes::from(streams)
+        .add_service(limited!(LogServiceServer::new(services.clone())))
+        .add_service(limited!(GroupServiceServer::new(services.clone())))
+        .add_service(limited!(AdminServiceServer::new(services.clone())))
 }
 
 fn builder() -> Server {
@@ -57,34 +118,6 @@ fn builder() -> Server {
         .http2_keepalive_timeout(Some(limits::KEEPALIVE_TIMEOUT))
 }
 
-macro_rules! limited {
-    ($server:expr) => {
-        $server
-            .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(limits::MESSAGE_BYTES_MAX)
-    };
-}
-
-/// The services of the client listener.
-pub(crate) fn client_router(
-    core: &Arc<Core>,
-) -> Router<Stack<LifecycleLayer, Stack<IntakeLayer, Identity>>> {
-    let api = Arc::new(Api::new(Arc::clone(core), ListenerName::Client));
-    builder()
-        .layer(IntakeLayer(Arc::clone(core)))
-        .layer(LifecycleLayer(Arc::clone(core)))
-        .add_routes(batch_streams(&api))
-        .add_service(limited!(LogServiceServer::from_arc(Arc::clone(&api))))
-        .add_service(limited!(MetadataServiceServer::from_arc(Arc::clone(&api))))
-        .add_service(limited!(GroupServiceServer::from_arc(Arc::clone(&api))))
-        .add_service(limited!(TopicAdminServiceServer::from_arc(Arc::clone(&api))))
-        .add_service(limited!(AdminServiceServer::from_arc(api)))
-        .add_service(HealthServer::new(GrpcHealth(Arc::clone(core))))
-        .add_service(reflection().build_v1().expect(DESCRIPTORS_ARE_VALID))
-        // Many tools, and Python's grpcio-reflection, only know this older version.
-        .add_service(reflection().build_v1alpha().expect(DESCRIPTORS_ARE_VALID))
-}
-
 const DESCRIPTORS_ARE_VALID: &str = "the descriptors were generated with the code";
 
 fn reflection() -> tonic_reflection::server::Builder<'static> {
@@ -93,99 +126,23 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
 }
 
-/// Routes the `LogService` streams that carry batches around the generated service, which would
-/// copy the batches.
-fn batch_streams(api: &Api) -> Routes {
-    let (producing, fetching) = (api.clone(), api.clone());
-    let produce = PRODUCE.served_by(limits::MESSAGE_BYTES_MAX, move |requests| {
-        std::future::ready(Ok(ProduceStream::new(producing.clone(), requests)))
-    });
-    let fetch = FETCH.served_by(limits::MESSAGE_BYTES_MAX, move |requests| {
-        open_fetch(fetching.clone(), Box::pin(requests))
-    });
-    let routes = Routes::default().into_axum_router();
-    routes.route_service(PRODUCE.path(), produce).route_service(FETCH.path(), fetch).into()
-}
-
-/// Adds a zero-copy route for the `RaftService` stream that carries entries.
-fn with_entry_streams(routes: Routes, raft: SwitchingRaft) -> Routes {
-    let exchange = EXCHANGE.served_by(limits::RAFT_MESSAGE_BYTES_MAX, move |requests| {
-        let server = raft.server();
-        async move { server.converse(requests).await }
-    });
-    routes.into_axum_router().route_service(EXCHANGE.path(), exchange).into()
-}
-
-/// The services of the internal listener.
-pub(crate) fn internal_router(core: &Arc<Core>, raft: SwitchingRaft) -> Router {
-    let api = Arc::new(Api::new(Arc::clone(core), ListenerName::Internal));
-    let streams = with_entry_streams(batch_streams(&api), raft.clone());
-    let raft = RaftServiceServer::new(raft)
-        .max_decoding_message_size(limits::RAFT_MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(limits::RAFT_MESSAGE_BYTES_MAX);
-    builder()
-        .max_concurrent_streams(limits::INTERNAL_STREAMS_PER_CONNECTION_MAX)
-        .initial_stream_window_size(limits::INTERNAL_STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(limits::INTERNAL_CONNECTION_WINDOW_BYTES)
-        .add_routes(streams)
-        .add_service(raft)
-        .add_service(limited!(LogServiceServer::from_arc(Arc::clone(&api))))
-        .add_service(limited!(GroupServiceServer::from_arc(Arc::clone(&api))))
-        .add_service(limited!(AdminServiceServer::from_arc(api)))
-        .add_service(ControllerServer(Arc::clone(core)))
-}
-
-/// Serves `router` on `listener` until the broker stops, then waits for open calls to finish.
-pub(crate) async fn serve<L>(
-    core: Arc<Core>,
-    name: ListenerName,
-    router: Router<L>,
+async fn serve(
+    Services { core, listener: name }: Services,
+    server: Server,
+    service: BoxCloneService<Request<Body>, Response<Body>, Infallible>,
     listener: Box<dyn Listener>,
-) where
-    L: Layer<Routes> + Send + 'static,
-    L::Service: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
-        + Clone
-        + Send
-        + 'static,
-    <L::Service as Service<Request<Body>>>::Future: Send,
-{
-    let most = match name {
-        ListenerName::Client => limits::connections_max(&core.config, allowed_files()),
-        ListenerName::Internal | ListenerName::Http => limits::INTERNAL_CONNECTIONS_MAX,
-    };
-    let stop = core.stopped();
-    let incoming = connections(core, name, listener, Arc::new(Semaphore::new(most)));
-    if let Err(err) = router.serve_with_incoming_shutdown(incoming, stop).await {
+    connections_max: usize,
+) {
+    let permits = &Arc::new(Semaphore::new(connections_max));
+    let core = &core;
+    let connections = unfold(listener, |mut listener| async move {
+        let (io, permit) = accept(name, &mut *listener, permits).await;
+        let io = Box::new(Closable::new(io, core.closed()));
+        Some((Ok::<_, Infallible>(Guarded::new(io, permit, limits::HANDSHAKE_TIMEOUT)), listener))
+    });
+    if let Err(err) =
+        server.serve_with_incoming_shutdown(service, connections, core.stopped()).await
+    {
         error!(%err, listener = %name, "a listener failed");
     }
-}
-
-/// The process's open file limit, or `None` if it is unlimited.
-fn allowed_files() -> Option<u64> {
-    rustix::process::getrlimit(rustix::process::Resource::Nofile).current
-}
-
-fn connections(
-    core: Arc<Core>,
-    name: ListenerName,
-    listener: Box<dyn Listener>,
-    permits: Arc<Semaphore>,
-) -> impl Stream<Item = io::Result<Guarded>> {
-    unfold((core, listener, permits), move |(core, mut listener, permits)| async move {
-        loop {
-            // At the limit, stop accepting. New connections wait in the listen backlog.
-            let permit = Arc::clone(&permits).acquire_owned().await.ok()?;
-            match listener.accept().await {
-                Ok(io) => {
-                    let io = Box::new(Closable::new(io, core.closed()));
-                    let guarded = Guarded::new(io, permit, limits::HANDSHAKE_TIMEOUT);
-                    return Some((Ok(guarded), (core, listener, permits)));
-                }
-                Err(err) => {
-                    warn!(%err, listener = %name, "failed to accept a connection");
-                    pause_after_failed_accept().await;
-                }
-            }
-        }
-    })
 }

@@ -1,93 +1,164 @@
-//! `LogService`: writing and reading records.
+//! The public gRPC services. Each RPC opens a [`Session`] and calls its method of the same name.
 
-use std::pin::Pin;
+use std::future::ready;
+use std::sync::Arc;
 
-use futures_util::stream::Stream;
+use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
+use tidelog_core::{Core, Error, ListenerName, Session, invalid, limits};
+use tidelog_proto::v1;
+use tidelog_proto::v1::admin_service_server::AdminService;
+use tidelog_proto::v1::group_service_server::GroupService;
 use tidelog_proto::v1::log_service_server::LogService;
-use tidelog_proto::v1::{
-    Error, FetchRecordsRequest, FetchRecordsResponse, FetchRequest, FetchResponse,
-    InitProducerRequest, InitProducerResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ProduceRecordsRequest, ProduceRecordsResponse, ProduceRequest, ProduceResponse,
-    ProducerIdentity,
-};
-use tidelog_types::ProducerEpoch;
+use tidelog_proto::v1::metadata_service_server::MetadataService;
+use tidelog_proto::v1::subscribe_request::Request::Open;
+use tidelog_proto::v1::topic_admin_service_server::TopicAdminService;
+use tidelog_types::ErrorCode;
+use tokio::time::timeout;
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::produce::ProduceStream;
-use super::{Api, fetch, invalid, offsets, records};
-use crate::access::{Operation, Resource};
+use super::admission::ResponseGuard;
 
-type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type Reply<T> = Result<Response<T>, Status>;
+type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
-#[tonic::async_trait]
-impl LogService for Api {
-    type ProduceStream = ResponseStream<ProduceResponse>;
-    type FetchStream = ResponseStream<FetchResponse>;
+/// The services of one listener.
+#[derive(Clone, Debug)]
+pub(super) struct Services {
+    pub(super) core: Arc<Core>,
+    pub(super) listener: ListenerName,
+}
 
-    async fn produce(
-        &self,
-        request: Request<Streaming<ProduceRequest>>,
-    ) -> Result<Response<Self::ProduceStream>, Status> {
-        let stream = ProduceStream::new(self.clone(), request.into_inner());
-        Ok(Response::new(Box::pin(stream)))
+impl Services {
+    /// Opens the session of a call from its request headers.
+    pub(super) fn session(&self, headers: &MetadataMap) -> Session {
+        let client_id = headers.get("user-agent").and_then(|value| value.to_str().ok());
+        self.core.session(self.listener, client_id.unwrap_or_default())
+    }
+}
+
+/// Implements a service from a list of its unary RPCs, followed by any other items.
+macro_rules! service {
+    ($service:ident { $($name:ident($request:ident) -> $response:ident;)* } $($other:tt)*) => {
+        #[tonic::async_trait]
+        impl $service for Services {
+            $(async fn $name(&self, request: Request<v1::$request>) -> Reply<v1::$response> {
+                let session = self.session(request.metadata());
+                Ok(Response::new(session.$name(request.into_inner()).await?))
+            })*
+            $($other)*
+        }
+    };
+}
+
+service! {
+    MetadataService {
+        describe_cluster(DescribeClusterRequest) -> DescribeClusterResponse;
+        describe_topics(DescribeTopicsRequest) -> DescribeTopicsResponse;
+        list_topics(ListTopicsRequest) -> ListTopicsResponse;
+    }
+}
+
+service! {
+    TopicAdminService {
+        set_replication_factor(SetReplicationFactorRequest) -> SetReplicationFactorResponse;
+        describe_topic_defaults(DescribeTopicDefaultsRequest) -> DescribeTopicDefaultsResponse;
+        alter_topic_defaults(AlterTopicDefaultsRequest) -> AlterTopicDefaultsResponse;
+    }
+}
+
+service! {
+    AdminService {
+        create_topics(CreateTopicsRequest) -> CreateTopicsResponse;
+        create_partitions(CreatePartitionsRequest) -> CreatePartitionsResponse;
+        delete_topics(DeleteTopicsRequest) -> DeleteTopicsResponse;
+        alter_configs(AlterConfigsRequest) -> AlterConfigsResponse;
+        trim_partitions(TrimPartitionsRequest) -> TrimPartitionsResponse;
+        transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;
+        cluster_health(ClusterHealthRequest) -> ClusterHealthResponse;
+        describe_partition_raft(DescribePartitionRaftRequest) -> DescribePartitionRaftResponse;
+        unsafe_recover(UnsafeRecoverRequest) -> UnsafeRecoverResponse;
+        move_partitions(MovePartitionsRequest) -> MovePartitionsResponse;
+        rebalance_partitions(RebalancePartitionsRequest) -> RebalancePartitionsResponse;
+        drain_broker(DrainBrokerRequest) -> DrainBrokerResponse;
+        remove_broker(RemoveBrokerRequest) -> RemoveBrokerResponse;
+        finalize_upgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse;
+        describe_replicas(DescribeReplicasRequest) -> DescribeReplicasResponse;
+        can_stop(CanStopRequest) -> CanStopResponse;
+        scrub_partition(ScrubPartitionRequest) -> ScrubPartitionResponse;
+        describe_configuration(DescribeConfigurationRequest) -> DescribeConfigurationResponse;
+        set_log_level(SetLogLevelRequest) -> SetLogLevelResponse;
+    }
+}
+
+service! {
+    LogService {
+        list_offsets(ListOffsetsRequest) -> ListOffsetsResponse;
+        init_producer(InitProducerRequest) -> InitProducerResponse;
+        produce_records(ProduceRecordsRequest) -> ProduceRecordsResponse;
     }
 
-    async fn fetch(
-        &self,
-        request: Request<Streaming<FetchRequest>>,
-    ) -> Result<Response<Self::FetchStream>, Status> {
-        let stream = fetch::open(self.clone(), Box::pin(request.into_inner())).await?;
-        Ok(Response::new(Box::pin(stream)))
+    type ProduceStream = Responses<v1::ProduceResponse>;
+    type FetchStream = Responses<v1::FetchResponse>;
+
+    async fn produce(&self, _: Request<Streaming<v1::ProduceRequest>>) -> Reply<Self::ProduceStream> {
+        unreachable!("`forwardable` routes this call past the generated service")
     }
 
-    async fn list_offsets(
-        &self,
-        request: Request<ListOffsetsRequest>,
-    ) -> Result<Response<ListOffsetsResponse>, Status> {
-        Ok(Response::new(offsets::list(self, request.into_inner()).await?))
-    }
-
-    async fn init_producer(
-        &self,
-        request: Request<InitProducerRequest>,
-    ) -> Result<Response<InitProducerResponse>, Status> {
-        let identity = self.identity(request.into_inner().held).await?;
-        Ok(Response::new(InitProducerResponse { identity: Some(identity) }))
-    }
-
-    async fn produce_records(
-        &self,
-        request: Request<ProduceRecordsRequest>,
-    ) -> Result<Response<ProduceRecordsResponse>, Status> {
-        Ok(Response::new(records::produce(self, request.into_inner()).await?))
+    async fn fetch(&self, _: Request<Streaming<v1::FetchRequest>>) -> Reply<Self::FetchStream> {
+        unreachable!("`forwardable` routes this call past the generated service")
     }
 
     async fn fetch_records(
         &self,
-        request: Request<FetchRecordsRequest>,
-    ) -> Result<Response<FetchRecordsResponse>, Status> {
-        let (response, held) = records::fetch(self, request.into_inner()).await?;
+        request: Request<v1::FetchRecordsRequest>,
+    ) -> Reply<v1::FetchRecordsResponse> {
+        let session = self.session(request.metadata());
+        let (response, memory) = session.fetch_records(request.into_inner()).await?;
         let mut response = Response::new(response);
-        response.extensions_mut().insert(held);
+        response.extensions_mut().insert(ResponseGuard::new(memory));
         Ok(response)
     }
 }
 
-impl Api {
-    /// Bumps the epoch of the given producer id. Allocates a new id if none is given or its epochs
-    /// are exhausted.
-    async fn identity(&self, held: Option<ProducerIdentity>) -> Result<ProducerIdentity, Error> {
-        self.allow(Operation::Write, Resource::Cluster)?;
-        let cluster = self.core.cluster()?;
-        if let Some(held) = held {
-            let parts = held.parts();
-            let (id, epoch) =
-                parts.ok_or_else(|| invalid(format!("invalid producer id or epoch: {held:?}")))?;
-            if let Some(epoch) = epoch.0.checked_add(1) {
-                return Ok((id, ProducerEpoch(epoch)).into());
-            }
-        }
-        let id = cluster.producer_ids.take(&cluster, &*self.core.env.node.entropy).await?;
-        Ok((id, ProducerEpoch(0)).into())
+service! {
+    GroupService {
+        list_groups(ListGroupsRequest) -> ListGroupsResponse;
+        heartbeat(HeartbeatRequest) -> HeartbeatResponse;
+        leave_group(LeaveGroupRequest) -> LeaveGroupResponse;
+        commit_offsets(CommitOffsetsRequest) -> CommitOffsetsResponse;
+        fetch_offsets(FetchOffsetsRequest) -> FetchOffsetsResponse;
+        delete_offsets(DeleteOffsetsRequest) -> DeleteOffsetsResponse;
+        seek_group(SeekGroupRequest) -> SeekGroupResponse;
+        describe_group(DescribeGroupRequest) -> DescribeGroupResponse;
+        delete_group(DeleteGroupRequest) -> DeleteGroupResponse;
     }
+
+    type SubscribeStream = Responses<v1::SubscribeResponse>;
+
+    async fn subscribe(
+        &self,
+        request: Request<Streaming<v1::SubscribeRequest>>,
+    ) -> Reply<Self::SubscribeStream> {
+        let session = self.session(request.metadata());
+        subscribe(session, request.into_inner()).await.map(Response::new)
+    }
+}
+
+/// Opens a subscription. The first request must name the group and the topics.
+async fn subscribe(
+    session: Session,
+    mut requests: Streaming<v1::SubscribeRequest>,
+) -> Result<Responses<v1::SubscribeResponse>, Status> {
+    let first =
+        timeout(limits::SUBSCRIBE_OPEN_TIMEOUT, requests.message()).await.map_err(|_| {
+            let message = "timed out waiting for the first request of the subscription";
+            Error::new(ErrorCode::RequestTimedOut, message)
+        })?;
+    let Some(Open(open)) = first?.and_then(|first| first.request) else {
+        return Err(invalid("the first request of a subscription must be an `open` request").into());
+    };
+    // A broken request stream ends the subscription, as a closed one does.
+    let requests = requests.scan((), |(), request| ready(request.ok())).boxed();
+    Ok(session.subscribe(open, requests).await?.map_err(Status::from).boxed())
 }

@@ -1,8 +1,8 @@
 //! A connection that the broker can close from outside the task that serves it.
 //!
-//! HTTP/2's graceful shutdown sends GOAWAY and a PING, then waits for the peer's acknowledgement and
-//! for every stream to end. A peer can delay both indefinitely, and tonic offers no way to give up on
-//! it. Failing the connection's I/O ends its task.
+//! HTTP/2's graceful shutdown sends GOAWAY and a PING, then waits for the peer's acknowledgement
+//! and for every stream to end. A peer can delay both indefinitely, and tonic offers no way to give
+//! up on it. Failing the connection's I/O ends its task.
 
 use std::io;
 use std::pin::Pin;

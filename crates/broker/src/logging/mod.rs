@@ -16,9 +16,8 @@ use tracing_subscriber::{Layer, Registry, fmt};
 
 pub use escape::escape_controls;
 
-use crate::config::{LogConfig, LogFormat, LogLevel};
-use crate::environment::LogFilter;
-use crate::log_names::WithTopicNames;
+use tidelog_core::config::{LogConfig, LogFormat, LogLevel};
+use tidelog_core::{LogFilter, WithTopicNames};
 
 /// The default levels of libraries. HTTP/2 logs every frame. openraft logs every message and warns
 /// about each unanswered one, which is thousands of lines a second when a broker with many
@@ -77,7 +76,10 @@ fn parse(filter: &str) -> Result<EnvFilter, String> {
              list such as info,tidelog_raft=trace"
         ));
     }
-    EnvFilter::try_new(format!("{QUIET},{filter}"))
+    // Operators think of one broker, so `tidelog_broker=LEVEL` covers the core crate as well.
+    let levels = filter.split(',').filter_map(|part| part.strip_prefix("tidelog_broker="));
+    let core: String = levels.map(|level| format!("tidelog_core={level},")).collect();
+    EnvFilter::try_new(format!("{QUIET},{core}{filter}"))
         .map_err(|err| format!("log filter {filter:?} is not allowed: {err}"))
 }
 

@@ -240,7 +240,7 @@ async fn a_partition_without_quorum_blocks_neither_the_others_nor_their_budget()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn health_counts_every_partition_that_is_unwell_and_names_no_more_than_the_limit() {
-    const PARTITIONS: u32 = limits::HEALTH_NAMED_MAX as u32 + 1;
+    const PARTITIONS: u32 = limits::HEALTH_PARTITIONS_MAX as u32 + 1;
     let mut cluster = Cluster::prepare(1).await;
     let mut env = Environment::system(&cluster.seat(1).config).unwrap();
     let disk = SimDisk::new();
@@ -265,7 +265,7 @@ async fn health_counts_every_partition_that_is_unwell_and_names_no_more_than_the
     };
     assert_eq!(health.leaderless_count, PARTITIONS);
     let named = [&health.leaderless, &health.under_replicated].map(Vec::len);
-    assert_eq!(named, [limits::HEALTH_NAMED_MAX; 2]);
+    assert_eq!(named, [limits::HEALTH_PARTITIONS_MAX; 2]);
     cluster.stop_all().await;
 }
 

@@ -94,3 +94,30 @@ async fn fetched_records_fit_the_default_receive_limit_of_grpc() {
     assert!(offsets.into_iter().eq(0..700));
     cluster.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fetch_records_counts_in_the_fetch_metrics() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.create_topic(1, "orders", 1, 1).await;
+    produce(&cluster, 1, request(vec![Record::default(); 3], None)).await.unwrap();
+    let from = |offset| FetchRecordsRequest {
+        topic: "orders".to_owned(),
+        start: Some(Spec::Offset(offset).into()),
+        ..FetchRecordsRequest::default()
+    };
+    let mut log = cluster.log(1).await;
+    log.fetch_records(from(0)).await.unwrap();
+    log.fetch_records(from(9)).await.unwrap_err();
+
+    let bytes = cluster.metric(1, "tidelog_fetch_bytes_total").await;
+    assert!(bytes > 0);
+    for (name, expected) in [
+        (r#"tidelog_partition_fetched_bytes_total{topic="orders",partition="0"}"#, bytes),
+        (r#"tidelog_fetch_errors_total{code="OFFSET_OUT_OF_RANGE"}"#, 1),
+        ("tidelog_fetch_read_seconds_count", 1),
+        ("tidelog_fetch_records_total", 3),
+    ] {
+        assert_eq!(cluster.metric(1, name).await, expected, "{name}");
+    }
+    cluster.stop_all().await;
+}

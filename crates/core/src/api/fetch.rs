@@ -1,217 +1,265 @@
-//! The fetch stream: sends the batches of one partition as they become readable and as the client's
-//! credit allows.
-//!
-//! The broker reads from the log only when HTTP/2 asks for the next response. A slow consumer
-//! therefore holds at most one response, which counts against the broker's fetch memory budget
-//! until HTTP/2 asks for the next one.
+//! The read path. Every consumer reads through a [`Reader`], so all protocols share the same memory
+//! budget, throttling and metrics.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::stream::{BoxStream, Stream, StreamExt, unfold};
-use tidelog_proto::v1::fetch_request::Request as ClientRequest;
-use tidelog_proto::v1::fetch_until::Until;
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::{Error, FetchOpen, FetchRequest, FetchResponse, OffsetBound};
 use tidelog_raft::{Leadership, Partition, Read, ReadError, ReadPause, Role, View};
 use tidelog_types::batch::Info;
-use tidelog_types::{ErrorCode, GroupId, Offset, Term, Timestamp};
+use tidelog_types::{ErrorCode, GroupId, Offset, Term};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
-use tonic::Status;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::produce::propose_error;
-use super::{Api, invalid, size, time};
-use crate::access::{Operation, Resource};
-use crate::budget::Loan;
+use super::position::{fresh_view, read_error, resolve, serving};
+use super::{Class, PartitionRef, Session, invalid};
+use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
-use crate::counters::{Place, Traffic};
-use crate::limits;
+use crate::replicas::hosted::Replica;
+use crate::{Error, GaugeGuard, Reservation};
 
-/// The size that a response may reach even if the fetch memory budget or the client's credit is
-/// nearly exhausted.
-const RESPONSE_BYTES_MIN: usize = 64 << 10;
+/// The size that a read may reach even if the fetch memory budget is exhausted.
+pub const READ_BYTES_MIN: usize = 64 << 10;
 
-/// The requests that the client sends on a fetch stream.
-type Requests = BoxStream<'static, Result<FetchRequest, Status>>;
+/// Where a [`Reader`] starts.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Start {
+    /// An offset, a time, or one end of the log. It is required.
+    pub position: Option<Spec>,
+    /// The leader epoch of the record before the start offset, to detect log truncation (KIP-320).
+    pub previous_epoch: Option<i32>,
+    /// The newest leader epoch that the consumer knows. A leader in an older one rejects the read.
+    pub leader_epoch: Option<i32>,
+}
 
-/// One fetch stream.
-struct Fetch {
-    api: Api,
+/// Reads the committed batches of one partition from its leader, in order.
+///
+/// Opening a reader confirms the leadership with a quorum. Reads after that are local.
+#[derive(Debug)]
+pub struct Reader {
+    session: Session,
     cluster: Arc<Cluster>,
-    group: GroupId,
+    pub(super) replica: Arc<Replica>,
     partition: Partition,
-    traffic: Arc<Traffic>,
-    requests: Option<Requests>,
     leadership: watch::Receiver<Leadership>,
-    view: watch::Receiver<View>,
-    stopping: watch::Receiver<bool>,
-    /// The next offset to send.
+    changes: watch::Receiver<View>,
+    /// The watermarks as of the last read.
+    view: View,
     next: Offset,
     until: Option<Offset>,
-    wait: Duration,
-    bytes_min: usize,
-    bytes_max: usize,
-    /// Bytes that the client still accepts. Negative after a response that exceeded the credit.
-    credit: i64,
-    pause: ReadPause,
-    /// The partition's watermarks when the stream opened. The first response reports them.
-    opening: Option<View>,
-    ended: bool,
-    /// The memory reservation for the response that HTTP/2 is sending.
-    loan: Option<Loan>,
-    _permit: Place,
+    /// Delays reads from disk, so that they yield to foreground writes.
+    pub(super) pause: ReadPause,
+    /// When the throttle that held back the last read ends.
+    held_until: Option<Instant>,
+    _permit: Option<GaugeGuard>,
 }
 
-/// Opens a fetch stream. The first request must name the partition and the start position.
-pub(crate) async fn open(
-    api: Api,
-    mut requests: Requests,
-) -> Result<impl Stream<Item = Result<FetchResponse, Status>> + Send + 'static, Status> {
-    let first = requests.next().await.transpose()?;
-    let Some(ClientRequest::Open(open)) = first.and_then(|first| first.request) else {
-        return Err(invalid("the first request of a fetch stream must be an `open` request").into());
-    };
-    let core = Arc::clone(&api.core);
-    let failed = move |error: Error| {
-        core.counters.fetch_errors.count(error.code);
-        Status::from(error)
-    };
-    let fetch = prepare(api, requests, open).await.map_err(&failed)?;
-    Ok(unfold((fetch, failed), |(mut fetch, failed)| async move {
-        let response = fetch.respond().await.transpose()?;
-        Some((response.map_err(&failed), (fetch, failed)))
-    }))
+/// The batches of one read.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Fetched {
+    /// Whole batches. The first may start before the offset that was asked for.
+    pub batches: Vec<Bytes>,
+    /// Their share of the fetch memory budget. Drop it once they are sent.
+    pub memory: Reservation,
 }
 
-async fn prepare(api: Api, requests: Requests, open: FetchOpen) -> Result<Fetch, Error> {
-    api.allow(Operation::Read, Resource::Topic(&open.topic))?;
-    let cluster = api.core.cluster()?;
-    let streams = &api.core.counters.fetch_streams;
-    let permit = streams.enter(api.core.config.limits.fetch_streams.into()).ok_or_else(|| {
-        let message =
-            "too many fetch streams on this broker: retry later or raise limits.fetch_streams";
-        Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
-    })?;
-    let wait =
-        time(open.max_wait_ms, limits::FETCH_WAIT_DEFAULT, limits::FETCH_WAIT_MAX, "max_wait_ms")?;
-    let bytes_min = size(open.min_bytes, 1, limits::FETCH_MIN_BYTES_MAX, "min_bytes")?;
-    let (default, max) = (limits::FETCH_RESPONSE_BYTES_DEFAULT, limits::FETCH_RESPONSE_BYTES_MAX);
-    let bytes_max = size(open.max_bytes, default, max, "max_bytes")?;
-
-    let group = cluster.find_fresh(&open.topic, open.partition, &open.topic_id).await?;
-    let partition = serving(&api, &cluster, group, open.leader_epoch)?;
-    let traffic = cluster.hosted.find(group).map(|replica| Arc::clone(&replica.traffic));
-    let view = fresh_view(&api, &cluster, &partition).await?;
-    let spec = open.start.and_then(|start| start.spec);
-    let start = spec.ok_or_else(|| {
-        invalid("start is missing: set an offset, a time, or a bound (earliest or latest)")
-    })?;
-    let next = resolve(&partition, view, &start).await?;
-    if let (Spec::Offset(_), Some(epoch @ 0..)) = (&start, open.start_epoch) {
-        check_history(&partition, next, epoch).await?;
+impl Session {
+    /// Opens a reader on a partition that this broker leads.
+    ///
+    /// # Errors
+    /// If the caller is not authorized, this broker is not the leader, or `start` is out of range.
+    #[inline(never)]
+    pub fn reader<'a>(
+        &'a self,
+        at: PartitionRef<'a>,
+        start: Start,
+    ) -> BoxFuture<'a, Result<Reader, Error>> {
+        async move {
+            self.authorize(Operation::Read, Resource::Topic(at.topic))?;
+            let cluster = self.core.cluster()?;
+            let _permit = Some(self.admit(Class::Reader)?);
+            let group = cluster.find_fresh(at.topic, at.partition, at.topic_id).await?;
+            Ok(Reader { _permit, ..Reader::open(self, cluster, group, start).await? })
+        }
+        .boxed()
     }
-    let until = match open.until.and_then(|until| until.until) {
-        Some(Until::Offset(offset)) => Some(
-            Offset::from_wire(offset)
-                .ok_or_else(|| invalid(format!("until is {offset}, but must not be negative")))?,
-        ),
-        Some(Until::End(true)) => Some(view.progress.high_watermark),
-        Some(Until::End(false)) | None => None,
-    };
-    Ok(Fetch {
-        leadership: partition.leadership(),
-        view: partition.view(),
-        stopping: api.core.stopping.subscribe(),
-        api,
-        cluster,
-        group,
-        partition,
-        // If the replica was just removed, its traffic counters are no longer reported anyway.
-        traffic: traffic.unwrap_or_default(),
-        requests: Some(requests),
-        next,
-        until,
-        wait: wait.max(limits::FETCH_WAIT_MIN),
-        bytes_min: bytes_min.min(bytes_max),
-        bytes_max,
-        credit: i64::try_from(open.credit_bytes.min(limits::FETCH_CREDIT_BYTES_MAX))
-            .unwrap_or(i64::MAX),
-        pause: ReadPause::default(),
-        opening: Some(view),
-        ended: false,
-        loan: None,
-        _permit: permit,
-    })
-}
 
-/// Returns the partition if this broker leads it, in a leader epoch at least as new as the
-/// client's.
-pub(super) fn serving(
-    api: &Api,
-    cluster: &Cluster,
-    group: GroupId,
-    leader_epoch: Option<i32>,
-) -> Result<Partition, Error> {
-    let (replica, leadership) = cluster.serving(group, api.listener)?;
-    let deposed = leader_epoch.is_some_and(|known| leadership.term.to_leader_epoch() < known);
-    match replica.partition() {
-        Some(partition) if !deposed => Ok(partition.clone()),
-        _ => Err(cluster.not_leader(group, api.listener)),
+    /// Counts a fetch that failed, and returns its error for the caller.
+    #[must_use]
+    pub fn fetch_failed(&self, error: Error) -> Error {
+        self.core.counters.fetch_errors.count(error.code);
+        self.locate(error)
     }
 }
 
-/// Returns watermarks that include everything committed before the call. A quorum confirms the
-/// leadership first, so that a deposed leader cannot hide acknowledged records or reject a valid
-/// offset.
-pub(super) async fn fresh_view(
-    api: &Api,
-    cluster: &Cluster,
-    partition: &Partition,
-) -> Result<View, Error> {
-    let group = partition.group();
-    let fresh = async {
-        let confirmed = partition.linearize().await;
-        confirmed.map_err(|err| propose_error(api, cluster, group, &err))?;
-        // Records become visible before openraft learns that their entry was applied.
-        Ok(partition.now())
-    };
-    let timed_out = |_| cluster.not_leader(group, api.listener);
-    timeout(limits::LINEARIZE_TIMEOUT, fresh).await.map_err(timed_out)?
-}
+impl Reader {
+    pub(super) async fn open(
+        session: &Session,
+        cluster: Arc<Cluster>,
+        group: GroupId,
+        start: Start,
+    ) -> Result<Self, Error> {
+        let (replica, partition) = serving(&cluster, group, start.leader_epoch)?;
+        let view = fresh_view(session, &cluster, &partition).await?;
+        let position = start.position.ok_or_else(|| {
+            invalid("start is missing: set an offset, a time, or a bound (earliest or latest)")
+        })?;
+        let next = resolve(&partition, view, &position).await?;
+        if let (Spec::Offset(_), Some(epoch @ 0..)) = (position, start.previous_epoch) {
+            check_history(&partition, next, epoch).await?;
+        }
+        Ok(Self {
+            session: session.clone(),
+            cluster,
+            replica,
+            leadership: partition.leadership(),
+            changes: partition.view(),
+            partition,
+            view,
+            next,
+            until: None,
+            pause: ReadPause::default(),
+            held_until: None,
+            _permit: None,
+        })
+    }
 
-/// Resolves `spec` to an offset between the log start and the high watermark.
-pub(super) async fn resolve(
-    partition: &Partition,
-    view: View,
-    spec: &Spec,
-) -> Result<Offset, Error> {
-    let progress = view.progress;
-    match spec {
-        Spec::Offset(wire) => {
-            let offset = Offset::from_wire(*wire);
-            let offset = offset
-                .ok_or_else(|| invalid(format!("offset is {wire}, but must not be negative")))?;
-            if (progress.log_start..=progress.high_watermark).contains(&offset) {
-                return Ok(offset);
-            }
-            Err(read_error(&ReadError::OutOfRange {
-                offset,
-                log_start: progress.log_start,
-                high_watermark: progress.high_watermark,
-            }))
+    /// Makes the reader stop at `end`, exclusive.
+    pub fn stop_at(&mut self, end: Offset) {
+        self.until = Some(end);
+    }
+
+    /// Whether the reader has reached the offset given to [`Reader::stop_at`].
+    #[must_use]
+    pub fn is_at_end(&self) -> bool {
+        self.until.is_some_and(|until| self.next >= until)
+    }
+
+    /// The offset of the next read.
+    #[must_use]
+    pub const fn next_offset(&self) -> Offset {
+        self.next
+    }
+
+    /// The range from the log start offset to the high watermark, as of the last read.
+    #[must_use]
+    pub fn retained(&self) -> std::ops::Range<Offset> {
+        // The high watermark may have advanced during the read.
+        self.view.progress.log_start..self.view.progress.high_watermark.max(self.next)
+    }
+
+    /// The partition's leader epoch.
+    #[must_use]
+    pub fn leader_epoch(&self) -> i32 {
+        self.leadership.borrow().term.to_leader_epoch()
+    }
+
+    /// Reads about `bytes_max` bytes at most, and advances. Returns `None` if fewer than
+    /// `bytes_min` bytes are available, the reader is throttled, or `bytes_max` is 0.
+    ///
+    /// # Errors
+    /// If the caller lost its authorization, leadership moved, or the records were deleted.
+    pub async fn read(
+        &mut self,
+        bytes_min: usize,
+        bytes_max: usize,
+    ) -> Result<Option<Fetched>, Error> {
+        self.session.authorize(Operation::Read, Resource::Topic(self.replica.topic.as_str()))?;
+        let leadership = *self.leadership.borrow_and_update();
+        if leadership.role != Role::Leader || !leadership.ready || self.session.core.is_stopping() {
+            return Err(self.cluster.not_leader(self.replica.group));
         }
-        Spec::TimeMs(time) => {
-            let found = find_time(partition, view, Timestamp(*time)).await?;
-            Ok(found.map_or(progress.high_watermark, |(offset, _)| offset))
+        self.view = *self.changes.borrow_and_update();
+        let (log_start, high_watermark) =
+            (self.view.progress.log_start, self.view.progress.high_watermark);
+        if self.next < log_start {
+            return Err(read_error(&ReadError::OutOfRange {
+                offset: self.next,
+                log_start,
+                high_watermark,
+            }));
         }
-        Spec::Bound(bound) => match OffsetBound::try_from(*bound) {
-            Ok(OffsetBound::Earliest) => Ok(progress.log_start),
-            Ok(OffsetBound::Latest) => Ok(progress.high_watermark),
-            Ok(OffsetBound::Unspecified) | Err(_) => {
-                Err(invalid(format!("bound is {bound}, but must be earliest or latest")))
-            }
-        },
+        self.held_until = self.throttled_until();
+        if bytes_max == 0 || self.next >= self.view.readable || self.held_until.is_some() {
+            return Ok(None);
+        }
+        let (read, mut memory) = self.read_batches(bytes_max).await?;
+        memory.resize(read.bytes());
+        // Waiting cannot enlarge a read that stopped at its size limit or at the end of its range.
+        let is_full =
+            read.next < self.view.readable || self.until.is_some_and(|end| read.next >= end);
+        if read.bytes() < bytes_min && !is_full {
+            return Ok(None);
+        }
+        self.advance(
+            read.next,
+            read.batches.len(),
+            read.next.0.saturating_sub(self.next.0),
+            read.bytes(),
+        );
+        Ok(Some(Fetched { batches: read.batches, memory }))
+    }
+
+    /// Waits until another [`Reader::read`] may have a different result, at most until `deadline`.
+    /// Cancel safe, so a front end can wait on many readers.
+    ///
+    /// # Errors
+    /// If the replica was removed from this broker.
+    pub async fn changed(&mut self, deadline: Instant) -> Result<(), Error> {
+        let deadline = self.held_until.map_or(deadline, |until| until.min(deadline));
+        let changed = tokio::select! {
+        biased;
+        changed = self.leadership.changed() => changed,
+        () = self.session.core.stopped() => Ok(()),
+        changed = self.changes.changed() => changed,
+        () = sleep_until(deadline) => Ok(()),
+        };
+        changed.map_err(|_| self.cluster.not_leader(self.replica.group))
+    }
+
+    /// Waits until there are records or `deadline` passes, and then for the throttle.
+    pub(super) async fn wait_for_records(&mut self, deadline: Instant) {
+        let next = self.next;
+        // A timeout is not an error: the read is just empty.
+        let _ = timeout_at(deadline, self.changes.wait_for(|view| view.readable > next)).await;
+        if let Some(until) = self.throttled_until() {
+            sleep_until(until).await;
+        }
+        self.view = *self.changes.borrow();
+    }
+
+    fn throttled_until(&self) -> Option<Instant> {
+        self.partition.read_due(self.pause, self.next)
+    }
+
+    /// Reads from the log within the fetch memory budget, without advancing.
+    pub(super) async fn read_batches(
+        &mut self,
+        bytes_max: usize,
+    ) -> Result<(Read, Reservation), Error> {
+        let core = &self.session.core;
+        let memory = core.fetched.reserve_up_to(bytes_max, READ_BYTES_MIN);
+        let began = Instant::now();
+        let read = self.partition.read_giving_way(&mut self.pause, self.next, memory.bytes()).await;
+        core.counters.fetch_read_times.record(began.elapsed());
+        let mut read = read.map_err(|err| read_error(&err))?;
+        if let Some(until) = self.until {
+            truncate_read(&mut read, until);
+        }
+        Ok((read, memory))
+    }
+
+    /// Moves to `next`, and counts what was delivered in the metrics.
+    pub(super) fn advance(&mut self, next: Offset, batches: usize, records: u64, bytes: usize) {
+        let counters = &self.session.core.counters;
+        counters.fetch_batches.add(batches as u64);
+        counters.fetch_records.add(records);
+        counters.fetch_bytes.add(bytes as u64);
+        self.replica.traffic.fetched_bytes.add(bytes as u64);
+        self.next = next;
     }
 }
 
@@ -233,208 +281,9 @@ async fn check_history(partition: &Partition, next: Offset, epoch: i32) -> Resul
     }
 }
 
-/// Finds the first record at or after `time`. The search covers all committed records, so it first
-/// waits until they are on this replica's own disk.
-pub(super) async fn find_time(
-    partition: &Partition,
-    view: View,
-    time: Timestamp,
-) -> Result<Option<(Offset, Timestamp)>, Error> {
-    let here = |now: &View| now.readable >= view.progress.high_watermark;
-    let timed_out = || {
-        Error::new(
-            ErrorCode::OffsetNotAvailable,
-            "the leader has not written all committed records to its own disk yet: retry later",
-        )
-        .with_retry_after(limits::RETRY_AFTER)
-    };
-    let mut changes = partition.view();
-    match timeout(limits::LINEARIZE_TIMEOUT, changes.wait_for(here)).await {
-        Ok(Ok(_)) => {}
-        _ => return Err(timed_out()),
-    }
-    partition.offset_at(time).await.map_err(|err| read_error(&err))
-}
-
-/// Converts a failed read into a protocol error.
-pub(super) fn read_error(err: &ReadError) -> Error {
-    let code = match err {
-        ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        ReadError::Corrupt(_) => ErrorCode::CorruptMessage,
-        _ => ErrorCode::StorageError,
-    };
-    let mut error = Error::new(code, err.to_string());
-    // A retry can succeed, because the broker repairs corruption from the other replicas.
-    error.retriable |= matches!(err, ReadError::Corrupt(_));
-    error
-}
-
-/// The next action of a fetch stream.
-enum Step {
-    Respond(FetchResponse),
-    /// Wait for a change, at most until this time.
-    Wait(Instant),
-}
-
-impl Fetch {
-    /// Returns the next response, or `None` at the end of the stream.
-    async fn respond(&mut self) -> Result<Option<FetchResponse>, Error> {
-        // HTTP/2 has sent the previous response, so release its memory reservation.
-        self.loan = None;
-        if self.ended {
-            return Ok(None);
-        }
-        let deadline = Instant::now() + self.wait;
-        let response = loop {
-            match self.step(deadline).await {
-                Ok(Step::Respond(response)) => break response,
-                Ok(Step::Wait(until)) => self.wait_for_change(until).await?,
-                Err(error) => {
-                    self.ended = true;
-                    return Err(error);
-                }
-            }
-        };
-        self.ended = response.end_of_range;
-        Ok(Some(response))
-    }
-
-    async fn step(&mut self, deadline: Instant) -> Result<Step, Error> {
-        let leadership = *self.leadership.borrow_and_update();
-        if leadership.role != Role::Leader || !leadership.ready || *self.stopping.borrow() {
-            return Err(self.cluster.not_leader(self.group, self.api.listener));
-        }
-        if let Some(view) = self.opening.take() {
-            return Ok(Step::Respond(self.response(view, leadership, Vec::new())));
-        }
-        let view = *self.view.borrow_and_update();
-        if self.at_end() {
-            return Ok(Step::Respond(self.response(view, leadership, Vec::new())));
-        }
-        let due = Instant::now() >= deadline;
-        let held = self.partition.read_due(self.pause, self.next);
-        if self.credit > 0 && self.next < view.readable && held.is_none() {
-            let read = self.read().await?;
-            let bytes = read.bytes();
-            let reaches = self.until.is_some_and(|until| read.next >= until);
-            // The read stopped at its size limit, so waiting would not make the response larger.
-            let is_full = read.next < view.readable;
-            if bytes >= self.bytes_min || is_full || due || reaches {
-                self.count(&read, bytes);
-                self.next = read.next;
-                return Ok(Step::Respond(self.response(view, leadership, read.batches)));
-            }
-            self.loan = None;
-        } else if self.next < view.progress.log_start {
-            return Err(read_error(&ReadError::OutOfRange {
-                offset: self.next,
-                log_start: view.progress.log_start,
-                high_watermark: view.progress.high_watermark,
-            }));
-        }
-        if due {
-            return Ok(Step::Respond(self.response(view, leadership, Vec::new())));
-        }
-        Ok(Step::Wait(held.map_or(deadline, |held| held.min(deadline))))
-    }
-
-    fn at_end(&self) -> bool {
-        self.until.is_some_and(|until| self.next >= until)
-    }
-
-    async fn read(&mut self) -> Result<Read, Error> {
-        let credit = usize::try_from(self.credit).unwrap_or_default().max(RESPONSE_BYTES_MIN);
-        let wanted = self.bytes_max.min(credit);
-        let mut loan = self.api.core.fetched.take_some(wanted, RESPONSE_BYTES_MIN);
-        let began = Instant::now();
-        let read = self.partition.read_giving_way(&mut self.pause, self.next, loan.bytes()).await;
-        self.api.core.counters.fetch_read_times.record(began.elapsed());
-        let mut read = read.map_err(|err| read_error(&err))?;
-        if let Some(until) = self.until {
-            truncate_read(&mut read, until);
-        }
-        loan.settle(read.bytes());
-        self.loan = Some(loan);
-        Ok(read)
-    }
-
-    fn count(&mut self, read: &Read, bytes: usize) {
-        self.credit -= i64::try_from(bytes).unwrap_or(i64::MAX);
-        let counters = &self.api.core.counters;
-        counters.fetch_batches.add(read.batches.len() as u64);
-        counters.fetch_bytes.add(bytes as u64);
-        self.traffic.fetched_bytes.add(bytes as u64);
-        counters.fetch_records.add(read.next.0.saturating_sub(self.next.0));
-    }
-
-    fn response(
-        &self,
-        view: View,
-        leadership: Leadership,
-        batches: Vec<bytes::Bytes>,
-    ) -> FetchResponse {
-        FetchResponse {
-            batches,
-            // The high watermark may have advanced between taking `view` and reading.
-            high_watermark: view.progress.high_watermark.max(self.next).to_wire(),
-            log_start: view.progress.log_start.to_wire(),
-            next_offset: self.next.to_wire(),
-            end_of_range: self.at_end(),
-            leader_epoch: leadership.term.to_leader_epoch(),
-        }
-    }
-
-    /// Waits for credit, batches, a change of leadership or the deadline.
-    async fn wait_for_change(&mut self, deadline: Instant) -> Result<(), Error> {
-        let Self { requests, leadership, view, stopping, .. } = self;
-        let asked = async {
-            match requests {
-                Some(requests) => requests.next().await,
-                // The client has closed its half of the stream but still reads responses.
-                None => std::future::pending().await,
-            }
-        };
-        let asked = tokio::select! {
-            biased;
-            // A closed channel means that the replica was removed, which ends the stream.
-            changed = leadership.changed() => return gone(changed.is_err(), self),
-            _ = stopping.changed() => return Ok(()),
-            asked = asked => asked,
-            changed = view.changed() => return gone(changed.is_err(), self),
-            () = sleep_until(deadline) => return Ok(()),
-        };
-        match asked {
-            None | Some(Err(_)) => self.requests = None,
-            Some(Ok(request)) => self.grant(&request)?,
-        }
-        Ok(())
-    }
-
-    fn grant(&mut self, request: &FetchRequest) -> Result<(), Error> {
-        let Some(ClientRequest::Credit(credit)) = &request.request else {
-            self.ended = true;
-            return Err(invalid(
-                "the fetch stream is already open: later requests may only grant credit",
-            ));
-        };
-        let max = limits::FETCH_CREDIT_BYTES_MAX as i64;
-        let bytes = i64::try_from(credit.bytes).unwrap_or(max);
-        self.credit = self.credit.saturating_add(bytes).min(max);
-        Ok(())
-    }
-}
-
-fn gone(gone: bool, fetch: &mut Fetch) -> Result<(), Error> {
-    if gone {
-        fetch.ended = true;
-        return Err(fetch.cluster.not_leader(fetch.group, fetch.api.listener));
-    }
-    Ok(())
-}
-
 /// Drops the batches that begin at `until` or later.
 fn truncate_read(read: &mut Read, until: Offset) {
-    let below = |batch: &bytes::Bytes| Info::read(batch).is_ok_and(|info| info.base_offset < until);
+    let below = |batch: &Bytes| Info::read(batch).is_ok_and(|info| info.base_offset < until);
     let keep = read.batches.iter().take_while(|batch| below(batch)).count();
     if keep < read.batches.len() {
         read.batches.truncate(keep);

@@ -1,81 +1,59 @@
-//! The gRPC services of one listener.
+//! Everything that a [`Session`] can do. `calls` lists the request-response calls, `produce` and
+//! `fetch` hold the streaming write and read paths, and this file has the checks that they share.
 //!
-//! Every call is first authorized by [`Api::allow`]. Leader addresses in a response are those of
-//! the listener that received the call. A failed call returns a [`tidelog_proto::v1::Error`] inside
-//! its gRPC status.
+//! A call is authorized on the broker where it enters, for everything that it names, and before it
+//! reveals whether any of that exists.
 
-mod admin;
-mod brokers;
-mod create;
-mod describe;
-mod features;
-mod fetch;
+mod calls;
+pub(crate) mod cluster;
+pub(crate) mod fetch;
 mod groups;
-mod health;
-mod log;
 mod metadata;
-mod moves;
 mod offsets;
-mod outages;
-mod partitioner;
-mod produce;
-mod produce_lanes;
-mod raft;
-mod rebalance;
+mod position;
+pub(crate) mod produce;
 mod records;
-mod recover;
-mod stop;
-mod topic_admin;
-mod trim;
+mod topics;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_proto::v1::Error;
 use tidelog_state::metadata::Machine;
 use tidelog_types::{BrokerId, ErrorCode, GroupId};
-use tonic::{Code, Status};
+use tokio::time::Instant;
 
-pub(crate) use fetch::open as open_fetch;
-pub(crate) use health::is_under_replicated;
-pub(crate) use offsets::list as list_offsets;
-pub(crate) use partitioner::by_key;
-pub(crate) use produce::ProduceStream;
-pub(crate) use raft::SwitchingRaft;
+use self::calls::Class;
+use crate::{Error, Session, limits};
 
-use crate::access::{Operation, Principal, Resource};
-use crate::core::Core;
-use crate::environment::ListenerName;
-
-/// Implements all the services for one listener.
-#[derive(Clone, Debug)]
-pub(crate) struct Api {
-    pub(crate) core: Arc<Core>,
-    pub(crate) listener: ListenerName,
+/// A partition, as a client names it.
+#[derive(Clone, Copy, Debug)]
+pub struct PartitionRef<'a> {
+    topic: &'a str,
+    partition: u32,
+    topic_id: &'a str,
 }
 
-impl Api {
-    pub(crate) fn new(core: Arc<Core>, listener: ListenerName) -> Self {
-        Self { core, listener }
+impl<'a> PartitionRef<'a> {
+    /// Names a partition. `topic_id`, unless it is empty, guards against a re-created topic.
+    #[must_use]
+    pub const fn new(topic: &'a str, partition: u32, topic_id: &'a str) -> Self {
+        Self { topic, partition, topic_id }
     }
+}
 
-    /// Checks that the caller is authorized to perform `operation` on `resource`.
-    fn allow(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Error> {
-        let principal = match self.listener {
-            ListenerName::Internal => Principal::Broker,
-            ListenerName::Client | ListenerName::Http => Principal::Anonymous,
-        };
-        self.core.access.check(&principal, operation, resource)
-    }
+/// A `ResourceExhausted` error, which asks the client to retry later.
+#[must_use]
+pub fn exhausted(message: &str) -> Error {
+    Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
+}
 
-    /// Whether the call may be forwarded. A call from another broker is never forwarded again.
-    fn may_forward(&self) -> bool {
-        self.listener != ListenerName::Internal
-    }
+/// Converts the `timeout_ms` of an admin request into a deadline.
+fn admin_deadline(timeout_ms: u32) -> Result<Instant, Error> {
+    let default = limits::ADMIN_TIMEOUT_DEFAULT;
+    Ok(Instant::now() + time(timeout_ms, default, limits::TIMEOUT_MAX, "timeout_ms")?)
 }
 
 /// An `InvalidRequest` error.
-fn invalid(message: impl Into<String>) -> Error {
+pub fn invalid(message: impl Into<String>) -> Error {
     Error::new(ErrorCode::InvalidRequest, message)
 }
 
@@ -90,7 +68,7 @@ fn topic_name(machine: &Machine, group: GroupId) -> String {
     machine.topic(group.topic).map(|topic| topic.name.to_string()).unwrap_or_default()
 }
 
-/// Rejects a request that has more than `most` items.
+/// Rejects a request that has more than `max` items.
 fn at_most(count: usize, max: usize, what: &str) -> Result<(), Error> {
     if count <= max {
         return Ok(());
@@ -99,7 +77,7 @@ fn at_most(count: usize, max: usize, what: &str) -> Result<(), Error> {
 }
 
 /// Validates a request's duration in milliseconds. 0 selects the default.
-fn time(ms: u32, default: Duration, max: Duration, what: &str) -> Result<Duration, Error> {
+pub fn time(ms: u32, default: Duration, max: Duration, what: &str) -> Result<Duration, Error> {
     let time = if ms == 0 { default } else { Duration::from_millis(ms.into()) };
     if time <= max {
         return Ok(time);
@@ -108,22 +86,12 @@ fn time(ms: u32, default: Duration, max: Duration, what: &str) -> Result<Duratio
 }
 
 /// Validates a request's size or count. 0 selects the default.
-fn size(bytes: u32, default: usize, max: usize, what: &str) -> Result<usize, Error> {
+pub fn size(bytes: u32, default: usize, max: usize, what: &str) -> Result<usize, Error> {
     let size = if bytes == 0 { default } else { bytes as usize };
     if size <= max {
         return Ok(size);
     }
     Err(invalid(format!("{what} is {bytes}, at most {max} is allowed")))
-}
-
-/// Converts the status of a forwarded call into an error. A status without a Tidelog error usually
-/// means a broken connection and yields `lost()`. The exception is an oversized response, which a
-/// retry would not fix.
-fn forwarded_error(status: &Status, lost: impl FnOnce() -> Error) -> Error {
-    Error::from_status(status).unwrap_or_else(|| match status.code() {
-        Code::OutOfRange => Error::new(ErrorCode::MessageTooLarge, status.message()),
-        _ => lost(),
-    })
 }
 
 /// The error for a background task that did not finish, which indicates a bug.

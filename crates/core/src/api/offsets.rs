@@ -6,21 +6,19 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 use tidelog_proto::v1::list_offsets_result::Result as Listed;
-use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
     Error, ListOffsetsItem, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsResult,
     ListedOffset, OffsetBound, OffsetSpec,
 };
 use tidelog_raft::{Partition, View};
-use tidelog_types::{ErrorCode, GroupId, Offset, Timestamp};
-use tokio::time::{Instant, sleep, timeout};
+use tidelog_types::{BrokerId, ErrorCode, GroupId, Offset, Timestamp};
+use tokio::time::{Instant, sleep};
 
-use super::fetch::{find_time, fresh_view, read_error, resolve, serving};
-use super::{Api, at_most, invalid};
-use crate::access::{Operation, Resource};
+use super::position::{find_time, fresh_view, read_error, resolve, serving};
+use super::{Session, at_most, invalid};
+use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
-use crate::environment::ListenerName;
 use crate::limits;
 
 /// The delay before retrying after a `NotLeader` error, which lets a leadership transfer finish.
@@ -33,16 +31,16 @@ const CONCURRENCY_MAX: usize = 32;
 type Confirmed = Result<(Partition, View), Error>;
 
 pub(crate) async fn list(
-    api: &Api,
+    session: &Session,
     request: ListOffsetsRequest,
 ) -> Result<ListOffsetsResponse, Error> {
     at_most(request.items.len(), limits::LIST_OFFSETS_ITEMS_MAX, "items")?;
-    if request.unconfirmed && api.listener != ListenerName::Internal {
+    if request.unconfirmed && session.may_forward() {
         return Err(invalid("only brokers may set `unconfirmed`"));
     }
-    let cluster = api.core.cluster()?;
+    let cluster = session.core.cluster()?;
     // Resolve concurrently, so that all unknown topics share one metadata refresh.
-    let finds: Vec<_> = request.items.iter().map(|item| find(api, &cluster, item)).collect();
+    let finds: Vec<_> = request.items.iter().map(|item| find(session, &cluster, item)).collect();
     let groups: Vec<_> = stream::iter(finds).buffered(CONCURRENCY_MAX).collect().await;
     // Confirm each partition's leadership at most once, however many items name the partition.
     let mut asked: HashMap<GroupId, Confirmed> = HashMap::new();
@@ -50,11 +48,12 @@ pub(crate) async fn list(
     distinct.sort_unstable();
     distinct.dedup();
     let unconfirmed = request.unconfirmed;
-    let fresh = distinct.into_iter().map(|group| confirm(api, &cluster, group, unconfirmed));
+    let fresh = distinct.into_iter().map(|group| confirm(session, &cluster, group, unconfirmed));
     asked.extend(stream::iter(fresh).buffer_unordered(CONCURRENCY_MAX).collect::<Vec<_>>().await);
 
     let fresh = groups.into_iter().map(|group| group.and_then(|group| asked[&group].clone()));
-    let lookups: Vec<_> = request.items.into_iter().zip(fresh).map(|(i, f)| listed(i, f)).collect();
+    let lookups: Vec<_> =
+        request.items.into_iter().zip(fresh).map(|(i, f)| listed(session, i, f)).collect();
     Ok(ListOffsetsResponse {
         results: stream::iter(lookups).buffered(CONCURRENCY_MAX).collect().await,
     })
@@ -62,18 +61,18 @@ pub(crate) async fn list(
 
 /// Gets a partition's high watermark from its leader, which may be another broker.
 pub(super) async fn high_watermark(
-    api: &Api,
+    session: &Session,
     cluster: &Arc<Cluster>,
     topic: &str,
     group: GroupId,
 ) -> Result<Offset, Error> {
-    find_offset(api, cluster, topic, group, Spec::Bound(OffsetBound::Latest.into())).await
+    find_offset(session, cluster, topic, group, Spec::Bound(OffsetBound::Latest.into())).await
 }
 
 /// Resolves `spec` on the partition's leader, which may be another broker. Retries if leadership
 /// has just moved.
 pub(super) async fn find_offset(
-    api: &Api,
+    session: &Session,
     cluster: &Arc<Cluster>,
     topic: &str,
     group: GroupId,
@@ -82,12 +81,11 @@ pub(super) async fn find_offset(
     let deadline = Instant::now() + limits::LINEARIZE_TIMEOUT;
     let mut hinted = None;
     loop {
-        match ask_leader(api, cluster, topic, group, spec, hinted).await {
+        match ask_leader(session, cluster, topic, group, spec, hinted).await {
             Err(error)
                 if error.error_code() == Ok(ErrorCode::NotLeader) && Instant::now() < deadline =>
             {
-                hinted =
-                    error.leader.map(|hint| hint.address).filter(|address| !address.is_empty());
+                hinted = error.leader.map(|hint| hint.broker());
                 sleep(RETRY_DELAY).await;
             }
             // Drop the leader hint, or the client would redirect its own call to that broker.
@@ -96,15 +94,15 @@ pub(super) async fn find_offset(
     }
 }
 
-/// Makes one attempt to resolve `spec`. A remote call goes to the `hinted` address if there is one,
+/// Makes one attempt to resolve `spec`. A remote call goes to the `hinted` broker if there is one,
 /// and otherwise to the known leader.
 async fn ask_leader(
-    api: &Api,
+    session: &Session,
     cluster: &Arc<Cluster>,
     topic: &str,
     group: GroupId,
     spec: Spec,
-    hinted: Option<String>,
+    hinted: Option<BrokerId>,
 ) -> Result<Offset, Error> {
     let none = || {
         let message = format!("partition {topic}/{} has no leader", group.partition);
@@ -112,50 +110,56 @@ async fn ask_leader(
     };
     let (leader, _) = cluster.leader_of(group).ok_or_else(none)?;
     if leader == cluster.me {
-        let partition = serving(api, cluster, group, None)?;
-        let view = fresh_view(api, cluster, &partition).await?;
+        let partition = serving(cluster, group, None)?.1;
+        let view = fresh_view(session, cluster, &partition).await?;
         return resolve(&partition, view, &spec).await;
     }
-    let known = || cluster.address(leader.broker, ListenerName::Internal);
-    let address = hinted.or_else(known).ok_or_else(none)?;
-    let channel = cluster.others.channel(&address).map_err(|_| none())?;
     let spec = Some(OffsetSpec { spec: Some(spec) });
     let item = ListOffsetsItem { topic: topic.to_owned(), partition: group.partition.0, spec };
-    let mut client = LogServiceClient::new(channel);
-    let call = client.list_offsets(ListOffsetsRequest { items: vec![item], unconfirmed: false });
-    let response = timeout(limits::LINEARIZE_TIMEOUT, call).await.map_err(|_| none())?;
-    let response = response.map_err(|status| Error::from_status(&status).unwrap_or_else(none))?;
-    match response.into_inner().results.into_iter().next().and_then(|first| first.result) {
+    let request = ListOffsetsRequest { items: vec![item], unconfirmed: false };
+    let response =
+        cluster.forward(hinted.unwrap_or(leader.broker), &request, limits::LINEARIZE_TIMEOUT).await;
+    match response
+        .map_err(|err| err.or_else(|_| none()))?
+        .results
+        .into_iter()
+        .next()
+        .and_then(|first| first.result)
+    {
         Some(Listed::Found(found)) => Offset::from_wire(found.offset).ok_or_else(none),
         Some(Listed::Error(error)) => Err(error),
         None => Err(none()),
     }
 }
 
-async fn listed(item: ListOffsetsItem, fresh: Confirmed) -> ListOffsetsResult {
+async fn listed(session: &Session, item: ListOffsetsItem, fresh: Confirmed) -> ListOffsetsResult {
     let listed = match fresh {
         Ok((partition, view)) => look_up(&partition, view, &item).await,
-        Err(error) => Err(error),
+        Err(error) => Err(session.locate(error)),
     };
     ListOffsetsResult { result: Some(listed.map_or_else(Listed::Error, Listed::Found)) }
 }
 
-async fn find(api: &Api, cluster: &Arc<Cluster>, item: &ListOffsetsItem) -> Result<GroupId, Error> {
-    api.allow(Operation::Read, Resource::Topic(&item.topic))?;
+async fn find(
+    session: &Session,
+    cluster: &Arc<Cluster>,
+    item: &ListOffsetsItem,
+) -> Result<GroupId, Error> {
+    session.authorize(Operation::Describe, Resource::Topic(&item.topic))?;
     cluster.find_fresh(&item.topic, item.partition, "").await
 }
 
 async fn confirm(
-    api: &Api,
+    session: &Session,
     cluster: &Arc<Cluster>,
     group: GroupId,
     unconfirmed: bool,
 ) -> (GroupId, Confirmed) {
     let fresh = async {
-        let partition = serving(api, cluster, group, None)?;
+        let partition = serving(cluster, group, None)?.1;
         let view = match unconfirmed {
             true => partition.now(),
-            false => fresh_view(api, cluster, &partition).await?,
+            false => fresh_view(session, cluster, &partition).await?,
         };
         Ok((partition, view))
     };

@@ -32,11 +32,11 @@ use tidelog_types::{BrokerId, FeatureLevel, Incarnation, NodeId, canary};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
+use crate::bootstrap::handshake::Handshake;
+use crate::bootstrap::identity::{self, Identity, IdentityError};
+use crate::bootstrap::join::{self, JoinResult};
 use crate::config::{Config, InitialBroker};
 use crate::environment::Environment;
-use crate::identity::{self, Identity, IdentityError};
-use crate::introducer::Handshake;
-use crate::join::{self, JoinResult};
 
 /// The interval between rounds of handshakes.
 const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(200);
@@ -175,7 +175,7 @@ pub(crate) async fn write(
 
 /// Returns the token that makes this broker's join request idempotent.
 async fn token(env: &Environment, config: &Config) -> Result<u128, IdentityError> {
-    let fresh = env.random_uuid();
+    let fresh = env.random_uuid().as_u128();
     if config.broker_id.is_some() {
         return Ok(fresh);
     }
@@ -186,7 +186,7 @@ async fn token(env: &Environment, config: &Config) -> Result<u128, IdentityError
 }
 
 fn uuid(env: &Environment) -> String {
-    tidelog_state::metadata::ClusterId(env.random_uuid()).to_string()
+    tidelog_state::metadata::ClusterId(env.random_uuid().as_u128()).to_string()
 }
 
 async fn ask(config: &Config, env: &Environment, handshake: &Handshake) -> Responses {

@@ -17,11 +17,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
+use crate::bootstrap::formation;
+use crate::bootstrap::identity::Identity;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::environment::Environment;
-use crate::formation;
-use crate::identity::Identity;
 
 /// The timeout of one attempt to catch up.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -18,18 +18,18 @@ use futures_util::future::join_all;
 use tidelog_raft::{Introduction, introduce};
 use tidelog_state::metadata::{Command, Outcome, decode_reply};
 use tidelog_types::{BrokerId, ErrorCode, Incarnation, NodeId};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::{debug, info};
 
+use crate::bootstrap::formation;
+use crate::bootstrap::handshake::Handshake;
+use crate::bootstrap::identity::Identity;
+use crate::bootstrap::registry::Advertised;
 use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::controller::{self, CommandRequest};
 use crate::environment::Environment;
-use crate::formation;
-use crate::identity::Identity;
-use crate::introducer::Handshake;
-use crate::others::Others;
-use crate::registry::Advertised;
+use crate::peer::connections::Peers;
+use tidelog_proto::v1::CommandRequest;
 
 /// The timeout for a command that is sent through a seed.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(6);
@@ -193,25 +193,14 @@ async fn send_command(
     env: &Environment,
     command: &Command,
 ) -> Result<Outcome, CommandFailure> {
-    let others = Others::new(Arc::clone(&env.node.connector));
+    let peers = Peers::new(Arc::clone(&env.node.connector));
     let mut problem = "no seeds are configured".to_owned();
     for seed in &config.seeds {
         let request = CommandRequest { command: command.encode().into(), forward: true };
-        let channel = match others.channel(&seed.to_string()) {
-            Ok(channel) => channel,
+        let response = match peers.call(&seed.to_string(), &request, COMMAND_TIMEOUT).await {
+            Ok(response) => response,
             Err(err) => {
                 problem = format!("{seed}: {err}");
-                continue;
-            }
-        };
-        let response = match timeout(COMMAND_TIMEOUT, controller::call(channel, request)).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(status)) => {
-                problem = format!("{seed}: {}", status.message());
-                continue;
-            }
-            Err(_) => {
-                problem = format!("{seed}: timed out");
                 continue;
             }
         };

@@ -11,12 +11,13 @@ use tidelog_types::{BrokerId, ErrorCode, FeatureLevels, Incarnation, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
+use crate::bootstrap::formation;
+use crate::bootstrap::handshake::Handshake;
+use crate::bootstrap::identity::Identity;
 use crate::cluster::Cluster;
 use crate::config::{Config, HostPort};
-use crate::environment::{Environment, ListenerName};
-use crate::formation;
-use crate::identity::Identity;
-use crate::introducer::Handshake;
+use crate::environment::Environment;
+use crate::network::ListenerName;
 
 /// The delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -77,7 +78,7 @@ pub(crate) async fn follow(
         check_level_not_newer(&machine, handshake.levels(), cluster.me.broker)?;
         cluster.node.set_addresses(cluster.internal_addresses());
         let known = cluster.internal_addresses();
-        cluster.others.keep(|address| known.values().any(|one| one == address));
+        cluster.peers.retain(|address| known.values().any(|one| one == address));
         if machine.cluster().is_some() && forming {
             let written = formation::write(&env, &config, identity.clone().formed()).await;
             written.map_err(|err| tidelog_raft::with_sources(&err))?;

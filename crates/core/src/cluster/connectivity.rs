@@ -1,5 +1,5 @@
-//! Logs when another broker goes down or comes back, and when a link starts or stops working in only
-//! one direction. Every broker logs what it observes itself, once per change.
+//! Logs when another broker goes down or comes back, and when a link starts or stops working in
+//! only one direction. Every broker logs what it observes itself, once per change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

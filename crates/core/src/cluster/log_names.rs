@@ -35,7 +35,7 @@ pub(crate) fn publish(machine: &Arc<Machine>) {
 /// A log writer that replaces partition ids with names. It expects whole lines, which is how
 /// `tracing_subscriber` writes them.
 #[derive(Debug)]
-pub(crate) struct WithTopicNames<W>(pub(crate) W);
+pub struct WithTopicNames<W>(pub W);
 
 impl<W: Write> Write for WithTopicNames<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

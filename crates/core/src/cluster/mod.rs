@@ -1,35 +1,34 @@
 //! This broker's handle on the cluster: looks up brokers and partition leaders, and proposes
 //! metadata changes to the controller (the leader of the metadata Raft group).
 
+pub(crate) mod connectivity;
+pub(crate) mod log_names;
+pub(crate) mod producer_ids;
+mod propose;
+pub(crate) mod view;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use tidelog_proto::v1::{Error, LeaderHint};
-use tidelog_raft::{CommandError, Leadership, Metadata, Node, PeerStatus, Progress, Role};
-use tidelog_state::metadata::{Broker, Command, Machine, Outcome, Refusal, Software, decode_reply};
-use tidelog_types::{BrokerId, ErrorCode, GroupId, LogIndex, NodeId, PartitionId, TopicId};
+use tidelog_raft::{Leadership, Metadata, Node, PeerStatus, Role};
+use tidelog_state::metadata::{Broker, Machine, Software};
+use tidelog_types::{BrokerId, ErrorCode, GroupId, NodeId, PartitionId, TopicId};
 use tokio::sync::{Mutex, Notify, watch};
-use tokio::time::{Instant, sleep, timeout_at};
-use tracing::debug;
+use tokio::time::Instant;
 
+pub(crate) use self::propose::{rejected, unexpected};
 use crate::config::Config;
-use crate::controller::{self, CommandRequest, CommandResponse};
-use crate::environment::ListenerName;
-use crate::hosted::{Hosted, Replica, ReplicaState};
-use crate::identity::Identity;
-use crate::missed::Missed;
-use crate::others::Others;
-use crate::producer_ids::ProducerIds;
-use crate::view::View;
 
-/// The delay before a request to the controller is retried.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
-
-/// The timeout of one attempt, so that a frozen controller cannot use up the whole deadline.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+use crate::bootstrap::identity::Identity;
+use crate::cluster::producer_ids::ProducerIds;
+use crate::cluster::view::View;
+use crate::controller::down_brokers::DownBrokers;
+use crate::network::ListenerName;
+use crate::peer::connections::Peers;
+use crate::replicas::hosted::{Hosted, Replica, ReplicaState};
 
 /// The timeout for refreshing the metadata, such as before reporting that a topic does not exist.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,12 +42,12 @@ pub(crate) struct Cluster {
     pub(crate) metadata: Metadata,
     pub(crate) view: View,
     pub(crate) hosted: Hosted,
-    pub(crate) others: Others,
+    pub(crate) peers: Peers,
     pub(crate) producer_ids: ProducerIds,
     /// Notified when a quarantined replica should be reopened.
     pub(crate) reopen: Notify,
     /// How long each unreachable broker has been down. `None` unless this broker is the controller.
-    pub(crate) missed: watch::Sender<Option<Missed>>,
+    pub(crate) down_brokers: watch::Sender<Option<DownBrokers>>,
     machine: watch::Receiver<Arc<Machine>>,
     /// When the last successful catch-up began.
     caught_up: Mutex<Option<Instant>>,
@@ -68,7 +67,7 @@ impl Cluster {
         node: Node,
         metadata: Metadata,
         view: View,
-        others: Others,
+        peers: Peers,
     ) -> Arc<Self> {
         let initial = config.initial_brokers.iter();
         Arc::new(Self {
@@ -80,8 +79,8 @@ impl Cluster {
             view,
             hosted: Hosted::default(),
             reopen: Notify::new(),
-            missed: watch::Sender::new(None),
-            others,
+            down_brokers: watch::Sender::new(None),
+            peers,
             producer_ids: ProducerIds::default(),
             caught_up: Mutex::default(),
             has_caught_up: AtomicBool::new(false),
@@ -170,8 +169,6 @@ impl Cluster {
         all.filter_map(address).collect()
     }
 
-    // Partitions.
-
     /// Looks up a partition's Raft group in the local metadata.
     pub(crate) fn find(
         &self,
@@ -229,17 +226,22 @@ impl Cluster {
         here.into_iter().chain(reported).max_by_key(|(_, term)| *term)
     }
 
-    /// A redirect to the partition leader's address on `listener`.
-    pub(crate) fn hint(&self, group: GroupId, listener: ListenerName) -> Option<LeaderHint> {
+    /// The partition's leader and its epoch. The address is left empty, because it depends on the
+    /// caller's listener: see [`Session::locate`](crate::Session::locate).
+    pub(crate) fn leader_hint(&self, group: GroupId) -> Option<LeaderHint> {
         let (leader, term) = self.leader_of(group)?;
-        let address = self.address(leader.broker, listener);
-        Some(LeaderHint::new(leader.broker, address, term.to_leader_epoch()))
+        Some(LeaderHint::new(leader.broker, None, term.to_leader_epoch()))
+    }
+
+    /// Sets the address in `hint` to that of the leader's `listener`.
+    pub(crate) fn locate(&self, hint: LeaderHint, listener: ListenerName) -> LeaderHint {
+        LeaderHint { address: self.address(hint.broker(), listener).unwrap_or_default(), ..hint }
     }
 
     /// The error for a request to a partition that this broker does not lead.
-    pub(crate) fn not_leader(&self, group: GroupId, listener: ListenerName) -> Error {
+    pub(crate) fn not_leader(&self, group: GroupId) -> Error {
         // A leader that is not ready or has lost its quorum must not redirect the client to itself.
-        let hint = self.hint(group, listener).filter(|hint| hint.broker() != self.me.broker);
+        let hint = self.leader_hint(group).filter(|hint| hint.broker() != self.me.broker);
         let (me, name) = (self.me.broker, self.machine.borrow().partition_name(group));
         let message = match &hint {
             Some(hint) => {
@@ -254,32 +256,28 @@ impl Cluster {
     }
 
     /// Returns the local replica of a partition if it is the leader and ready to serve.
-    pub(crate) fn serving(
-        &self,
-        group: GroupId,
-        listener: ListenerName,
-    ) -> Result<(Arc<Replica>, Leadership), Error> {
+    pub(crate) fn serving(&self, group: GroupId) -> Result<(Arc<Replica>, Leadership), Error> {
         let Some(replica) = self.hosted.find(group) else {
-            return Err(self.not_leader(group, listener));
+            return Err(self.not_leader(group));
         };
-        if let ReplicaState::Out(reason) = &replica.state {
+        if let ReplicaState::Quarantined(reason) = &replica.state {
             // If another replica has become leader, a redirect is more useful than the quarantine
             // error.
-            let elsewhere = self.hint(group, listener);
+            let elsewhere = self.leader_hint(group);
             if elsewhere.is_some_and(|hint| hint.broker() != self.me.broker) {
-                return Err(self.not_leader(group, listener));
+                return Err(self.not_leader(group));
             }
             return Err(Error::new(ErrorCode::ReplicaQuarantined, reason.clone()));
         }
         match replica.leadership() {
             Some(now) if now.role == Role::Leader && now.ready => Ok((replica, now)),
-            _ => Err(self.not_serving(&replica, listener)),
+            _ => Err(self.not_serving(&replica)),
         }
     }
 
     /// The error from a local replica that cannot serve: it is not the leader, or its disk failed.
-    fn not_serving(&self, replica: &Replica, listener: ListenerName) -> Error {
-        let not_leader = self.not_leader(replica.group, listener);
+    fn not_serving(&self, replica: &Replica) -> Error {
+        let not_leader = self.not_leader(replica.group);
         let stopped = replica.raft_status().and_then(|status| status.stopped);
         match stopped {
             Some(reason) if not_leader.leader.is_none() => {
@@ -288,150 +286,6 @@ impl Cluster {
             _ => not_leader,
         }
     }
-
-    // Metadata changes.
-
-    /// Proposes a command to the controller and waits until its effect is visible on this broker.
-    pub(crate) async fn propose(
-        &self,
-        command: &Command,
-        deadline: Instant,
-    ) -> Result<Outcome, Error> {
-        let request = CommandRequest { command: command.encode().into(), forward: false };
-        let response = self.ask_controller(&request, deadline).await?;
-        let reply = decode_reply(&response.reply)
-            .map_err(|err| Error::new(ErrorCode::UnknownServerError, err.to_string()))?;
-        let outcome = reply.map_err(rejected)?;
-        self.reach(LogIndex(response.applied), deadline).await?;
-        Ok(outcome)
-    }
-
-    /// Waits until all metadata changes committed before this call are visible on this broker.
-    ///
-    /// One request to the controller serves all callers that arrived before it was sent, so that
-    /// lookups of nonexistent topics cannot flood the controller.
-    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
-        let called = Instant::now();
-        let timed_out =
-            |_| Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");
-        let mut caught_up = timeout_at(deadline, self.caught_up.lock()).await.map_err(timed_out)?;
-        if caught_up.is_some_and(|began| began >= called) {
-            return Ok(());
-        }
-        let began = Instant::now();
-        self.reach(self.read_index(deadline).await?, deadline).await?;
-        *caught_up = Some(began);
-        Ok(())
-    }
-
-    /// Catches up with the metadata changes made while this broker was down, retrying forever. The
-    /// broker is not ready until this completes.
-    pub(crate) async fn catch_up_after_start(&self) {
-        if self.machine_changes().wait_for(|machine| machine.cluster().is_some()).await.is_err() {
-            return;
-        }
-        // Don't use `catch_up`: without a quorum, other callers would queue behind these retries.
-        let attempt =
-            |deadline| async move { self.reach(self.read_index(deadline).await?, deadline).await };
-        while let Err(error) = attempt(Instant::now() + CATCH_UP_TIMEOUT).await {
-            debug!(error.message, "the broker has not caught up with the metadata yet");
-            sleep(RETRY_DELAY).await;
-        }
-        self.has_caught_up.store(true, Ordering::Release);
-    }
-
-    /// Like [`Cluster::catch_up`], but waits only for the in-memory metadata. The on-disk view can
-    /// be blocked by a full disk.
-    pub(crate) async fn hear_news(&self, deadline: Instant) -> Result<(), Error> {
-        let read_index = self.read_index(deadline).await?;
-        let timed_out =
-            || Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");
-        let applied = timeout_at(deadline, self.applied(read_index)).await;
-        applied.unwrap_or(false).then_some(()).ok_or_else(timed_out)
-    }
-
-    /// Returns a read index: a log index, confirmed by a quorum, that covers all changes committed
-    /// before this call.
-    async fn read_index(&self, deadline: Instant) -> Result<LogIndex, Error> {
-        let request = CommandRequest { command: Bytes::new(), forward: false };
-        Ok(LogIndex(self.ask_controller(&request, deadline).await?.applied))
-    }
-
-    /// Waits until the entry at `index` is applied. Returns `false` if the replica has stopped.
-    async fn applied(&self, index: LogIndex) -> bool {
-        // Use Raft's applied index. The published metadata skips no-op entries until the next real
-        // change, so its position differs between brokers.
-        let at = |progress: &Progress| progress.applied.is_some_and(|at| at.index >= index);
-        self.metadata.progress().wait_for(at).await.is_ok()
-    }
-
-    async fn reach(&self, index: LogIndex, deadline: Instant) -> Result<(), Error> {
-        let shown = async {
-            if !self.applied(index).await {
-                return false;
-            }
-            // All changes up to `index` are published by now. Wait for the view to apply them.
-            if let Some(changed) = self.machine().applied() {
-                self.view.reach(changed.index).await;
-            }
-            true
-        };
-        // The change is committed, but describe calls on this broker may not show it yet.
-        let message = "timed out waiting for this broker to apply the latest metadata";
-        let timed_out = || Error::new(ErrorCode::RequestTimedOut, message);
-        timeout_at(deadline, shown).await.unwrap_or(false).then_some(()).ok_or_else(timed_out)
-    }
-
-    pub(crate) async fn ask_controller(
-        &self,
-        request: &CommandRequest,
-        deadline: Instant,
-    ) -> Result<CommandResponse, Error> {
-        loop {
-            let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
-            let problem = match timeout_at(until, self.send_to_controller(request)).await {
-                Ok(Ok(response)) => return Ok(response),
-                // Rejected commands arrive as responses. Any other failure can be retried, because
-                // every command is safe to propose twice.
-                Ok(Err(problem)) => problem,
-                Err(_) => "timed out".to_owned(),
-            };
-            if Instant::now() + RETRY_DELAY >= deadline {
-                let message = format!("request to the metadata leader failed: {problem}");
-                return Err(Error::new(ErrorCode::RequestTimedOut, message));
-            }
-            sleep(RETRY_DELAY).await;
-        }
-    }
-
-    async fn send_to_controller(
-        &self,
-        request: &CommandRequest,
-    ) -> Result<CommandResponse, String> {
-        let leader = self.controller().ok_or("no leader is elected")?;
-        if leader == self.me {
-            return controller::execute(&self.metadata, request)
-                .await
-                .map_err(|err: CommandError| err.to_string());
-        }
-        let address = self.address(leader.broker, ListenerName::Internal);
-        let address = address.ok_or_else(|| format!("broker {leader} has no known address"))?;
-        let channel = self.others.channel(&address).map_err(|err| err.to_string())?;
-        controller::call(channel, request.clone()).await.map_err(|status| {
-            format!("broker {} at {address}: {}", leader.broker, status.message())
-        })
-    }
-}
-
-/// Converts the metadata's rejection of a command to the error for the client.
-pub(crate) fn rejected(refusal: Refusal) -> Error {
-    Error::new(refusal.code, refusal.message)
-}
-
-/// The error for an outcome that does not match the proposed command, which is a bug.
-pub(crate) fn unexpected(outcome: &Outcome) -> Error {
-    let message = format!("unexpected response from the metadata leader: {outcome:?}");
-    Error::new(ErrorCode::UnknownServerError, message)
 }
 
 pub(crate) fn unknown_topic(topic: &str) -> Error {

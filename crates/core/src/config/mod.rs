@@ -20,7 +20,7 @@ use serde::Serialize;
 use tidelog_raft::BulkLimits;
 use tidelog_types::BrokerId;
 
-use crate::environment::ListenerName;
+use crate::network::ListenerName;
 
 pub use load::ConfigError;
 pub use reference::reference;

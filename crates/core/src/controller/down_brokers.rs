@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 /// The time at which each unreachable broker was first seen to be down.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Missed(BTreeMap<BrokerId, Instant>);
+pub(crate) struct DownBrokers(BTreeMap<BrokerId, Instant>);
 
-impl Missed {
+impl DownBrokers {
     /// Records which brokers are currently down.
     pub(crate) fn look(&mut self, machine: &Machine, live: &BTreeSet<BrokerId>) {
         self.0.retain(|id, _| machine.broker(*id).is_some() && !live.contains(id));
@@ -30,7 +30,7 @@ impl Missed {
     }
 
     /// How long a broker has been down.
-    pub(crate) fn for_how_long(&self, id: BrokerId) -> Option<Duration> {
+    pub(crate) fn down_for(&self, id: BrokerId) -> Option<Duration> {
         self.0.get(&id).map(Instant::elapsed)
     }
 }

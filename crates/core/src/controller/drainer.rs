@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::config::Config;
-use crate::mover::{is_settled, shown};
+use crate::replicas::reassignment::{format_ids, is_settled};
 
 /// How often the controller checks for replicas to move.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,12 +38,12 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
         cluster.node.cadence().tick(POLL_INTERVAL).await;
         let now = *cluster.metadata.leadership().borrow();
         if now.role != Role::Leader || !now.ready {
-            cluster.missed.send_replace(None);
+            cluster.down_brokers.send_replace(None);
             continue;
         }
         let live = cluster.live_brokers();
         let mut lost = BTreeSet::new();
-        cluster.missed.send_modify(|missed| {
+        cluster.down_brokers.send_modify(|missed| {
             let missed = missed.get_or_insert_default();
             missed.look(&cluster.machine(), &live);
             lost = rebuild_after.map(|after| missed.longer_than(after)).unwrap_or_default();
@@ -69,7 +69,7 @@ async fn widen_coordinators(
     let is_due = |machine: &Machine| {
         let topic = machine.topic(TopicId::CONSUMER_GROUPS);
         topic.is_some_and(|topic| topic.partitions.iter().any(narrow))
-            && takers(cluster, machine, live).len() >= replicas
+            && eligible_brokers(cluster, machine, live).len() >= replicas
     };
     if !is_due(&cluster.machine())
         || cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await.is_err()
@@ -132,7 +132,7 @@ async fn move_some(
     let machine = cluster.machine();
     let draining = from(&machine, &declared_lost(cluster));
     let from = from(&machine, lost);
-    let takers = takers(cluster, &machine, live).difference(lost).copied().collect();
+    let takers = eligible_brokers(cluster, &machine, live).difference(lost).copied().collect();
     let may_leave = |partition: &Partition| may_leave(partition, &draining, live);
     let stay = machine.live_partitions().filter(|(_, partition)| !may_leave(partition)).count();
     let moves_max = free_move_slots(&machine, &from, live);
@@ -144,7 +144,7 @@ async fn move_some(
     if moves.is_empty() {
         return;
     }
-    let (partitions, emptied) = (moves.len(), shown(&from));
+    let (partitions, emptied) = (moves.len(), format_ids(&from));
     let command = Command::MovePartitions { moves };
     match cluster.propose(&command, Instant::now() + PROPOSE_TIMEOUT).await {
         Ok(_) => info!(partitions, emptied, purpose, "started partition moves"),
@@ -208,7 +208,7 @@ fn from(machine: &Machine, lost: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
 }
 
 /// The brokers that can take new replicas: alive, not draining and with enough free disk space.
-pub(crate) fn takers(
+pub(crate) fn eligible_brokers(
     cluster: &Cluster,
     machine: &Machine,
     live: &BTreeSet<BrokerId>,

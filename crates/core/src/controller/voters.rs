@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::cluster::Cluster;
-use crate::mover::shown;
+use crate::replicas::reassignment::format_ids;
 
 /// How often the membership is checked. Polling is needed because liveness changes do not change
 /// the metadata.
@@ -74,14 +74,14 @@ async fn step(cluster: &Cluster, is_changing: bool) -> bool {
     let target = target(&candidates(cluster, &machine), &voters);
     if target == (Target { voters, learners }) {
         if is_changing {
-            let (voters, learners) = (shown(&target.voters), shown(&target.learners));
+            let (voters, learners) = (format_ids(&target.voters), format_ids(&target.learners));
             info!(%voters, %learners, "metadata membership change finished");
         }
         return false;
     }
     match timeout(STEP_TIMEOUT, cluster.metadata.step_towards(now.term, &target)).await {
         Ok(Ok(MemberStep::Changed)) => {
-            let (voters, learners) = (shown(&target.voters), shown(&target.learners));
+            let (voters, learners) = (format_ids(&target.voters), format_ids(&target.learners));
             debug!(%voters, %learners, "metadata membership change made progress");
         }
         Ok(Ok(step)) => debug!(?step, "metadata membership change is waiting"),

@@ -36,7 +36,7 @@ const CONCURRENCY_MAX: usize = 64;
 
 /// Maintains the consumer groups of all coordinators that this broker leads, until the broker
 /// stops.
-pub(crate) async fn keep(core: Arc<Core>, cluster: Arc<Cluster>) {
+pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
     // An error means that the metadata replica stopped before any coordinator was created.
     if cluster.machine_changes().wait_for(|machine| coordinators(machine) > 0).await.is_err() {
         return;

@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tidelog_proto::v1::list_offsets_result::Result as Listed;
-use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
     ListOffsetsItem, ListOffsetsRequest, ListOffsetsResult, ListedOffset, OffsetBound, OffsetSpec,
@@ -18,9 +17,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::Cluster;
 use crate::core::Core;
-use crate::environment::ListenerName;
 use crate::limits;
-use crate::services::{Api, list_offsets};
+use crate::network::ListenerName;
 
 /// The interval between measurements.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
@@ -107,7 +105,7 @@ impl Default for Lags {
 
 impl Lags {
     /// Returns the latest measurement, and keeps measuring active for `IDLE_TIMEOUT`.
-    pub(crate) fn look(&self) -> Arc<Measured> {
+    pub(crate) fn latest(&self) -> Arc<Measured> {
         self.scraped.send_replace(Some(Instant::now()));
         Arc::clone(&self.measured.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -311,30 +309,20 @@ pub(super) async fn list(
     }
     let count = items.len();
     let request = ListOffsetsRequest { items, unconfirmed: true };
-    let response = timeout(REQUEST_TIMEOUT, call(core, cluster, leader, request)).await;
-    let results = response.ok().flatten().filter(|results| results.len() == count);
+    let response = if leader == cluster.me {
+        let session = core.session(ListenerName::Internal, "");
+        let listed = timeout(REQUEST_TIMEOUT, session.list_offsets(request)).await;
+        listed.ok().and_then(Result::ok)
+    } else {
+        cluster.forward(leader.broker, &request, REQUEST_TIMEOUT).await.ok()
+    };
+    let results = response.map(|it| it.results).filter(|results| results.len() == count);
     let Some(results) = results else { return vec![None; count] };
     let found = |result: ListOffsetsResult| match result.result {
         Some(Listed::Found(found)) => Some(found),
         Some(Listed::Error(_)) | None => None,
     };
     results.into_iter().map(found).collect()
-}
-
-async fn call(
-    core: &Arc<Core>,
-    cluster: &Arc<Cluster>,
-    leader: NodeId,
-    request: ListOffsetsRequest,
-) -> Option<Vec<ListOffsetsResult>> {
-    if leader == cluster.me {
-        let api = Api::new(Arc::clone(core), ListenerName::Internal);
-        return list_offsets(&api, request).await.ok().map(|response| response.results);
-    }
-    let address = cluster.address(leader.broker, ListenerName::Internal)?;
-    let channel = cluster.others.channel(&address).ok()?;
-    let response = LogServiceClient::new(channel).list_offsets(request).await.ok()?;
-    Some(response.into_inner().results)
 }
 
 #[cfg(test)]

@@ -3,13 +3,13 @@
 //! A group's id is hashed to one coordinator, which is a partition of an internal topic. The
 //! coordinator's leader tracks heartbeats, expires members, follows topic changes and measures lag.
 
-mod keeper;
+mod expiry;
 mod lag;
 pub(crate) mod new_partitions;
 mod resolve;
 mod sessions;
 
-pub(crate) use keeper::keep;
+pub(crate) use expiry::maintain;
 pub(crate) use lag::{Lags, measure};
 pub(crate) use resolve::{check_pattern, resolve};
 pub(crate) use sessions::Sessions;
@@ -25,7 +25,7 @@ use tracing::info;
 
 use crate::cluster::Cluster;
 use crate::core::Core;
-use crate::services::by_key;
+use tidelog_types::partitioner::partition_for_key;
 
 /// A coordinator that this broker leads and is ready to serve.
 #[derive(Clone, Debug)]
@@ -39,7 +39,8 @@ impl Cluster {
     /// The Raft group that coordinates a consumer group. `None` until the coordinators are created.
     pub(crate) fn coordinator_of(&self, group: &GroupName) -> Option<GroupId> {
         let coordinators = coordinators(&self.machine()) as u32;
-        let number = (coordinators > 0).then(|| by_key(group.as_str().as_bytes(), coordinators))?;
+        let number = (coordinators > 0)
+            .then(|| partition_for_key(group.as_str().as_bytes(), coordinators))?;
         Some(GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(number)))
     }
 

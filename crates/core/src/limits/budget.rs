@@ -8,18 +8,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A pool of bytes that callers reserve and release.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub struct Budget {
     used: AtomicUsize,
     max: usize,
 }
 
 impl Budget {
-    pub(crate) fn new(max: usize) -> Arc<Self> {
+    /// A budget of `max` bytes.
+    #[must_use]
+    pub fn new(max: usize) -> Arc<Self> {
         Arc::new(Self { used: AtomicUsize::new(0), max })
     }
 
     /// The bytes that are currently reserved.
-    pub(crate) fn used(&self) -> usize {
+    pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
 
@@ -33,33 +35,38 @@ impl Budget {
         assert!(before >= bytes, "released more bytes than were reserved");
     }
 
+    /// Reserves exactly `bytes`, or nothing if the budget is too low.
+    pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
+        self.take(bytes).then(|| Reservation { budget: Arc::clone(self), bytes })
+    }
+
+    /// An empty reservation, which can grow.
+    pub fn empty(self: &Arc<Self>) -> Reservation {
+        Reservation { budget: Arc::clone(self), bytes: 0 }
+    }
+
     /// Reserves `wanted` bytes, or fewer if the budget is low. Up to `least` bytes are always
     /// granted so that every caller makes progress, which lets each caller exceed the budget by
     /// `least`.
-    pub(crate) fn take_some(self: &Arc<Self>, wanted: usize, least: usize) -> Loan {
+    pub(crate) fn reserve_up_to(self: &Arc<Self>, wanted: usize, least: usize) -> Reservation {
         let left = self.max.saturating_sub(self.used());
         // Take at most a quarter of the rest, so that one caller cannot starve the next.
         let bytes = wanted.min((left / 4).max(least));
         self.used.fetch_add(bytes, Ordering::Relaxed);
-        Loan { budget: Arc::clone(self), bytes }
+        Reservation { budget: Arc::clone(self), bytes }
     }
 }
 
-/// A reservation that can grow and shrink. It is released when dropped.
+/// Bytes that are reserved from a memory budget until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Lease {
+pub struct Reservation {
     budget: Arc<Budget>,
     bytes: usize,
 }
 
-impl Lease {
-    /// Creates an empty reservation.
-    pub(crate) fn new(budget: Arc<Budget>) -> Self {
-        Self { budget, bytes: 0 }
-    }
-
+impl Reservation {
     /// Reserves `bytes` more. Returns `false` and reserves nothing if the budget is too low.
-    pub(crate) fn grow(&mut self, bytes: usize) -> bool {
+    pub fn grow(&mut self, bytes: usize) -> bool {
         let taken = self.budget.take(bytes);
         if taken {
             self.bytes += bytes;
@@ -68,72 +75,27 @@ impl Lease {
     }
 
     /// Releases everything above `bytes`.
-    pub(crate) fn shrink_to(&mut self, bytes: usize) {
-        let back = self.bytes.saturating_sub(bytes);
-        self.budget.release(back);
-        self.bytes -= back;
+    pub fn shrink_to(&mut self, bytes: usize) {
+        let excess = self.bytes.saturating_sub(bytes);
+        self.budget.release(excess);
+        self.bytes -= excess;
     }
-}
 
-impl Drop for Lease {
-    fn drop(&mut self) {
-        self.budget.release(self.bytes);
-    }
-}
-
-/// A reservation made by [`Budget::take_some`]. It is released when dropped.
-#[derive(Debug)]
-pub(crate) struct Loan {
-    budget: Arc<Budget>,
-    bytes: usize,
-}
-
-impl Loan {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Adjusts the reservation to the bytes that were actually used.
-    pub(crate) fn settle(&mut self, bytes: usize) {
+    /// Adjusts the reservation to the bytes that were actually used, even beyond the budget.
+    pub(crate) fn resize(&mut self, bytes: usize) {
         self.budget.used.fetch_add(bytes, Ordering::Relaxed);
         self.budget.release(self.bytes);
         self.bytes = bytes;
     }
 }
 
-impl Drop for Loan {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.budget.release(self.bytes);
-    }
-}
-
-/// A reservation in both the broker's budget and one partition's share. It is released when
-/// dropped.
-#[derive(Debug)]
-pub(crate) struct Permit {
-    node: Arc<Budget>,
-    share: Arc<Budget>,
-    bytes: usize,
-}
-
-impl Permit {
-    /// Reserves `bytes` in both budgets, or in neither.
-    pub(crate) fn take(node: &Arc<Budget>, share: &Arc<Budget>, bytes: usize) -> Option<Self> {
-        if !share.take(bytes) {
-            return None;
-        }
-        if !node.take(bytes) {
-            share.release(bytes);
-            return None;
-        }
-        Some(Self { node: Arc::clone(node), share: Arc::clone(share), bytes })
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        self.node.release(self.bytes);
-        self.share.release(self.bytes);
     }
 }
 
@@ -142,24 +104,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn permit_reserves_both_budgets_or_neither() {
-        let (node, blocked, other) = (Budget::new(100), Budget::new(60), Budget::new(60));
-        let held = Permit::take(&node, &blocked, 60).unwrap();
-        assert!(Permit::take(&node, &blocked, 1).is_none(), "its share is used up");
-        let more = Permit::take(&node, &other, 40).unwrap();
-        assert!(Permit::take(&node, &other, 1).is_none(), "the node's budget is used up");
-        assert_eq!((node.used(), other.used()), (100, 40));
-        drop((held, more));
-        assert_eq!((node.used(), blocked.used(), other.used()), (0, 0, 0));
+    fn reservation_is_all_or_nothing_and_released_on_drop() {
+        let budget = Budget::new(100);
+        let (mut first, second) = (budget.reserve(60).unwrap(), budget.reserve(30).unwrap());
+        assert!(budget.reserve(11).is_none() && !first.grow(11));
+        assert!(first.grow(10));
+        first.shrink_to(5);
+        assert_eq!(budget.used(), 35);
+        drop((first, second));
+        assert_eq!(budget.used(), 0);
     }
 
     #[test]
     fn low_budget_still_grants_the_minimum() {
         let budget = Budget::new(1000);
-        let mut first = budget.take_some(500, 10);
+        let mut first = budget.reserve_up_to(500, 10);
         assert_eq!(first.bytes(), 250);
-        first.settle(990);
-        assert_eq!(budget.take_some(500, 10).bytes(), 10);
+        first.resize(990);
+        assert_eq!(budget.reserve_up_to(500, 10).bytes(), 10);
         drop(first);
         assert_eq!(budget.used(), 0);
     }

@@ -1,9 +1,9 @@
 //! Derives a broker's maximum memory use and open files from its limits.
 
 use super::{
-    CONNECTION_WINDOW_BYTES, HTTP_CONNECTIONS_MAX, INFLATE_BYTES_MAX, INFLATING_MAX,
-    KEYS_SEARCHING_MAX, SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_PIECE_BYTES_LEAST,
-    SUBSCRIPTION_PIECES_MAX, SUBSCRIPTIONS_MAX,
+    CONNECTION_WINDOW_BYTES, DECOMPRESSED_BYTES_MAX, DECOMPRESSIONS_MAX, HTTP_CONNECTIONS_MAX,
+    SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX,
+    SUBSCRIPTIONS_MAX, VALIDATIONS_MIN,
 };
 use crate::config::Config;
 use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
@@ -22,17 +22,17 @@ pub(super) const FETCH_COPIES: u64 = 2;
 /// The copies of a decompressed batch in memory: its buffer is copied when it grows.
 const INFLATE_COPIES: usize = 2;
 
-/// How many small compressed batches are validated at once: on half of `storage.read_threads`, so that
-/// the other half stays free for reads.
+/// How many small compressed batches are validated at once: on half of `storage.read_threads`, so
+/// that the other half stays free for reads.
 #[must_use]
 pub fn validations_max(config: &Config) -> usize {
-    (config.storage.read_threads as usize / 2).max(KEYS_SEARCHING_MAX)
+    (config.storage.read_threads as usize / 2).max(VALIDATIONS_MIN)
 }
 
 /// The most decompressed bytes in memory at once, for `FetchRecords` and for validation.
 pub(super) fn decompressed_bytes(config: &Config) -> u64 {
     let small = validations_max(config) * SMALL_BATCH_BYTES_MAX;
-    (INFLATE_COPIES * (INFLATING_MAX * INFLATE_BYTES_MAX + small)) as u64
+    (INFLATE_COPIES * (DECOMPRESSIONS_MAX * DECOMPRESSED_BYTES_MAX + small)) as u64
 }
 
 /// The overhead of a call in bytes: headers, tasks and queues.
@@ -49,7 +49,7 @@ pub(super) const COMPACT_BYTES: u64 = 3 * COMPACT_INFLATE_BYTES_MAX as u64;
 /// The most bytes that all subscriptions hold: their shared budget, plus the minimum that each
 /// chunk may hold beyond it.
 pub(super) const SUBSCRIPTIONS_BYTES: u64 = (SUBSCRIBE_BYTES_MAX
-    + SUBSCRIPTIONS_MAX * SUBSCRIPTION_PIECES_MAX * SUBSCRIBE_PIECE_BYTES_LEAST)
+    + SUBSCRIPTIONS_MAX * SUBSCRIPTION_CHUNKS_MAX * SUBSCRIBE_CHUNK_BYTES_MIN)
     as u64;
 
 /// The maximum memory use of a broker with this configuration, in bytes, if topics keep the default
@@ -101,8 +101,8 @@ pub fn connections_max(config: &Config, files: Option<u64>) -> usize {
     u64::from(config.limits.connections).min(half) as usize
 }
 
-/// How many log files are kept open if the process may open `files` files; `None` for no limit. The rest
-/// is reserved for client connections, other brokers, monitoring and the runtime.
+/// How many log files are kept open if the process may open `files` files; `None` for no limit. The
+/// rest is reserved for client connections, other brokers, monitoring and the runtime.
 #[must_use]
 pub fn log_files_max(config: &Config, files: Option<u64>) -> Option<usize> {
     let allowed = files?;

@@ -4,11 +4,14 @@
 //! Some limits are configurable. A request that exceeds a limit gets a typed error, and costs the
 //! broker no more than the limit allows.
 
+pub(crate) mod budget;
+mod deprecated;
 mod memory;
 mod reference;
 
 use std::time::Duration;
 
+pub use deprecated::*;
 pub use memory::{
     MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,
     open_files_max, validations_max,
@@ -117,25 +120,25 @@ pub const FETCH_RECORDS_DEFAULT: usize = 500;
 /// The highest record limit that `FetchRecords` may request.
 pub const FETCH_RECORDS_MAX: usize = 10_000;
 
-/// The most bytes of records in a `FetchRecords` response. With the other fields, the response stays
-/// below the 4 MiB that gRPC clients accept by default.
+/// The most bytes of records in a `FetchRecords` response. With the other fields, the response
+/// stays below the 4 MiB that gRPC clients accept by default.
 pub const FETCH_RECORDS_BYTES_MAX: usize = (4 << 20) - (1 << 10);
 
 /// The most bytes that a batch may decompress to, when it is produced and for `FetchRecords`.
-pub const INFLATE_BYTES_MAX: usize = 64 << 20;
+pub const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// The most bytes that a batch for a compacted topic may decompress to. Compaction must be able to
 /// read it.
-pub const KEYS_INFLATE_BYTES_MAX: usize = tidelog_raft::COMPACT_INFLATE_BYTES_MAX;
+pub const COMPACTED_DECOMPRESSED_BYTES_MAX: usize = tidelog_raft::COMPACT_INFLATE_BYTES_MAX;
 
 /// A batch that decompresses to at most this many bytes is small: several are validated at once.
 pub const SMALL_BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// How many small batches are validated at once, at least. See [`validations_max`].
-pub const KEYS_SEARCHING_MAX: usize = 2;
+pub const VALIDATIONS_MIN: usize = 2;
 
 /// How many `FetchRecords` calls and validations of large batches decompress at once; others wait.
-pub const INFLATING_MAX: usize = 1;
+pub const DECOMPRESSIONS_MAX: usize = 1;
 
 /// Batches of one produce stream that may wait for validation; beyond, the stream is not read. This
 /// keeps one client from filling the queue in front of the others.
@@ -160,7 +163,7 @@ pub const ADMIN_TOPICS_MAX: usize = 100;
 pub const ADMIN_PARTITIONS_MAX: usize = 1_000;
 
 /// The most partitions that `ClusterHealth` lists per category, and that `CanStop` lists in total.
-pub const HEALTH_NAMED_MAX: usize = 1_000;
+pub const HEALTH_PARTITIONS_MAX: usize = 1_000;
 
 /// The longest log filter in bytes.
 pub const LOG_FILTER_BYTES_MAX: usize = 1_024;
@@ -197,14 +200,14 @@ pub const SUBSCRIBE_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 pub const SUBSCRIBE_BYTES_MAX: usize = 64 << 20;
 
 /// The most chunks of records that one subscription may have read but not sent.
-pub const SUBSCRIPTION_PIECES_MAX: usize = 4;
+pub const SUBSCRIPTION_CHUNKS_MAX: usize = 4;
 
 /// The most bytes in one chunk or response of a subscription, which is also its read-ahead limit.
 /// gRPC clients accept messages of up to 4 MiB by default.
-pub const SUBSCRIBE_PIECE_BYTES_MAX: usize = 1 << 20;
+pub const SUBSCRIBE_CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// The bytes that a chunk may hold even when the subscriptions' budget is exhausted.
-pub const SUBSCRIBE_PIECE_BYTES_LEAST: usize = 32 << 10;
+pub const SUBSCRIBE_CHUNK_BYTES_MIN: usize = 32 << 10;
 
 /// The most concurrent calls that change topics or inspect partitions.
 pub const ADMIN_CALLS_MAX: usize = 64;

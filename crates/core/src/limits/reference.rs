@@ -178,12 +178,12 @@ fn rows() -> Vec<Row> {
         ),
         row(
             "decompressed size of a produced batch",
-            size(INFLATE_BYTES_MAX),
+            size(DECOMPRESSED_BYTES_MAX),
             "`MESSAGE_TOO_LARGE`",
         ),
         row(
             "decompressed size of a batch for a compacted topic",
-            size(KEYS_INFLATE_BYTES_MAX),
+            size(COMPACTED_DECOMPRESSED_BYTES_MAX),
             "`MESSAGE_TOO_LARGE`",
         ),
         row(
@@ -209,12 +209,12 @@ fn rows() -> Vec<Row> {
         ),
         row(
             "decompressed size of a batch for `FetchRecords`",
-            size(INFLATE_BYTES_MAX),
+            size(DECOMPRESSED_BYTES_MAX),
             "`MESSAGE_TOO_LARGE`; `Fetch` still sends it",
         ),
         row(
             "`FetchRecords` calls and large produced batches that decompress at once",
-            INFLATING_MAX.to_string(),
+            DECOMPRESSIONS_MAX.to_string(),
             "they wait",
         ),
         row(
@@ -237,7 +237,7 @@ fn rows() -> Vec<Row> {
         ),
         row(
             "partitions listed by `CanStop`, and per category by `ClusterHealth`",
-            HEALTH_NAMED_MAX.to_string(),
+            HEALTH_PARTITIONS_MAX.to_string(),
             "the rest are only counted",
         ),
         row("length of a log filter", size(LOG_FILTER_BYTES_MAX), "`INVALID_REQUEST`"),
@@ -289,12 +289,12 @@ fn rows() -> Vec<Row> {
         ),
         row(
             "unsent chunks of records per subscription",
-            SUBSCRIPTION_PIECES_MAX.to_string(),
+            SUBSCRIPTION_CHUNKS_MAX.to_string(),
             "reading pauses",
         ),
         row(
             "size of a subscription response",
-            size(SUBSCRIBE_PIECE_BYTES_MAX),
+            size(SUBSCRIBE_CHUNK_BYTES_MAX),
             "split into several responses; one record is sent even if it is larger",
         ),
         row(

@@ -6,8 +6,8 @@ use super::catalogue as m;
 use super::page::Page;
 use crate::cluster::Cluster;
 use crate::core::Core;
-use crate::counters::ByCode;
 use crate::limits;
+use crate::metrics::counters::ByCode;
 
 /// Writes the metrics that exist even before the broker has found its cluster.
 pub(super) fn show(page: &mut Page, core: &Core) {
@@ -32,7 +32,7 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     page.many(&m::BUILD_INFO, [([software.version(), software.commit()], 1)]);
     page.one(&m::READY, u8::from(core.not_ready().is_none()));
     page.one(&m::CALLS, c.calls.value());
-    page.one(&m::RECEIVE_BYTES, core.received.used());
+    page.one(&m::RECEIVE_BYTES, core.receive_budget().used());
     let replicas = core.running().map_or(0, |cluster| cluster.hosted.all().len() as u64);
     let most = limits::memory_bytes_max(&core.config) + replicas * limits::MEMORY_PER_REPLICA;
     page.one(&m::MEMORY_MAX, most);
@@ -48,7 +48,7 @@ pub(super) fn show_node(page: &mut Page, core: &Core, cluster: &Cluster) {
     page.one(&m::CONTROLLER, u8::from(controls.role == Role::Leader && controls.ready));
     page.one(&m::ELECTIONS_WON, core.counters.elections_won.value());
     page.one(&m::LEADER_CHANGES, core.counters.leader_changes.value());
-    page.one(&m::HANDED_BACK, core.counters.rebalanced.value());
+    page.one(&m::HANDED_BACK, core.counters.leadership_transfers.value());
 
     let Stats {
         fdatasync_calls,

@@ -1,4 +1,5 @@
-//! Every metric of a broker. Names follow Prometheus' conventions: base units, `_total` for counters.
+//! Every metric of a broker. Names follow Prometheus' conventions: base units, `_total` for
+//! counters.
 
 /// The Prometheus type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,8 +57,8 @@ families! {
         FETCH_BATCHES: Counter "tidelog_fetch_batches_total" [], "Batches sent to consumers.";
         FETCH_RECORDS: Counter "tidelog_fetch_records_total" [], "Records sent to consumers. In compacted batches this counts offsets, including removed records.";
         FETCH_BYTES: Counter "tidelog_fetch_bytes_total" [], "Bytes of batches sent to consumers.";
-        FETCH_READ_SECONDS: Histogram "tidelog_fetch_read_seconds" [], "Latency of reads for fetch streams, from memory or disk.";
-        FETCH_ERRORS: Counter "tidelog_fetch_errors_total" ["code"], "Fetch streams that ended with an error, by error code.";
+        FETCH_READ_SECONDS: Histogram "tidelog_fetch_read_seconds" [], "Latency of reads for consumers, from memory or disk.";
+        FETCH_ERRORS: Counter "tidelog_fetch_errors_total" ["code"], "Fetches that failed, by error code.";
         FETCH_STREAMS: Gauge "tidelog_fetch_streams" [], "Open fetch streams.";
         FETCHED_BYTES: Gauge "tidelog_fetched_bytes" [], "Bytes read for consumers but not sent yet. Limited by limits.fetch_bytes.";
     }

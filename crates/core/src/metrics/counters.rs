@@ -1,12 +1,13 @@
 //! The broker's counters and gauges, which `metrics` exports.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tidelog_log::Histogram;
 use tidelog_types::ErrorCode;
 
-use crate::budget::Budget;
-use crate::limits;
+use crate::limits::budget::Budget;
+use crate::{Error, exhausted, limits};
 
 /// A number that only goes up.
 #[derive(Debug, Default)]
@@ -61,11 +62,13 @@ pub(crate) struct Traffic {
 pub(crate) struct Gauge(AtomicU64);
 
 impl Gauge {
-    /// Increments the gauge unless it has reached `most`. Dropping the guard decrements it.
-    pub(crate) fn enter(self: &std::sync::Arc<Self>, most: u64) -> Option<Place> {
-        let free = |taken: u64| (taken < most).then_some(taken + 1);
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free).ok()?;
-        Some(Place(std::sync::Arc::clone(self)))
+    /// Increments the gauge until the guard is dropped. At `max`, rejects the call.
+    pub(crate) fn admit(self: &Arc<Self>, max: usize, what: &str) -> Result<GaugeGuard, Error> {
+        let increment = |value: u64| (value < max as u64).then_some(value + 1);
+        let admitted = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment);
+        admitted.map(|_| GaugeGuard(Arc::clone(self))).map_err(|_| {
+            exhausted(&format!("too many concurrent {what} on this broker: retry later"))
+        })
     }
 
     pub(crate) fn value(&self) -> u64 {
@@ -73,11 +76,11 @@ impl Gauge {
     }
 }
 
-/// A guard that decrements a [`Gauge`] when dropped.
+/// Counts one call or stream as open until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Place(std::sync::Arc<Gauge>);
+pub struct GaugeGuard(Arc<Gauge>);
 
-impl Drop for Place {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -85,7 +88,7 @@ impl Drop for Place {
 
 /// The memory budget that all subscriptions share.
 #[derive(Debug)]
-pub(crate) struct SubscribeBytes(pub(crate) std::sync::Arc<Budget>);
+pub(crate) struct SubscribeBytes(pub(crate) Arc<Budget>);
 
 impl Default for SubscribeBytes {
     fn default() -> Self {
@@ -114,29 +117,29 @@ pub(crate) struct Counters {
     pub(crate) fetch_records: Counter,
     /// Bytes of batches sent to consumers.
     pub(crate) fetch_bytes: Counter,
-    /// How long reads for fetch streams took.
+    /// How long reads for consumers took.
     pub(crate) fetch_read_times: Histogram,
-    /// Fetch streams that ended with an error.
+    /// Fetches that failed.
     pub(crate) fetch_errors: ByCode,
     /// In-flight calls on the client listener, including streams.
-    pub(crate) calls: std::sync::Arc<Gauge>,
+    pub(crate) calls: Arc<Gauge>,
     /// Fetch streams that are open.
-    pub(crate) fetch_streams: std::sync::Arc<Gauge>,
+    pub(crate) fetch_streams: Arc<Gauge>,
     /// In-flight calls of the admin service.
-    pub(crate) admin_calls: std::sync::Arc<Gauge>,
+    pub(crate) admin_calls: Arc<Gauge>,
     /// In-flight `ScrubPartition` calls.
-    pub(crate) scrub_calls: std::sync::Arc<Gauge>,
+    pub(crate) scrub_calls: Arc<Gauge>,
     /// In-flight `ProduceRecords` and `FetchRecords` calls.
-    pub(crate) records_calls: std::sync::Arc<Gauge>,
+    pub(crate) records_calls: Arc<Gauge>,
     /// In-flight calls of the group service.
-    pub(crate) group_calls: std::sync::Arc<Gauge>,
+    pub(crate) group_calls: Arc<Gauge>,
     /// Subscriptions that are open.
-    pub(crate) subscriptions: std::sync::Arc<Gauge>,
+    pub(crate) subscriptions: Arc<Gauge>,
     /// Bytes of records that subscriptions have read but HTTP/2 has not sent yet.
     pub(crate) subscribe_bytes: SubscribeBytes,
     /// Leadership transfers to a preferred replica, or away from this broker while it is unfit to
     /// lead.
-    pub(crate) rebalanced: Counter,
+    pub(crate) leadership_transfers: Counter,
     /// How often a local replica became leader.
     pub(crate) elections_won: Counter,
     /// How often a local replica learned of a new leader or leader epoch.

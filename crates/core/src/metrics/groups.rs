@@ -7,7 +7,7 @@ use crate::core::Core;
 use crate::limits;
 
 /// Writes the group metrics from the last lag measurement, and requests a new one. See
-/// [`crate::groups::Lags`].
+/// [`crate::coordinator::Lags`].
 pub(super) fn show(page: &mut Page, core: &Core, cluster: &std::sync::Arc<Cluster>) {
     let led = cluster.led_coordinators();
     let groups: Vec<_> = led.iter().flat_map(|led| led.coordinator.groups()).collect();
@@ -16,7 +16,7 @@ pub(super) fn show(page: &mut Page, core: &Core, cluster: &std::sync::Arc<Cluste
     let members = shown.map(|(name, group)| ([name.as_str()], group.members().len()));
     page.many(&m::GROUP_MEMBERS, members);
 
-    let measured = core.lags.look();
+    let measured = core.lags.latest();
     let now = cluster.node.now();
     let lags = || measured.lags.iter().map(|((group, topic), lag)| ([group.as_str(), topic], lag));
     page.many(&m::GROUP_LAG_RECORDS, lags().map(|(labels, lag)| (labels, lag.records)));

@@ -1,6 +1,7 @@
 //! The `/metrics` page, in Prometheus' text format.
 //!
-//! - `catalogue`: every metric, with its kind, labels and help; `docs/metrics.md` is generated from it.
+//! - `catalogue`: every metric, with its kind, labels and help; `docs/metrics.md` is generated from
+//!   it.
 //! - `page`: the text format.
 //! - `broker`, `partitions`, `groups`, `process`: collect the values.
 //!
@@ -8,6 +9,7 @@
 
 mod broker;
 mod catalogue;
+pub(crate) mod counters;
 mod groups;
 mod page;
 mod partitions;
@@ -19,7 +21,7 @@ use crate::core::Core;
 use page::Page;
 
 /// The content type of a page: version 0.0.4 of the text format.
-pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Renders the current values of all metrics.
 pub(crate) async fn page(core: &Core) -> String {

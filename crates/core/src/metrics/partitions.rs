@@ -5,10 +5,10 @@ use tidelog_types::{Offset, Term};
 
 use super::catalogue as m;
 use super::page::Page;
+use crate::api::cluster::health::is_under_replicated;
 use crate::cluster::Cluster;
-use crate::hosted::Replica;
 use crate::limits;
-use crate::services::is_under_replicated;
+use crate::replicas::hosted::Replica;
 
 /// How many replicas are read before the task yields to the runtime.
 const REPLICAS_PER_YIELD: usize = 256;

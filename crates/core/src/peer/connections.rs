@@ -28,17 +28,17 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of connections per address for long polls. HTTP/2 blocks new calls when a connection
 /// reaches its stream limit, so long polls must not share a connection with short calls.
-const WAITING_CONNECTIONS: usize = 4;
+const LONG_POLL_CONNECTIONS: usize = 4;
 
 // All group calls, and as many reads again, may be long-polling the same broker.
 const _: () = assert!(
-    WAITING_CONNECTIONS * limits::INTERNAL_STREAMS_PER_CONNECTION_MAX as usize
+    LONG_POLL_CONNECTIONS * limits::INTERNAL_STREAMS_PER_CONNECTION_MAX as usize
         >= 2 * limits::GROUP_CALLS_MAX
 );
 
 /// A connection pool. Connections are established on first use, and again after they break.
 #[derive(Debug)]
-pub(crate) struct Others {
+pub(crate) struct Peers {
     connector: Arc<dyn Connector>,
     links: Mutex<BTreeMap<String, Links>>,
 }
@@ -47,54 +47,42 @@ pub(crate) struct Others {
 #[derive(Debug)]
 struct Links {
     short: Channel,
-    waiting: Vec<Channel>,
-    /// The round-robin position in `waiting`.
+    long_polls: Vec<Channel>,
+    /// The round-robin position in `long_polls`.
     turn: usize,
 }
 
-impl Others {
+impl Peers {
     pub(crate) fn new(connector: Arc<dyn Connector>) -> Self {
         Self { connector, links: Mutex::default() }
     }
 
-    /// The connection to `address` for calls that return promptly.
-    pub(crate) fn channel(&self, address: &str) -> io::Result<Channel> {
-        self.with(address, |links| links.short.clone())
-    }
-
-    /// A connection to `address` for a long poll, chosen round-robin.
-    pub(crate) fn waiting_channel(&self, address: &str) -> io::Result<Channel> {
-        self.with(address, |links| {
-            links.turn = (links.turn + 1) % links.waiting.len();
-            links.waiting[links.turn].clone()
-        })
+    /// A connection to `address`. Long polls take turns on connections of their own.
+    pub(super) fn channel(&self, address: &str, is_long_poll: bool) -> io::Result<Channel> {
+        let mut all = self.lock();
+        if !all.contains_key(address) {
+            let long_polls = (0..LONG_POLL_CONNECTIONS).map(|_| self.open(address));
+            let long_polls = long_polls.collect::<io::Result<_>>()?;
+            all.insert(
+                address.to_owned(),
+                Links { short: self.open(address)?, long_polls, turn: 0 },
+            );
+        }
+        let links = all.get_mut(address).expect("inserted above");
+        if !is_long_poll {
+            return Ok(links.short.clone());
+        }
+        links.turn = (links.turn + 1) % links.long_polls.len();
+        Ok(links.long_polls[links.turn].clone())
     }
 
     /// Drops the connections to addresses that no longer belong to a broker.
-    pub(crate) fn keep(&self, known: impl Fn(&str) -> bool) {
+    pub(crate) fn retain(&self, known: impl Fn(&str) -> bool) {
         self.lock().retain(|address, _| known(address));
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Links>> {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn with(
-        &self,
-        address: &str,
-        choose: impl FnOnce(&mut Links) -> Channel,
-    ) -> io::Result<Channel> {
-        let mut links = self.lock();
-        if let Some(known) = links.get_mut(address) {
-            return Ok(choose(known));
-        }
-        let waiting = (0..WAITING_CONNECTIONS).map(|_| self.open(address));
-        let new = Links {
-            short: self.open(address)?,
-            waiting: waiting.collect::<io::Result<_>>()?,
-            turn: 0,
-        };
-        Ok(choose(links.entry(address.to_owned()).or_insert(new)))
     }
 
     fn open(&self, address: &str) -> io::Result<Channel> {

@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use tidelog_raft::{
-    Coordinator, Leadership, MemberError, MemberStep, Partition, RaftStatus, Role, Target,
-    Throttle, TransferError,
+    Coordinator, Leadership, MemberError, MemberStep, Partition, RaftStatus, ReadPause, Role,
+    Target, Throttle, TransferError,
 };
 use tidelog_types::{GroupId, NodeId, Term, TopicName};
 use tokio::sync::watch;
 
-use crate::budget::Budget;
 use crate::config::LimitsConfig;
-use crate::counters::Traffic;
+use crate::limits::budget::Budget;
+use crate::metrics::counters::Traffic;
 
 /// One replica.
 #[derive(Debug)]
@@ -25,14 +25,16 @@ pub(crate) struct Replica {
     pub(crate) share: Arc<Budget>,
     /// The produce rate limiter, if a limit is configured.
     pub(crate) throttle: Option<Throttle>,
-    pub(crate) traffic: Arc<Traffic>,
+    pub(crate) traffic: Traffic,
+    /// The read throttle of consumers that open a reader for each request and so cannot keep one.
+    pub(crate) read_pause: watch::Sender<ReadPause>,
     batch_bytes_max: AtomicUsize,
     needs_keys: AtomicBool,
 }
 
 /// A topic's requirements for produced batches.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Takes {
+pub(crate) struct BatchRules {
     /// The maximum batch size.
     pub(crate) batch_bytes_max: usize,
     /// Whether every record must have a key, because the topic is compacted.
@@ -47,7 +49,7 @@ pub(crate) enum ReplicaState {
     /// An active replica of a group coordinator.
     Coordinator(Coordinator),
     /// A replica quarantined after corruption or a disk failure. It neither votes nor acks.
-    Out(String),
+    Quarantined(String),
 }
 
 impl Replica {
@@ -56,20 +58,31 @@ impl Replica {
         topic: TopicName,
         state: ReplicaState,
         limits: &LimitsConfig,
-        takes: Takes,
+        rules: BatchRules,
     ) -> Self {
-        let batch_bytes_max = AtomicUsize::new(takes.batch_bytes_max);
-        let needs_keys = AtomicBool::new(takes.needs_keys);
+        let batch_bytes_max = AtomicUsize::new(rules.batch_bytes_max);
+        let needs_keys = AtomicBool::new(rules.needs_keys);
         let share = Budget::new(limits.in_flight_bytes_per_partition.bytes());
-        let (throttle, traffic) = (Throttle::new(limits.partition_rate_max.0), Arc::default());
-        Self { group, topic, state, share, throttle, traffic, batch_bytes_max, needs_keys }
+        let throttle = Throttle::new(limits.partition_rate_max.0);
+        let (traffic, read_pause) = Default::default();
+        Self {
+            group,
+            topic,
+            state,
+            share,
+            throttle,
+            traffic,
+            read_pause,
+            batch_bytes_max,
+            needs_keys,
+        }
     }
 
     /// The partition, or `None` for a coordinator or a quarantined replica.
     pub(crate) fn partition(&self) -> Option<&Partition> {
         match &self.state {
             ReplicaState::Open(partition) => Some(partition),
-            ReplicaState::Coordinator(_) | ReplicaState::Out(_) => None,
+            ReplicaState::Coordinator(_) | ReplicaState::Quarantined(_) => None,
         }
     }
 
@@ -77,7 +90,7 @@ impl Replica {
     pub(crate) fn coordinator(&self) -> Option<&Coordinator> {
         match &self.state {
             ReplicaState::Coordinator(coordinator) => Some(coordinator),
-            ReplicaState::Open(_) | ReplicaState::Out(_) => None,
+            ReplicaState::Open(_) | ReplicaState::Quarantined(_) => None,
         }
     }
 
@@ -91,7 +104,7 @@ impl Replica {
         match &self.state {
             ReplicaState::Open(partition) => Some(partition.leadership()),
             ReplicaState::Coordinator(coordinator) => Some(coordinator.leadership()),
-            ReplicaState::Out(_) => None,
+            ReplicaState::Quarantined(_) => None,
         }
     }
 
@@ -105,7 +118,7 @@ impl Replica {
         match &self.state {
             ReplicaState::Open(partition) => Some(partition.raft_status()),
             ReplicaState::Coordinator(coordinator) => Some(coordinator.raft_status()),
-            ReplicaState::Out(_) => None,
+            ReplicaState::Quarantined(_) => None,
         }
     }
 
@@ -114,7 +127,7 @@ impl Replica {
         match &self.state {
             ReplicaState::Open(partition) => partition.log_bytes(),
             ReplicaState::Coordinator(coordinator) => coordinator.log_bytes(),
-            ReplicaState::Out(_) => 0,
+            ReplicaState::Quarantined(_) => 0,
         }
     }
 
@@ -123,7 +136,7 @@ impl Replica {
         match &self.state {
             ReplicaState::Open(partition) => partition.transfer_leader(to).await,
             ReplicaState::Coordinator(coordinator) => coordinator.transfer_leader(to).await,
-            ReplicaState::Out(_) => Err(TransferError::NotLeader { hint: None }),
+            ReplicaState::Quarantined(_) => Err(TransferError::NotLeader { hint: None }),
         }
     }
 
@@ -136,7 +149,7 @@ impl Replica {
         match &self.state {
             ReplicaState::Open(partition) => partition.step_towards(term, target).await,
             ReplicaState::Coordinator(coordinator) => coordinator.step_towards(term, target).await,
-            ReplicaState::Out(_) => Err(MemberError::NotLeader),
+            ReplicaState::Quarantined(_) => Err(MemberError::NotLeader),
         }
     }
 
@@ -146,16 +159,16 @@ impl Replica {
     }
 
     /// The topic's requirements for produced batches.
-    pub(crate) fn takes(&self) -> Takes {
-        Takes {
+    pub(crate) fn batch_rules(&self) -> BatchRules {
+        BatchRules {
             batch_bytes_max: self.batch_bytes_max.load(Ordering::Relaxed),
             needs_keys: self.needs_keys.load(Ordering::Relaxed),
         }
     }
 
-    pub(crate) fn set_takes(&self, takes: Takes) {
-        self.batch_bytes_max.store(takes.batch_bytes_max, Ordering::Relaxed);
-        self.needs_keys.store(takes.needs_keys, Ordering::Relaxed);
+    pub(crate) fn set_batch_rules(&self, rules: BatchRules) {
+        self.batch_bytes_max.store(rules.batch_bytes_max, Ordering::Relaxed);
+        self.needs_keys.store(rules.needs_keys, Ordering::Relaxed);
     }
 }
 
@@ -163,7 +176,7 @@ impl Replica {
 #[derive(Debug, Default)]
 pub(crate) struct Hosted {
     replicas: RwLock<BTreeMap<GroupId, Arc<Replica>>>,
-    arrivals: watch::Sender<()>,
+    additions: watch::Sender<()>,
 }
 
 impl Hosted {
@@ -174,12 +187,12 @@ impl Hosted {
     pub(crate) fn put(&self, replica: Arc<Replica>) {
         let mut map = self.replicas.write().unwrap_or_else(PoisonError::into_inner);
         map.insert(replica.group, replica);
-        self.arrivals.send_replace(());
+        self.additions.send_replace(());
     }
 
     /// Returns a receiver that is notified whenever a replica is added.
-    pub(crate) fn arrivals(&self) -> watch::Receiver<()> {
-        self.arrivals.subscribe()
+    pub(crate) fn additions(&self) -> watch::Receiver<()> {
+        self.additions.subscribe()
     }
 
     pub(crate) fn remove(&self, group: GroupId) {

@@ -16,7 +16,7 @@ use tracing::{debug, info, warn};
 
 use crate::cluster::Cluster;
 use crate::core::Core;
-use crate::hosted::Replica;
+use crate::replicas::hosted::Replica;
 
 /// How long reports are batched, since many Raft groups elect at once. The delay doubles while
 /// elections continue, because each report makes every broker scan all its replicas.
@@ -63,7 +63,7 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
     let (changed, mut changes) = mpsc::channel(1);
     let mut watched: BTreeMap<GroupId, tokio::task::JoinHandle<()>> = BTreeMap::new();
-    let (mut arrivals, mut batch_delay) = (cluster.hosted.arrivals(), BATCH_DELAY_MIN);
+    let (mut additions, mut batch_delay) = (cluster.hosted.additions(), BATCH_DELAY_MIN);
     loop {
         watch_new(&core, &cluster, &mut watched, &changed);
         let reports = pending_reports(&cluster);
@@ -77,7 +77,7 @@ pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
         tokio::select! {
             biased;
             _ = changes.recv() => {}
-            _ = arrivals.changed() => {}
+            _ = additions.changed() => {}
             () = sleep(pause) => {}
         }
         batch_delay = if scanned_at.elapsed() < batch_delay {
@@ -86,17 +86,17 @@ pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
             BATCH_DELAY_MIN
         };
         // Send after a quiet period or after the batching delay, whichever comes first.
-        let _ = timeout(batch_delay, wait_until_quiet(&mut changes, &mut arrivals)).await;
+        let _ = timeout(batch_delay, wait_until_quiet(&mut changes, &mut additions)).await;
     }
 }
 
 /// Completes once no leadership has changed and no replica has arrived for a while.
-async fn wait_until_quiet(changes: &mut mpsc::Receiver<()>, arrivals: &mut watch::Receiver<()>) {
+async fn wait_until_quiet(changes: &mut mpsc::Receiver<()>, additions: &mut watch::Receiver<()>) {
     loop {
         tokio::select! {
             biased;
             Some(()) = changes.recv() => {}
-            Ok(()) = arrivals.changed() => {}
+            Ok(()) = additions.changed() => {}
             () = sleep(QUIET_PERIOD) => return,
         }
     }
@@ -287,7 +287,7 @@ async fn transfer(core: &Core, replica: &Replica, to: NodeId) {
     let (topic, number) = (&replica.topic, replica.group.partition);
     match replica.transfer_leader(to).await {
         Ok(()) => {
-            core.counters.rebalanced.add(1);
+            core.counters.leadership_transfers.add(1);
             info!(%topic, partition = %number, node = %to, "transferred leadership");
         }
         Err(err) => {

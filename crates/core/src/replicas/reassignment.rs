@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
-use crate::hosted::Replica;
+use crate::replicas::hosted::Replica;
 
 /// The most concurrent membership steps. A higher value moves faster, and a lower one disturbs
 /// clients less.
@@ -28,8 +28,8 @@ const CONCURRENT_STEPS_MAX: usize = 8;
 /// How often the broker checks whether it has become leader of a partition that must move.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The delay between steps. It doubles up to [`POLL_INTERVAL`] while no move makes progress, because
-/// each step contacts a quorum.
+/// The delay between steps. It doubles up to [`POLL_INTERVAL`] while no move makes progress,
+/// because each step contacts a quorum.
 const STEP_PAUSE: Duration = Duration::from_millis(100);
 
 /// The timeout of one step. A membership change blocks without a quorum.
@@ -142,7 +142,7 @@ async fn step(machine: &Machine, PendingMove { replica, term }: PendingMove) -> 
     let name = Name { topic: replica.topic.as_str(), group };
     match stepped {
         Ok(Ok(MemberStep::There { at, voters })) => {
-            info!(%name, voters = %shown(&voters), "partition move finished");
+            info!(%name, voters = %format_ids(&voters), "partition move finished");
             return Step::There(MembersReport { group, at, voters, revision });
         }
         Ok(Ok(MemberStep::Changed)) => {
@@ -159,7 +159,7 @@ async fn step(machine: &Machine, PendingMove { replica, term }: PendingMove) -> 
 }
 
 /// Formats node or broker ids as a comma-separated list.
-pub(crate) fn shown<T: ToString>(nodes: impl IntoIterator<Item = T>) -> String {
+pub(crate) fn format_ids<T: ToString>(nodes: impl IntoIterator<Item = T>) -> String {
     nodes.into_iter().map(|node| node.to_string()).collect::<Vec<_>>().join(",")
 }
 

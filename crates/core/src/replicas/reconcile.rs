@@ -22,10 +22,11 @@ use tidelog_types::{GroupId, LogIndex, NodeId, PartitionId, TopicId, TopicName, 
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
+use super::repair;
+use crate::cluster::log_names;
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::config::{Config, LimitsConfig};
-use crate::hosted::{Replica, ReplicaState, Takes};
-use crate::{log_names, repair};
+use crate::replicas::hosted::{BatchRules, Replica, ReplicaState};
 
 /// How many replicas are opened concurrently. New replicas share syncs, so a lower value costs more
 /// syncs. A higher one delays disk reads.
@@ -76,7 +77,7 @@ struct Wanted {
     topic: TopicName,
     voters: Vec<NodeId>,
     config: PartitionConfig,
-    takes: Takes,
+    takes: BatchRules,
     founding: Founding,
 }
 
@@ -140,7 +141,7 @@ impl Configs for LatestConfigs {
     fn catch_up(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let Some(cluster) = self.0.upgrade() else { return false };
-            cluster.hear_news(Instant::now() + CATCH_UP_TIMEOUT).await.is_ok()
+            cluster.catch_up_in_memory(Instant::now() + CATCH_UP_TIMEOUT).await.is_ok()
         })
     }
 
@@ -161,7 +162,7 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
             topic: topic.name.clone(),
             voters: partition.voters.clone(),
             config: partition_config(machine, group).expect("a live partition is of a known topic"),
-            takes: Takes {
+            takes: BatchRules {
                 batch_bytes_max: config.batch_bytes_max as usize,
                 needs_keys: config.compaction.is_some(),
             },
@@ -199,7 +200,7 @@ fn founding(partition: &Partition, me: NodeId) -> Founding {
 /// Applies the current config to a hosted replica. Returns `false` if the replica is not hosted.
 fn reconfigure(cluster: &Cluster, wanted: &Wanted) -> bool {
     let Some(replica) = cluster.hosted.find(wanted.group) else { return false };
-    replica.set_takes(wanted.takes);
+    replica.set_batch_rules(wanted.takes);
     if let Some(partition) = replica.partition() {
         partition.set_config(wanted.config);
     }
@@ -225,7 +226,7 @@ async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> 
             let reason = with_sources(&err);
             error!(%topic, partition = %group.partition, err = reason, "quarantined a replica that failed to open");
             needs_repair = matches!(err, RaftError::Quarantined { is_repairable: true, .. });
-            ReplicaState::Out(reason)
+            ReplicaState::Quarantined(reason)
         }
         Err(err) => {
             let err = with_sources(&err);

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
-use crate::hosted::ReplicaState;
+use crate::replicas::hosted::ReplicaState;
 
 /// The initial and maximum delay between repair attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -57,7 +57,7 @@ pub(crate) async fn repair_replica(cluster: Arc<Cluster>, group: GroupId) {
         pause = (pause * 2).min(RETRY_DELAY_MAX);
         let hosted = cluster.hosted.find(group);
         // The replica was deleted, for example with its topic.
-        if hosted.is_none_or(|replica| !matches!(replica.state, ReplicaState::Out(_))) {
+        if hosted.is_none_or(|replica| !matches!(replica.state, ReplicaState::Quarantined(_))) {
             return;
         }
         // The partition may have moved while this replica was quarantined or its broker was down.

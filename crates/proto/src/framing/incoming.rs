@@ -9,6 +9,7 @@ use http_body::Body as _;
 use prost::Message;
 use tonic::body::Body;
 use tonic::codegen::tokio_stream::Stream;
+use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use super::frames::Frames;
@@ -23,6 +24,7 @@ use super::{Caller, HEAD_BYTES, too_large};
 pub struct Incoming<M> {
     /// `None` once the stream has ended.
     body: Option<Body>,
+    metadata: MetadataMap,
     frames: Frames,
     /// The length of the current message, once its prefix has been read.
     expected: Option<usize>,
@@ -35,7 +37,18 @@ impl<M: Message + Default> Incoming<M> {
     #[must_use]
     pub fn new(body: Body, caller: Caller, bytes_max: usize) -> Self {
         let (body, frames) = (Some(body), Frames::of(caller));
-        Self { body, frames, expected: None, bytes_max, messages: PhantomData }
+        let metadata = MetadataMap::new();
+        Self { body, metadata, frames, expected: None, bytes_max, messages: PhantomData }
+    }
+
+    pub(super) fn with_metadata(self, metadata: MetadataMap) -> Self {
+        Self { metadata, ..self }
+    }
+
+    /// The request headers of the call.
+    #[must_use]
+    pub const fn metadata(&self) -> &MetadataMap {
+        &self.metadata
     }
 
     fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<M>, Status>> {

@@ -40,7 +40,7 @@
 ///   14 COORDINATOR_LOAD_IN_PROGRESS UNAVAILABLE         the coordinator is loading its log
 ///   15 COORDINATOR_NOT_AVAILABLE    UNAVAILABLE         the group's coordinator has no leader now
 ///   16 NOT_COORDINATOR              UNAVAILABLE         another broker coordinates the group
-///   41 NOT_CONTROLLER               UNAVAILABLE         another broker leads the metadata; see `leader`
+///   41 NOT_CONTROLLER               UNAVAILABLE         another broker is the controller; see `leader`
 ///   56 KAFKA_STORAGE_ERROR          UNAVAILABLE         the replica's disk failed
 ///   60 REASSIGNMENT_IN_PROGRESS     UNAVAILABLE         an earlier move is not finished
 ///   78 OFFSET_NOT_AVAILABLE         UNAVAILABLE         the leader's disk is behind its quorum
@@ -48,7 +48,7 @@
 /// 113 STALE_MEMBER_EPOCH           FAILED_PRECONDITION send a heartbeat, then commit again
 /// 1000 RESOURCE_EXHAUSTED           RESOURCE_EXHAUSTED  a broker or cluster limit was reached
 /// 1001 STORAGE_FULL                 RESOURCE_EXHAUSTED  too few replicas have free disk space
-/// 1002 CLUSTER_NOT_FORMED           UNAVAILABLE         a new broker has no cluster yet
+/// 1002 CLUSTER_NOT_FORMED           UNAVAILABLE         the cluster is still bootstrapping
 /// 1003 REPLICA_QUARANTINED          UNAVAILABLE         the replica is corrupt and out of service
 /// ```
 ///
@@ -85,34 +85,34 @@
 ///   87 INVALID_RECORD               INVALID_ARGUMENT    a record breaks the topic's rules
 ///   96 FEATURE_UPDATE_FAILED        FAILED_PRECONDITION the feature level cannot be set
 /// 104 INCONSISTENT_CLUSTER_ID      FAILED_PRECONDITION the request is for another cluster
-/// 110 FENCED_MEMBER_EPOCH          FAILED_PRECONDITION the member does not hold the partition
+/// 110 FENCED_MEMBER_EPOCH          FAILED_PRECONDITION the member does not own the partition
 /// 128 INVALID_REGULAR_EXPRESSION   INVALID_ARGUMENT    illegal topic pattern
 /// 1004 UNSUPPORTED                  UNIMPLEMENTED       needs a higher feature level or another build
 /// ```
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Error {
-    /// Number of the code. Below 1000 numbers, names and meaning are Kafka's; the others are Tidelog's.
-    /// 0 never occurs.
+    /// The numeric code, never 0. Codes below 1000 have the same number, name and meaning as in Kafka.
+    /// The others are specific to Tidelog.
     #[prost(int32, tag = "1")]
     pub code: i32,
-    /// Name of the code, such as NOT_LEADER_OR_FOLLOWER: for people, and for clients that do not know
-    /// the number yet.
+    /// Name of the code, such as NOT_LEADER_OR_FOLLOWER. Useful for display, and for clients that
+    /// don't know the number yet.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// One line for people: what was wrong, and what is allowed. Don't parse it. In a status it is
+    /// A one-line description of what was wrong and what is allowed. Don't parse it. In a status it is
     /// truncated to 3 KiB.
     #[prost(string, tag = "3")]
     pub message: ::prost::alloc::string::String,
     /// Whether the same request may succeed later or on another broker.
     #[prost(bool, tag = "4")]
     pub retriable: bool,
-    /// Where the leader is, as far as the answering broker knows. With NOT_LEADER_OR_FOLLOWER the
-    /// leader of the partition, with NOT_CONTROLLER that of the cluster's metadata. It is absent during
-    /// an election and can be out of date. Ignore a hint with a lower epoch than one you already have, and
-    /// call DescribeTopics if there is no usable hint.
+    /// The leader, as far as the responding broker knows: the partition's leader for
+    /// NOT_LEADER_OR_FOLLOWER, or the controller for NOT_CONTROLLER. It is absent during an election
+    /// and can be out of date. Ignore a hint with a lower epoch than one you already have, and call
+    /// DescribeTopics if there is no usable hint.
     #[prost(message, optional, tag = "5")]
     pub leader: ::core::option::Option<LeaderHint>,
-    /// How long to wait before the next try; 0 leaves it to the client.
+    /// How long to wait before retrying. If 0, the client chooses its own backoff.
     #[prost(uint32, tag = "6")]
     pub retry_after_ms: u32,
     /// Whether the request may have taken effect, or still may, despite the error. If false, this attempt
@@ -124,14 +124,14 @@ pub struct Error {
 /// LeaderHint names a leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaderHint {
-    /// Id of the leading broker.
+    /// Broker id of the leader.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// Its advertised address, "host:port", on the listener that the request came in by. Empty when the
-    /// answering broker does not know it.
+    /// The leader's advertised address, "host:port", on the listener that received the request. Empty
+    /// if the responding broker doesn't know it.
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
-    /// Leader epoch of that leadership; of two hints the higher epoch is the newer one.
+    /// The leader epoch. Of two hints, the one with the higher epoch is newer.
     #[prost(int32, tag = "3")]
     pub leader_epoch: i32,
 }
@@ -141,81 +141,82 @@ pub struct TopicPartition {
     /// Name of the topic.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// Number of the partition in its topic, from zero.
+    /// Partition number, starting at 0.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
 }
-/// OffsetSpec names an offset. A spec without a value is refused as INVALID_REQUEST.
+/// OffsetSpec selects an offset. A spec without a value is rejected with INVALID_REQUEST.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OffsetSpec {
-    /// How it is named.
+    /// How the offset is selected.
     #[prost(oneof = "offset_spec::Spec", tags = "1, 2, 3")]
     pub spec: ::core::option::Option<offset_spec::Spec>,
 }
 /// Nested message and enum types in `OffsetSpec`.
 pub mod offset_spec {
-    /// How it is named.
+    /// How the offset is selected.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Spec {
-        /// The offset itself.
+        /// An explicit offset.
         #[prost(int64, tag = "1")]
         Offset(i64),
-        /// The first record whose time is this or later; the high watermark when there is none.
+        /// The first record with this timestamp or a later one, or the high watermark if there is none.
         #[prost(int64, tag = "2")]
         TimeMs(i64),
-        /// An end of the log.
+        /// The start or the end of the log.
         #[prost(enumeration = "super::OffsetBound", tag = "3")]
         Bound(i32),
     }
 }
-/// Record is a record spelled out, for clients that do not encode batches.
+/// Record is a decoded record, for clients that don't encode Kafka record batches.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Record {
-    /// Key; absent is not the same as empty.
+    /// The key. An absent key differs from an empty one.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub key: ::core::option::Option<::prost::bytes::Bytes>,
-    /// Value; absent makes a tombstone, which is not the same as empty.
+    /// The value. An absent value is a tombstone, which differs from an empty value.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
-    /// Headers in order; names may repeat.
+    /// Headers, in order. Names can repeat.
     #[prost(message, repeated, tag = "3")]
     pub headers: ::prost::alloc::vec::Vec<RecordHeader>,
-    /// When the record was made; absent in a request stands for the broker's clock.
+    /// The record's timestamp. If it is absent in a request, the broker uses its current time.
     #[prost(int64, optional, tag = "4")]
     pub time_ms: ::core::option::Option<i64>,
 }
-/// RecordHeader is a named value beside a record.
+/// RecordHeader is a name and a value attached to a record.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecordHeader {
     /// Name.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Value; absent is not the same as empty.
+    /// The value. An absent value differs from an empty one.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
 }
-/// ConfigEntry is a config as it holds. Names and values are Kafka's where Kafka has the config.
+/// ConfigEntry is the effective value of a config. Configs that Kafka also has use Kafka's names and
+/// values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigEntry {
     /// Name, such as retention.ms.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Value, in the notation in which it is set.
+    /// The value, in the format used to set it.
     #[prost(string, tag = "2")]
     pub value: ::prost::alloc::string::String,
     /// Where the value comes from.
     #[prost(enumeration = "ConfigSource", tag = "3")]
     pub source: i32,
 }
-/// OffsetBound is an end of a partition's log.
+/// OffsetBound is the start or the end of a partition's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum OffsetBound {
-    /// Refused as INVALID_REQUEST.
+    /// Rejected with INVALID_REQUEST.
     Unspecified = 0,
-    /// The first record that is still there: the log start.
+    /// The log start offset: the oldest record that has not been deleted.
     Earliest = 1,
-    /// Behind the last committed record: the high watermark.
+    /// The high watermark: the offset after the last committed record.
     Latest = 2,
 }
 impl OffsetBound {
@@ -283,137 +284,137 @@ pub struct CreateTopicsRequest {
     /// The topics, at most 100.
     #[prost(message, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<NewTopic>,
-    /// Only check whether they could be created.
+    /// Validate the request without creating the topics.
     #[prost(bool, tag = "2")]
     pub validate_only: bool,
-    /// How long the broker may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "3")]
     pub timeout_ms: u32,
 }
 /// NewTopic describes a topic to create.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NewTopic {
-    /// Its name: 1 to 249 of a-z A-Z 0-9 . _ -, neither "." nor "..".
+    /// Topic name: 1 to 249 characters from a-z A-Z 0-9 . _ -, and neither "." nor "..".
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// How many partitions. 0: 1.
+    /// Number of partitions. 0 means 1.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
-    /// How many replicas of each. 0: 3, or as many as there are brokers if they are fewer.
+    /// Replicas per partition. 0 means 3, or the number of brokers if there are fewer than 3.
     #[prost(uint32, tag = "3")]
     pub replication_factor: u32,
-    /// Configs that differ from the cluster's.
+    /// Configs that override the cluster-wide defaults.
     #[prost(message, repeated, tag = "4")]
     pub configs: ::prost::alloc::vec::Vec<ConfigValue>,
 }
-/// ConfigValue sets a config, or takes it away.
+/// ConfigValue sets or resets one config.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigValue {
     /// Name, such as retention.ms.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Value; absent takes the setting away, so that the cluster's holds.
+    /// The new value. If absent, the override is removed and the default applies again.
     #[prost(string, optional, tag = "2")]
     pub value: ::core::option::Option<::prost::alloc::string::String>,
 }
-/// CreateTopicsResponse answers each topic, in order.
+/// CreateTopicsResponse has one result per topic, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateTopicsResponse {
     /// One per topic.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<CreateTopicsResult>,
 }
-/// CreateTopicsResult answers one topic.
+/// CreateTopicsResult is the result for one topic.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateTopicsResult {
-    /// What became of it.
+    /// The outcome.
     #[prost(oneof = "create_topics_result::Result", tags = "1, 2")]
     pub result: ::core::option::Option<create_topics_result::Result>,
 }
 /// Nested message and enum types in `CreateTopicsResult`.
 pub mod create_topics_result {
-    /// What became of it.
+    /// The outcome.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// It exists now or, with validate_only, could be created.
+        /// The topic was created or, with validate_only, could be created.
         #[prost(message, tag = "1")]
         Created(super::CreatedTopic),
-        /// Why it was not created.
+        /// Why the topic was not created.
         #[prost(message, tag = "2")]
         Error(super::Error),
     }
 }
-/// CreatedTopic is a topic that was created.
+/// CreatedTopic describes a new topic.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreatedTopic {
-    /// Its id, a UUID; empty with validate_only.
+    /// Topic id, a UUID. Empty with validate_only.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// How many partitions it has.
+    /// Number of partitions.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
-    /// How many replicas each has.
+    /// Replicas per partition.
     #[prost(uint32, tag = "3")]
     pub replication_factor: u32,
 }
-/// CreatePartitionsRequest names topics and how many partitions they are to have.
+/// CreatePartitionsRequest names topics and their new partition counts.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreatePartitionsRequest {
     /// The topics, at most 100.
     #[prost(message, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<NewPartitions>,
-    /// Only check whether they could have them.
+    /// Validate the request without adding partitions.
     #[prost(bool, tag = "2")]
     pub validate_only: bool,
-    /// How long the broker may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "3")]
     pub timeout_ms: u32,
 }
-/// NewPartitions gives one topic more partitions.
+/// NewPartitions sets the partition count of one topic.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewPartitions {
     /// Name of the topic.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// How many it is to have, with those that it has.
+    /// The new total number of partitions, including the existing ones.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
 }
-/// CreatePartitionsResponse answers each topic, in order.
+/// CreatePartitionsResponse has one result per topic, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreatePartitionsResponse {
     /// One per topic.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<CreatePartitionsResult>,
 }
-/// CreatePartitionsResult answers one topic.
+/// CreatePartitionsResult is the result for one topic.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreatePartitionsResult {
-    /// Why it has no more partitions than before; absent when it has them.
+    /// Why the partitions were not added. Absent on success.
     #[prost(message, optional, tag = "1")]
     pub error: ::core::option::Option<Error>,
 }
 /// DeleteTopicsRequest names topics to delete.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteTopicsRequest {
-    /// Names, at most 100.
+    /// Topic names, at most 100.
     #[prost(string, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// How long the broker may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
 }
-/// DeleteTopicsResponse answers each name, in order.
+/// DeleteTopicsResponse has one result per topic, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteTopicsResponse {
-    /// One per name.
+    /// One per topic.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<DeleteTopicsResult>,
 }
-/// DeleteTopicsResult answers one name.
+/// DeleteTopicsResult is the result for one topic.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteTopicsResult {
-    /// Why the topic was not deleted; absent when it was.
+    /// Why the topic was not deleted. Absent on success.
     #[prost(message, optional, tag = "1")]
     pub error: ::core::option::Option<Error>,
 }
@@ -423,14 +424,14 @@ pub struct AlterConfigsRequest {
     /// The changes, at most 100 topics.
     #[prost(message, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<TopicConfigs>,
-    /// Only check whether they are allowed.
+    /// Validate the changes without making them.
     #[prost(bool, tag = "2")]
     pub validate_only: bool,
-    /// How long the broker may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "3")]
     pub timeout_ms: u32,
 }
-/// TopicConfigs changes the configs of one topic, all of them or none.
+/// TopicConfigs changes the configs of one topic atomically.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicConfigs {
     /// Name of the topic.
@@ -440,31 +441,31 @@ pub struct TopicConfigs {
     #[prost(message, repeated, tag = "2")]
     pub configs: ::prost::alloc::vec::Vec<ConfigValue>,
 }
-/// AlterConfigsResponse answers each topic, in order.
+/// AlterConfigsResponse has one result per topic, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AlterConfigsResponse {
     /// One per topic.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<AlterConfigsResult>,
 }
-/// AlterConfigsResult answers one topic.
+/// AlterConfigsResult is the result for one topic.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AlterConfigsResult {
-    /// Why nothing of it was changed; absent when all was.
+    /// Why the topic's configs were not changed. Absent on success.
     #[prost(message, optional, tag = "1")]
     pub error: ::core::option::Option<Error>,
 }
 /// TransferLeaderRequest names partitions and their next leaders.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TransferLeaderRequest {
-    /// What to hand over, at most 1,000.
+    /// The transfers, at most 1,000.
     #[prost(message, repeated, tag = "1")]
     pub items: ::prost::alloc::vec::Vec<TransferLeaderItem>,
-    /// How long the broker may try. 0: 10,000. At most 60,000.
+    /// Timeout. 0 means 10,000. At most 60,000.
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
 }
-/// TransferLeaderItem hands over one partition.
+/// TransferLeaderItem transfers the leadership of one partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeaderItem {
     /// Name of the topic.
@@ -473,85 +474,87 @@ pub struct TransferLeaderItem {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Broker that should lead. Absent: a live replica of the leader's choice.
+    /// The new leader. If absent, the current leader picks a live replica.
     #[prost(uint32, optional, tag = "3")]
     pub to_broker_id: ::core::option::Option<u32>,
 }
-/// TransferLeaderResponse answers each item, in order.
+/// TransferLeaderResponse has one result per item, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TransferLeaderResponse {
     /// One per item.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<TransferLeaderResult>,
 }
-/// TransferLeaderResult answers one item.
+/// TransferLeaderResult is the result for one item.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeaderResult {
-    /// What became of it.
+    /// The outcome.
     #[prost(oneof = "transfer_leader_result::Result", tags = "1, 2")]
     pub result: ::core::option::Option<transfer_leader_result::Result>,
 }
 /// Nested message and enum types in `TransferLeaderResult`.
 pub mod transfer_leader_result {
-    /// What became of it.
+    /// The outcome.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
         /// The leader after the transfer.
         #[prost(message, tag = "1")]
         Leader(super::LeaderHint),
-        /// Why the leader stayed, or is not known.
+        /// Why the transfer failed, or why its outcome is unknown.
         #[prost(message, tag = "2")]
         Error(super::Error),
     }
 }
-/// ClusterHealthRequest asks for the health.
+/// ClusterHealthRequest has no fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClusterHealthRequest {}
-/// ClusterHealthResponse is the health as one broker sees it.
+/// ClusterHealthResponse is the health of the cluster from one broker's point of view.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterHealthResponse {
-    /// The whole, in one word.
+    /// The overall status.
     #[prost(enumeration = "HealthStatus", tag = "1")]
     pub status: i32,
-    /// The whole, in one sentence.
+    /// A one-sentence summary for display.
     #[prost(string, tag = "2")]
     pub summary: ::prost::alloc::string::String,
-    /// Id of the answering broker.
+    /// Id of the responding broker.
     #[prost(uint32, tag = "3")]
     pub broker_id: u32,
-    /// Leader of the metadata group, absent while there is none.
+    /// Id of the controller. Absent while there is none.
     #[prost(uint32, optional, tag = "4")]
     pub controller_id: ::core::option::Option<u32>,
-    /// Brokers of the cluster that the answering one does not hear from.
+    /// Brokers that this broker cannot reach.
     #[prost(uint32, repeated, tag = "5")]
     pub dead_broker_ids: ::prost::alloc::vec::Vec<u32>,
-    /// Partitions of the cluster.
+    /// Total number of partitions in the cluster.
     #[prost(uint32, tag = "6")]
     pub partitions: u32,
-    /// Partitions without a leader; at most 1,000 are named.
+    /// Offline partitions, which have no leader. Lists at most 1,000.
     #[prost(message, repeated, tag = "7")]
     pub leaderless: ::prost::alloc::vec::Vec<TopicPartition>,
-    /// Partitions of which a replica is on a dead broker or far behind; at most 1,000 are named.
+    /// Partitions with a replica that is on a dead broker or lags far behind. Lists at most 1,000.
     #[prost(message, repeated, tag = "8")]
     pub under_replicated: ::prost::alloc::vec::Vec<TopicPartition>,
-    /// Partitions without a leader, all of them counted.
+    /// Total number of offline partitions, including those not listed.
     #[prost(uint32, tag = "9")]
     pub leaderless_count: u32,
-    /// Under-replicated partitions, all of them counted.
+    /// Total number of under-replicated partitions, including those not listed.
     #[prost(uint32, tag = "10")]
     pub under_replicated_count: u32,
-    /// Brokers whose disk is nearly full: they take no records.
+    /// Brokers that reject writes because their disk is nearly full.
     #[prost(uint32, repeated, tag = "11")]
     pub low_on_space_broker_ids: ::prost::alloc::vec::Vec<u32>,
-    /// What becomes of the replicas of the dead brokers, one for each of them.
+    /// For each dead broker, what will happen to its replicas.
     #[prost(message, repeated, tag = "12")]
     pub dead_brokers: ::prost::alloc::vec::Vec<DeadBroker>,
-    /// How long a broker may be gone until its replicas are made anew elsewhere, as the leader of the
-    /// metadata is configured; 0: for ever. Absent when that leader was not reached, or nobody is dead.
+    /// How long a broker can be down before its replicas are rebuilt on other brokers, according to
+    /// the controller's configuration. 0 means never. Absent if no broker is dead or the controller is
+    /// unreachable.
     #[prost(uint64, optional, tag = "13")]
     pub rebuild_after_ms: ::core::option::Option<u64>,
-    /// Brokers whose wall clock is more than an hour off those of most others, either way: they go by the
-    /// others' time. Where no majority agrees, those whose clock is the later one: they lead nothing.
+    /// Brokers whose wall clock differs from the majority's by more than an hour, in either direction.
+    /// They use the majority's time instead. If no majority agrees, this lists the brokers with the
+    /// later clock, and they do not lead partitions.
     #[prost(uint32, repeated, tag = "14")]
     pub clock_off_broker_ids: ::prost::alloc::vec::Vec<u32>,
     /// Pairs of brokers that can connect in only one direction. The cluster is not healthy while there
@@ -569,47 +572,48 @@ pub struct OneWayLink {
     #[prost(uint32, tag = "2")]
     pub to_broker_id: u32,
 }
-/// DeadBroker is a broker that is gone, and what becomes of its replicas. All but its id is as the leader
-/// of the metadata tells; nothing more is known while that leader is not reached.
+/// DeadBroker describes a broker that is down and what will happen to its replicas. Every field
+/// except broker_id comes from the controller, and is unset while the controller is unreachable.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeadBroker {
-    /// Its id.
+    /// Id of the dead broker.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// For how long the leader of the metadata has missed it; it may have been gone before that one led.
-    /// Absent when it is not known.
+    /// How long the controller has been unable to reach the broker. The broker may have been down
+    /// before the controller was elected. Absent if unknown.
     #[prost(uint64, optional, tag = "2")]
     pub gone_ms: ::core::option::Option<u64>,
-    /// When its replicas are made anew: in so many milliseconds, 0 for now. Absent: they are not, or it is
-    /// not known.
+    /// Time until the broker's replicas are rebuilt elsewhere; 0 means now. Absent if they will not be
+    /// rebuilt, or if this is unknown.
     #[prost(uint64, optional, tag = "3")]
     pub rebuild_in_ms: ::core::option::Option<u64>,
-    /// Whether it is being drained, by which its replicas are made anew at once.
+    /// Whether the broker is draining, in which case its replicas are rebuilt without delay.
     #[prost(bool, tag = "4")]
     pub draining: bool,
-    /// Partitions that should have a replica on it.
+    /// Number of partitions assigned to the broker.
     #[prost(uint32, tag = "5")]
     pub replicas: u32,
-    /// Partitions that should have none on it any more, and still count it as a member.
+    /// Number of partitions that are moving off the broker but still have it as a Raft member.
     #[prost(uint32, tag = "6")]
     pub moving: u32,
-    /// Where the replicas are made anew, if they are.
+    /// The brokers that would receive the rebuilt replicas.
     #[prost(message, repeated, tag = "7")]
     pub rebuilt_on: ::prost::alloc::vec::Vec<RebuiltOn>,
-    /// Replicas for which no broker that is alive has room and none of the partition.
+    /// Number of replicas that cannot be placed, because every live broker already hosts the partition
+    /// or lacks disk space.
     #[prost(uint32, tag = "8")]
     pub without_place: u32,
-    /// Replicas of partitions of which most voters are gone: nothing moves before they are back.
+    /// Number of replicas that cannot move until their partition has a quorum again.
     #[prost(uint32, tag = "9")]
     pub without_quorum: u32,
 }
-/// RebuiltOn says how many replicas a broker would be given.
+/// RebuiltOn is the number of rebuilt replicas that one broker would receive.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RebuiltOn {
-    /// The broker.
+    /// Id of the receiving broker.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// How many.
+    /// Number of replicas.
     #[prost(uint32, tag = "2")]
     pub replicas: u32,
 }
@@ -620,103 +624,104 @@ pub struct DescribePartitionRaftRequest {
     #[prost(message, repeated, tag = "1")]
     pub partitions: ::prost::alloc::vec::Vec<TopicPartition>,
 }
-/// DescribePartitionRaftResponse answers each partition, in order.
+/// DescribePartitionRaftResponse has one result per partition, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribePartitionRaftResponse {
     /// One per partition.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<DescribePartitionRaftResult>,
 }
-/// DescribePartitionRaftResult answers one partition.
+/// DescribePartitionRaftResult is the result for one partition.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribePartitionRaftResult {
-    /// What was found.
+    /// The outcome.
     #[prost(oneof = "describe_partition_raft_result::Result", tags = "1, 2")]
     pub result: ::core::option::Option<describe_partition_raft_result::Result>,
 }
 /// Nested message and enum types in `DescribePartitionRaftResult`.
 pub mod describe_partition_raft_result {
-    /// What was found.
+    /// The outcome.
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Result {
-        /// The group.
+        /// The partition's Raft state.
         #[prost(message, tag = "1")]
         Raft(super::PartitionRaft),
-        /// Why nothing can be told; a broker without a replica answers NOT_LEADER_OR_FOLLOWER.
+        /// Why the state is unavailable. A broker without a replica returns NOT_LEADER_OR_FOLLOWER.
         #[prost(message, tag = "2")]
         Error(super::Error),
     }
 }
-/// PartitionRaft is a Raft group as one of its replicas sees it. Indexes are positions in the Raft
-/// log, which holds more than records: they are not offsets.
+/// PartitionRaft is the state of a Raft group as one of its replicas sees it. The indexes are Raft
+/// log indexes, not offsets: the Raft log also holds entries that are not records.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PartitionRaft {
-    /// Broker of the answering replica.
+    /// Id of the responding broker.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// Whether the answering replica leads.
+    /// Whether the responding replica is the leader.
     #[prost(bool, tag = "2")]
     pub leads: bool,
-    /// Leader, absent while there is none.
+    /// Id of the leader. Absent while there is none.
     #[prost(uint32, optional, tag = "3")]
     pub leader_id: ::core::option::Option<u32>,
-    /// Term, which is the leader epoch.
+    /// The Raft term, which is also the leader epoch.
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// Last entry in the log; absent while the log is empty.
+    /// Index of the last entry in the log. Absent if the log is empty.
     #[prost(uint64, optional, tag = "5")]
     pub last_log_index: ::core::option::Option<u64>,
-    /// Last committed entry.
+    /// Index of the last committed entry.
     #[prost(uint64, optional, tag = "6")]
     pub committed_index: ::core::option::Option<u64>,
-    /// Last applied entry.
+    /// Index of the last applied entry.
     #[prost(uint64, optional, tag = "7")]
     pub applied_index: ::core::option::Option<u64>,
-    /// Last entry below the log start, if any.
+    /// Index of the last entry before the log start, if any.
     #[prost(uint64, optional, tag = "8")]
     pub purged_index: ::core::option::Option<u64>,
-    /// Log start, as an offset.
+    /// Log start offset.
     #[prost(int64, tag = "9")]
     pub log_start: i64,
-    /// High watermark, as an offset.
+    /// High watermark offset.
     #[prost(int64, tag = "10")]
     pub high_watermark: i64,
-    /// Members of the group.
+    /// Members of the Raft group.
     #[prost(message, repeated, tag = "11")]
     pub replicas: ::prost::alloc::vec::Vec<ReplicaRaft>,
-    /// Why the answering replica stepped out; empty when it did not.
+    /// Why the responding replica is quarantined (out of service). Empty if it is not.
     #[prost(string, tag = "12")]
     pub quarantined: ::prost::alloc::string::String,
 }
 /// ReplicaRaft is a member of a Raft group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaRaft {
-    /// Its broker.
+    /// Id of the replica's broker.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// Its incarnation.
+    /// The broker's incarnation; see Broker.incarnation.
     #[prost(uint32, tag = "2")]
     pub incarnation: u32,
-    /// Whether it votes.
+    /// True for a voter, false for a learner.
     #[prost(bool, tag = "3")]
     pub voter: bool,
-    /// Whether the answering broker hears from it.
+    /// Whether the responding broker can reach the replica's broker.
     #[prost(bool, tag = "4")]
     pub alive: bool,
-    /// Last entry that it has on disk as the leader has; only a leader knows.
+    /// Index of the last entry on the replica's disk that matches the leader's log. Only the leader
+    /// sets this.
     #[prost(uint64, optional, tag = "5")]
     pub matched_index: ::core::option::Option<u64>,
-    /// Entries of the leader that it lacks; only a leader knows.
+    /// Number of entries that the replica is behind the leader. Only the leader sets this.
     #[prost(uint64, optional, tag = "6")]
     pub lag_entries: ::core::option::Option<u64>,
 }
-/// TrimPartitionsRequest names partitions and where they are to begin.
+/// TrimPartitionsRequest names partitions and their new log start offsets.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TrimPartitionsRequest {
-    /// What to trim, at most 1,000.
+    /// The partitions to trim, at most 1,000.
     #[prost(message, repeated, tag = "1")]
     pub items: ::prost::alloc::vec::Vec<TrimPartitionsItem>,
-    /// How long the broker may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
 }
@@ -729,33 +734,33 @@ pub struct TrimPartitionsItem {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Offset of the first record to keep. -1: the high watermark, so that none is kept.
+    /// Offset of the first record to keep. -1 means the high watermark, which deletes all records.
     #[prost(int64, tag = "3")]
     pub before_offset: i64,
 }
-/// TrimPartitionsResponse answers each item, in order.
+/// TrimPartitionsResponse has one result per item, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TrimPartitionsResponse {
     /// One per item.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<TrimPartitionsResult>,
 }
-/// TrimPartitionsResult answers one item.
+/// TrimPartitionsResult is the result for one item.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrimPartitionsResult {
-    /// What became of it.
+    /// The outcome.
     #[prost(oneof = "trim_partitions_result::Result", tags = "1, 2")]
     pub result: ::core::option::Option<trim_partitions_result::Result>,
 }
 /// Nested message and enum types in `TrimPartitionsResult`.
 pub mod trim_partitions_result {
-    /// What became of it.
+    /// The outcome.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// The log start after it: at least what was asked for, since it never goes back.
+        /// The new log start offset. It can be higher than requested, because it never moves back.
         #[prost(int64, tag = "1")]
         LogStart(i64),
-        /// Why nothing was deleted; OFFSET_OUT_OF_RANGE above the high watermark.
+        /// Why nothing was deleted. OFFSET_OUT_OF_RANGE if before_offset is above the high watermark.
         #[prost(message, tag = "2")]
         Error(super::Error),
     }
@@ -766,10 +771,10 @@ pub struct MovePartitionsRequest {
     /// Partitions to move, at most 1,000.
     #[prost(message, repeated, tag = "1")]
     pub items: ::prost::alloc::vec::Vec<MovePartitionsItem>,
-    /// Only check whether they could be moved.
+    /// Validate the request without moving anything.
     #[prost(bool, tag = "2")]
     pub validate_only: bool,
-    /// How long the broker may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "3")]
     pub timeout_ms: u32,
 }
@@ -782,38 +787,38 @@ pub struct MovePartitionsItem {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The brokers that should hold a replica, 1 to 15; the first should lead.
+    /// The brokers that should hold a replica, 1 to 15. The first is the preferred leader.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
 }
-/// MovePartitionsResponse tells what was new.
+/// MovePartitionsResponse confirms that the new assignments are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MovePartitionsResponse {
-    /// Partitions that were to be somewhere else until now.
+    /// Number of partitions whose assignment changed.
     #[prost(uint32, tag = "1")]
     pub changed: u32,
 }
-/// RebalancePartitionsRequest asks for a plan.
+/// RebalancePartitionsRequest starts or previews a rebalance.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RebalancePartitionsRequest {
-    /// Only tell what would move.
+    /// Return the plan without carrying it out.
     #[prost(bool, tag = "1")]
     pub validate_only: bool,
-    /// How long the broker may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
 }
-/// RebalancePartitionsResponse tells what moves, or would.
+/// RebalancePartitionsResponse is the plan.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RebalancePartitionsResponse {
-    /// The partitions, at most 1,000; the cluster's own are among them.
+    /// The partitions that change, including internal ones. At most 1,000.
     #[prost(message, repeated, tag = "1")]
     pub moves: ::prost::alloc::vec::Vec<PlannedMove>,
-    /// What it makes of the brokers that may take replicas, by id.
+    /// The load on each broker that can take replicas, sorted by broker id.
     #[prost(message, repeated, tag = "2")]
     pub loads: ::prost::alloc::vec::Vec<PlannedLoad>,
 }
-/// PlannedMove is a partition that moves, or is to be led by another of its brokers.
+/// PlannedMove is a change to a partition's replicas or to its preferred leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlannedMove {
     /// Name of the topic.
@@ -822,33 +827,33 @@ pub struct PlannedMove {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Its brokers as they were; the first should lead.
+    /// The old assignment. The first broker is the preferred leader.
     #[prost(uint32, repeated, tag = "3")]
     pub before: ::prost::alloc::vec::Vec<u32>,
-    /// Its brokers as they are to be.
+    /// The new assignment.
     #[prost(uint32, repeated, tag = "4")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
-    /// Bytes of its log, as far as a broker told.
+    /// Size of the partition's log, or 0 if no broker reported it.
     #[prost(uint64, tag = "5")]
     pub log_bytes: u64,
 }
-/// PlannedLoad is what a broker carries before and after.
+/// PlannedLoad is a broker's load before and after the plan.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlannedLoad {
-    /// The broker.
+    /// Id of the broker.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// Replicas, before and after.
+    /// Number of replicas, before and after.
     #[prost(uint64, tag = "2")]
     pub replicas_before: u64,
     #[prost(uint64, tag = "3")]
     pub replicas: u64,
-    /// Bytes of their logs, before and after.
+    /// Total size of the replicas' logs, before and after.
     #[prost(uint64, tag = "4")]
     pub log_bytes_before: u64,
     #[prost(uint64, tag = "5")]
     pub log_bytes: u64,
-    /// Partitions that it should lead, before and after.
+    /// Number of partitions with this broker as preferred leader, before and after.
     #[prost(uint64, tag = "6")]
     pub leaders_before: u64,
     #[prost(uint64, tag = "7")]
@@ -857,85 +862,85 @@ pub struct PlannedLoad {
 /// DrainBrokerRequest names a broker.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainBrokerRequest {
-    /// The broker.
+    /// The broker to drain.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// Drain it no more: what it has it keeps, and it may be given replicas again.
+    /// Cancel the drain. The broker keeps its remaining replicas and can receive new ones again.
     #[prost(bool, tag = "2")]
     pub cancel: bool,
-    /// How long the broker that is asked may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "3")]
     pub timeout_ms: u32,
 }
-/// DrainBrokerResponse tells how much there is to do.
+/// DrainBrokerResponse reports how much remains to be moved.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainBrokerResponse {
-    /// Partitions that have, or should have, a replica there, the cluster's own included.
+    /// Number of partitions assigned to the broker, including internal ones.
     #[prost(uint32, tag = "1")]
     pub replicas: u32,
 }
 /// RemoveBrokerRequest names a broker.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveBrokerRequest {
-    /// The broker, which has been drained.
+    /// The broker to remove. It must be fully drained.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// How long the broker that is asked may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
 }
-/// RemoveBrokerResponse is empty: the broker is gone.
+/// RemoveBrokerResponse has no fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveBrokerResponse {}
 /// FinalizeUpgradeRequest names a feature level.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinalizeUpgradeRequest {
-    /// The level. 0: the newest that all brokers support.
+    /// The target level. 0 means the highest level that all brokers support.
     #[prost(uint32, tag = "1")]
     pub level: u32,
-    /// Only check whether it could be raised.
+    /// Validate the request without raising the level.
     #[prost(bool, tag = "2")]
     pub validate_only: bool,
-    /// How long the broker that is asked may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "3")]
     pub timeout_ms: u32,
 }
-/// FinalizeUpgradeResponse tells what became of the level.
+/// FinalizeUpgradeResponse reports the old and new feature level.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FinalizeUpgradeResponse {
-    /// The level before.
+    /// The level before the call.
     #[prost(uint32, tag = "1")]
     pub previous_level: u32,
-    /// The level now or, with validate_only, the level that it could have.
+    /// The new level or, with validate_only, the level that would be set.
     #[prost(uint32, tag = "2")]
     pub level: u32,
-    /// What the levels above the previous one allow, by level.
+    /// The features enabled by the levels above previous_level, sorted by level.
     #[prost(message, repeated, tag = "3")]
     pub features: ::prost::alloc::vec::Vec<Feature>,
 }
-/// Feature is what becomes possible at a feature level.
+/// Feature describes what a feature level enables.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Feature {
-    /// The level.
+    /// The feature level.
     #[prost(uint32, tag = "1")]
     pub level: u32,
-    /// Its name, in one word.
+    /// A one-word name.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// What it allows, in one line.
+    /// A one-line description.
     #[prost(string, tag = "3")]
     pub allows: ::prost::alloc::string::String,
 }
-/// DescribeReplicasRequest asks one broker.
+/// DescribeReplicasRequest has no fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeReplicasRequest {}
 /// DescribeReplicasResponse lists replicas.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeReplicasResponse {
-    /// Id of the answering broker.
+    /// Id of the responding broker.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// Its replicas, the cluster's own included.
+    /// The broker's replicas, including those of internal partitions.
     #[prost(message, repeated, tag = "2")]
     pub replicas: ::prost::alloc::vec::Vec<HostedReplica>,
 }
@@ -948,44 +953,44 @@ pub struct HostedReplica {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Bytes of its log.
+    /// Size of the replica's log.
     #[prost(uint64, tag = "3")]
     pub log_bytes: u64,
-    /// Whether it takes no part in its group: its disk failed or is damaged.
+    /// Whether the replica is offline because of a disk failure or corruption.
     #[prost(bool, tag = "4")]
     pub out_of_service: bool,
 }
 /// CanStopRequest names a broker.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CanStopRequest {
-    /// The broker that is to stop.
+    /// The broker to be stopped.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
 }
-/// CanStopResponse tells what would be lost without the broker.
+/// CanStopResponse reports which partitions would become unavailable without the broker.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CanStopResponse {
-    /// Whether it may stop: nothing would lose its majority.
+    /// True if no partition would lose its quorum.
     #[prost(bool, tag = "1")]
     pub can_stop: bool,
-    /// The whole, in one sentence.
+    /// A one-sentence summary for display.
     #[prost(string, tag = "2")]
     pub summary: ::prost::alloc::string::String,
-    /// What would lose its majority, or has none that answers; at most 1,000 are named.
+    /// Partitions that would lose their quorum, or have no responding quorum now. Lists at most 1,000.
     #[prost(message, repeated, tag = "3")]
     pub risks: ::prost::alloc::vec::Vec<StopRisk>,
-    /// Risks, all of them counted.
+    /// Total number of risks, including those not listed.
     #[prost(uint32, tag = "4")]
     pub risk_count: u32,
-    /// Groups that the answer is about, each 20 bytes: topic id and partition, big endian. Only between
-    /// brokers, which answer for the groups that they lead.
+    /// Used only between brokers: the Raft groups that the responding broker leads, and that the
+    /// response therefore covers. Each is 20 bytes: topic id and partition, big endian.
     #[prost(bytes = "bytes", repeated, tag = "5")]
     pub led: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
-/// StopRisk is a partition that a broker is needed for.
+/// StopRisk is a partition that needs the broker for its quorum.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StopRisk {
-    /// Name of the topic; empty for the metadata of the cluster.
+    /// Name of the topic. Empty for the metadata Raft group.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
     /// The partition.
@@ -995,30 +1000,30 @@ pub struct StopRisk {
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
 }
-/// DescribeConfigurationRequest asks one broker.
+/// DescribeConfigurationRequest has no fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeConfigurationRequest {}
 /// DescribeConfigurationResponse is the configuration of one broker.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeConfigurationResponse {
-    /// Id of the answering broker.
+    /// Id of the responding broker.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// Every key with its value as it holds, in TOML; secrets are shown as "\*\*\*".
+    /// Every key with its effective value, in TOML. Secrets are shown as "\*\*\*".
     #[prost(string, tag = "2")]
     pub toml: ::prost::alloc::string::String,
 }
-/// SetLogLevelRequest sets what is logged.
+/// SetLogLevelRequest sets the log filter.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetLogLevelRequest {
     /// A level, such as debug, or a list such as info,tidelog_raft=trace.
     #[prost(string, tag = "1")]
     pub filter: ::prost::alloc::string::String,
 }
-/// SetLogLevelResponse tells what was set before.
+/// SetLogLevelResponse returns the previous log filter.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetLogLevelResponse {
-    /// The filter until now.
+    /// The filter before the call.
     #[prost(string, tag = "1")]
     pub previous_filter: ::prost::alloc::string::String,
 }
@@ -1028,81 +1033,82 @@ pub struct ScrubPartitionRequest {
     /// The partition.
     #[prost(message, optional, tag = "1")]
     pub partition: ::core::option::Option<TopicPartition>,
-    /// Bytes per second that are read at most. 0: as fast as the disk gives them.
+    /// Maximum read rate. 0 means unlimited.
     #[prost(uint64, tag = "2")]
     pub bytes_per_second: u64,
 }
-/// ScrubPartitionResponse tells what was found.
+/// ScrubPartitionResponse reports the corruption found. Each list has one line per finding.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScrubPartitionResponse {
-    /// Bytes that were read.
+    /// Number of bytes verified.
     #[prost(uint64, tag = "1")]
     pub bytes: u64,
-    /// Damage that was mended at once, in a line each.
+    /// Corruption that was repaired immediately.
     #[prost(string, repeated, tag = "2")]
     pub mended: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Damage for which the replica leaves its group until it is whole again, in a line each.
+    /// Corruption for which the replica is quarantined: it is out of service until it is repaired.
     #[prost(string, repeated, tag = "3")]
     pub stepped_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Damage that no other replica could help with yet, in a line each.
+    /// Corruption that is still unrepaired, because no other replica could supply the data yet.
     #[prost(string, repeated, tag = "4")]
     pub left: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// UnsafeRecoverRequest names what is lost, and what is to go on.
+/// UnsafeRecoverRequest names the lost brokers and the partitions to recover.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnsafeRecoverRequest {
-    /// The broker whose replicas go on; it has to be asked itself.
+    /// The surviving broker whose replicas are kept. Send the request to that broker.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// Brokers that are lost for good. Empty, with validate_only: those that do not answer.
+    /// The permanently lost brokers. With validate_only, empty means all unreachable brokers.
     #[prost(uint32, repeated, tag = "2")]
     pub lost_broker_ids: ::prost::alloc::vec::Vec<u32>,
-    /// The partitions. Empty: all groups that have lost their majority and have a replica at the asked
-    /// broker, the metadata and the coordinators among them.
+    /// The partitions to recover. Empty means every Raft group that has lost its quorum and has a
+    /// replica on this broker, including the internal partitions.
     #[prost(message, repeated, tag = "3")]
     pub partitions: ::prost::alloc::vec::Vec<TopicPartition>,
-    /// Whether only to tell what would be done.
+    /// Report what would be done without doing it.
     #[prost(bool, tag = "4")]
     pub validate_only: bool,
-    /// How long it may take. 0: 30 s.
+    /// Timeout. 0 means 30,000.
     #[prost(uint32, tag = "5")]
     pub timeout_ms: u32,
 }
-/// UnsafeRecoverResponse tells what was done, or would be.
+/// UnsafeRecoverResponse reports what was done or, with validate_only, would be done.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnsafeRecoverResponse {
-    /// The brokers that are lost.
+    /// The brokers treated as lost.
     #[prost(uint32, repeated, tag = "1")]
     pub lost_broker_ids: ::prost::alloc::vec::Vec<u32>,
-    /// The groups, the metadata first.
+    /// The Raft groups to recover, with the metadata Raft group first.
     #[prost(message, repeated, tag = "2")]
     pub groups: ::prost::alloc::vec::Vec<RecoveredGroup>,
-    /// Partitions of which no replica is left: their records are lost.
+    /// Partitions with no surviving replica. Their records are lost.
     #[prost(message, repeated, tag = "3")]
     pub gone: ::prost::alloc::vec::Vec<TopicPartition>,
 }
-/// RecoveredGroup is a group that goes on with what one broker holds.
+/// RecoveredGroup is a Raft group that continues from one broker's replica.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecoveredGroup {
-    /// The topic; empty for the metadata.
+    /// Name of the topic. Empty for the metadata Raft group.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The offset after the last record that is left; 0 where there are no records.
+    /// The offset after the last surviving record. 0 if there are no records.
     #[prost(int64, tag = "3")]
     pub end_offset: i64,
-    /// What was committed for certain, as far as the broker knows.
+    /// The highest offset that the broker knows to have been committed.
     #[prost(int64, tag = "4")]
     pub high_watermark: i64,
-    /// When the last entry was appended that is left, in milliseconds since the Unix epoch.
+    /// Append time of the last surviving entry, in milliseconds since the Unix epoch.
     #[prost(int64, tag = "5")]
     pub append_time_ms: i64,
-    /// The entry in which the group begins anew; absent as long as it does not.
+    /// Index of the Raft entry at which the recovered Raft group restarts. Absent if it has not been
+    /// recovered.
     #[prost(uint64, optional, tag = "6")]
     pub recovered_index: ::core::option::Option<u64>,
-    /// Why it does not go on; empty when it does, or would.
+    /// Why the Raft group cannot be recovered. Empty if it was recovered or could be.
     #[prost(string, tag = "7")]
     pub refusal: ::prost::alloc::string::String,
 }
@@ -1118,7 +1124,7 @@ pub struct SetReplicationFactorRequest {
     /// Return the plan without carrying it out.
     #[prost(bool, tag = "3")]
     pub validate_only: bool,
-    /// How long the broker may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "4")]
     pub timeout_ms: u32,
 }
@@ -1148,7 +1154,7 @@ pub struct AlterTopicDefaultsRequest {
     /// Check the changes without making them.
     #[prost(bool, tag = "2")]
     pub validate_only: bool,
-    /// How long the broker may try. 0: 10,000. At most 300,000.
+    /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "3")]
     pub timeout_ms: u32,
 }
@@ -1159,17 +1165,17 @@ pub struct AlterTopicDefaultsResponse {
     #[prost(message, repeated, tag = "1")]
     pub configs: ::prost::alloc::vec::Vec<ConfigEntry>,
 }
-/// HealthStatus is the health in one word.
+/// HealthStatus is the overall health of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum HealthStatus {
     /// Never sent by this version.
     Unspecified = 0,
-    /// All brokers are there, all partitions have a leader and all their replicas.
+    /// All brokers are up, and every partition has a leader and all its replicas.
     Healthy = 1,
-    /// Everything can be written and read, but a broker or replica is missing.
+    /// Every partition can be written and read, but a broker or replica is down.
     Degraded = 2,
-    /// Something can not be written, or the cluster has not formed.
+    /// Some partition cannot be written, or the cluster has not finished bootstrapping.
     Unavailable = 3,
 }
 impl HealthStatus {
@@ -1208,8 +1214,8 @@ pub mod admin_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// AdminService changes topics and leaders. The controller takes changes of topics; another broker
-    /// forwards them or answers NOT_CONTROLLER with a hint.
+    /// AdminService manages topics, partitions and brokers. The controller handles topic changes.
+    /// Another broker either forwards them or returns NOT_CONTROLLER with a leader hint.
     #[derive(Debug, Clone)]
     pub struct AdminServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1279,8 +1285,8 @@ pub mod admin_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// CreateTopics creates topics. Each is answered once a majority of the metadata group holds it; its
-        /// partitions then elect their leaders, which DescribeTopics shows.
+        /// CreateTopics creates topics. It returns once the metadata Raft group has committed them. The
+        /// partitions elect their leaders afterwards; use DescribeTopics to see when they have.
         pub async fn create_topics(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateTopicsRequest>,
@@ -1305,8 +1311,8 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "CreateTopics"));
             self.inner.unary(req, path, codec).await
         }
-        /// CreatePartitions gives topics more partitions. Records of a key may go to another partition from
-        /// then on. None is ever taken away.
+        /// CreatePartitions adds partitions to topics. Afterwards, a key may map to a different partition
+        /// than before. The partition count can never be reduced.
         pub async fn create_partitions(
             &mut self,
             request: impl tonic::IntoRequest<super::CreatePartitionsRequest>,
@@ -1331,8 +1337,8 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "CreatePartitions"));
             self.inner.unary(req, path, codec).await
         }
-        /// DeleteTopics deletes topics with all their records. Their names are free at once, the bytes on
-        /// disk follow.
+        /// DeleteTopics deletes topics and all their records. The names can be reused immediately, and the
+        /// brokers delete the data in the background.
         pub async fn delete_topics(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteTopicsRequest>,
@@ -1357,7 +1363,7 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "DeleteTopics"));
             self.inner.unary(req, path, codec).await
         }
-        /// AlterConfigs changes configs of topics; those not named stay.
+        /// AlterConfigs changes topic configs. Configs that the request doesn't name keep their values.
         pub async fn alter_configs(
             &mut self,
             request: impl tonic::IntoRequest<super::AlterConfigsRequest>,
@@ -1382,8 +1388,8 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "AlterConfigs"));
             self.inner.unary(req, path, codec).await
         }
-        /// TransferLeader hands leadership of partitions over. Answered by each partition's leader; others
-        /// answer NOT_LEADER_OR_FOLLOWER with a hint.
+        /// TransferLeader transfers the leadership of partitions. Send it to each partition's leader:
+        /// other brokers return NOT_LEADER_OR_FOLLOWER with a leader hint.
         pub async fn transfer_leader(
             &mut self,
             request: impl tonic::IntoRequest<super::TransferLeaderRequest>,
@@ -1408,7 +1414,7 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "TransferLeader"));
             self.inner.unary(req, path, codec).await
         }
-        /// ClusterHealth tells whether the cluster is well, as the asked broker sees it.
+        /// ClusterHealth reports the health of the cluster from this broker's point of view.
         pub async fn cluster_health(
             &mut self,
             request: impl tonic::IntoRequest<super::ClusterHealthRequest>,
@@ -1433,8 +1439,8 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "ClusterHealth"));
             self.inner.unary(req, path, codec).await
         }
-        /// DescribePartitionRaft shows the Raft group of partitions. A leader knows how far each replica is;
-        /// a broker that only holds a replica answers for itself.
+        /// DescribePartitionRaft returns the Raft state of partitions. The leader reports the progress of
+        /// every replica, while a follower reports only its own state.
         pub async fn describe_partition_raft(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribePartitionRaftRequest>,
@@ -1461,8 +1467,8 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// ScrubPartition reads all of a replica again, at the broker that is asked, and has damage mended.
-        /// It answers when everything was read, however long that takes.
+        /// ScrubPartition verifies all data in this broker's replica of a partition, and repairs any
+        /// corruption. It returns only after it has read the whole replica, which can take a long time.
         pub async fn scrub_partition(
             &mut self,
             request: impl tonic::IntoRequest<super::ScrubPartitionRequest>,
@@ -1487,8 +1493,9 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "ScrubPartition"));
             self.inner.unary(req, path, codec).await
         }
-        /// UnsafeRecover has the asked broker go on alone with groups whose majority is lost for good. What the
-        /// lost brokers alone held is gone, acked or not. They are shut out first, and may never come back.
+        /// UnsafeRecover makes this broker the only voter of Raft groups that have permanently lost their
+        /// quorum. Records that only the lost brokers held are lost, even if they were acknowledged. The
+        /// lost brokers are fenced first and can never rejoin.
         pub async fn unsafe_recover(
             &mut self,
             request: impl tonic::IntoRequest<super::UnsafeRecoverRequest>,
@@ -1513,8 +1520,9 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "UnsafeRecover"));
             self.inner.unary(req, path, codec).await
         }
-        /// TrimPartitions deletes the oldest records of partitions by raising their log start. Answered by each
-        /// partition's leader; others answer NOT_LEADER_OR_FOLLOWER with a hint.
+        /// TrimPartitions deletes the oldest records of partitions by advancing the log start offset, like
+        /// Kafka's DeleteRecords. Send it to each partition's leader: other brokers return
+        /// NOT_LEADER_OR_FOLLOWER with a leader hint.
         pub async fn trim_partitions(
             &mut self,
             request: impl tonic::IntoRequest<super::TrimPartitionsRequest>,
@@ -1539,9 +1547,10 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "TrimPartitions"));
             self.inner.unary(req, path, codec).await
         }
-        /// MovePartitions tells which brokers should hold the replicas of partitions, all or none of it. The
-        /// leaders bring it about, which DescribeTopics shows: replicas join once they have caught up, and
-        /// only then leave others. Told something else meanwhile, they turn round.
+        /// MovePartitions reassigns partitions to brokers. Either all items are accepted or none is. The
+        /// partition leaders move the replicas in the background, and remove an old replica only after the
+        /// new ones have caught up. DescribeTopics shows the progress. A later request replaces a
+        /// reassignment that is still in progress.
         pub async fn move_partitions(
             &mut self,
             request: impl tonic::IntoRequest<super::MovePartitionsRequest>,
@@ -1566,9 +1575,9 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "MovePartitions"));
             self.inner.unary(req, path, codec).await
         }
-        /// RebalancePartitions spreads replicas over the brokers that are alive and not being drained: evenly
-        /// by number, as far as racks allow, then by bytes, and who should lead. It moves little, and what it
-        /// moves goes as by MovePartitions.
+        /// RebalancePartitions spreads replicas over the live brokers that are not draining. It evens out
+        /// the replica counts (as far as racks allow), then the bytes, then the preferred leaders. It
+        /// keeps the number of moves low, and carries them out like MovePartitions.
         pub async fn rebalance_partitions(
             &mut self,
             request: impl tonic::IntoRequest<super::RebalancePartitionsRequest>,
@@ -1595,8 +1604,8 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// DrainBroker has all replicas of a broker moved to others, the leaders first, and lets it take no new
-        /// ones. The controller goes on until it is told otherwise; DescribeCluster shows how far it is.
+        /// DrainBroker moves all replicas off a broker, leaders first, and stops new replicas from being
+        /// placed on it. The drain continues until it is cancelled. DescribeCluster shows the progress.
         pub async fn drain_broker(
             &mut self,
             request: impl tonic::IntoRequest<super::DrainBrokerRequest>,
@@ -1621,8 +1630,8 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "DrainBroker"));
             self.inner.unary(req, path, codec).await
         }
-        /// RemoveBroker takes a drained broker out of the cluster, for good: a broker that comes under its id
-        /// later is another one, and has to come with an empty directory.
+        /// RemoveBroker permanently removes a drained broker from the cluster. A broker that reuses the id
+        /// later counts as a new broker and must start with an empty data directory.
         pub async fn remove_broker(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveBrokerRequest>,
@@ -1647,8 +1656,9 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "RemoveBroker"));
             self.inner.unary(req, path, codec).await
         }
-        /// FinalizeUpgrade raises the feature level of the cluster, for good: from then on no broker can go back
-        /// to a version that does not support it. FEATURE_UPDATE_FAILED while a broker does not.
+        /// FinalizeUpgrade raises the cluster's feature level. This cannot be undone: afterwards no broker
+        /// can be downgraded to a version that doesn't support the level. Fails with FEATURE_UPDATE_FAILED
+        /// if any broker doesn't support it yet.
         pub async fn finalize_upgrade(
             &mut self,
             request: impl tonic::IntoRequest<super::FinalizeUpgradeRequest>,
@@ -1673,7 +1683,7 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "FinalizeUpgrade"));
             self.inner.unary(req, path, codec).await
         }
-        /// DescribeReplicas lists the replicas that the asked broker hosts, with their size.
+        /// DescribeReplicas lists the replicas on this broker, with their sizes.
         pub async fn describe_replicas(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeReplicasRequest>,
@@ -1698,8 +1708,8 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "DescribeReplicas"));
             self.inner.unary(req, path, codec).await
         }
-        /// CanStop tells whether a broker may be stopped: whether each partition keeps, without it, a majority
-        /// of replicas that have everything. Replicas that are about to have it are waited for, up to 2 s.
+        /// CanStop checks whether a broker can be stopped safely, meaning that every partition keeps a
+        /// quorum of in-sync replicas without it. It waits up to 2 s for replicas that are nearly in sync.
         pub async fn can_stop(
             &mut self,
             request: impl tonic::IntoRequest<super::CanStopRequest>,
@@ -1724,7 +1734,7 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "CanStop"));
             self.inner.unary(req, path, codec).await
         }
-        /// DescribeConfiguration shows the configuration that the asked broker runs with.
+        /// DescribeConfiguration returns this broker's effective configuration.
         pub async fn describe_configuration(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeConfigurationRequest>,
@@ -1751,7 +1761,7 @@ pub mod admin_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// SetLogLevel changes what the asked broker logs, until it stops.
+        /// SetLogLevel changes this broker's log filter until the broker restarts.
         pub async fn set_log_level(
             &mut self,
             request: impl tonic::IntoRequest<super::SetLogLevelRequest>,
@@ -1792,8 +1802,8 @@ pub mod admin_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with AdminServiceServer.
     #[async_trait]
     pub trait AdminService: std::marker::Send + std::marker::Sync + 'static {
-        /// CreateTopics creates topics. Each is answered once a majority of the metadata group holds it; its
-        /// partitions then elect their leaders, which DescribeTopics shows.
+        /// CreateTopics creates topics. It returns once the metadata Raft group has committed them. The
+        /// partitions elect their leaders afterwards; use DescribeTopics to see when they have.
         async fn create_topics(
             &self,
             request: tonic::Request<super::CreateTopicsRequest>,
@@ -1801,8 +1811,8 @@ pub mod admin_service_server {
             tonic::Response<super::CreateTopicsResponse>,
             tonic::Status,
         >;
-        /// CreatePartitions gives topics more partitions. Records of a key may go to another partition from
-        /// then on. None is ever taken away.
+        /// CreatePartitions adds partitions to topics. Afterwards, a key may map to a different partition
+        /// than before. The partition count can never be reduced.
         async fn create_partitions(
             &self,
             request: tonic::Request<super::CreatePartitionsRequest>,
@@ -1810,8 +1820,8 @@ pub mod admin_service_server {
             tonic::Response<super::CreatePartitionsResponse>,
             tonic::Status,
         >;
-        /// DeleteTopics deletes topics with all their records. Their names are free at once, the bytes on
-        /// disk follow.
+        /// DeleteTopics deletes topics and all their records. The names can be reused immediately, and the
+        /// brokers delete the data in the background.
         async fn delete_topics(
             &self,
             request: tonic::Request<super::DeleteTopicsRequest>,
@@ -1819,7 +1829,7 @@ pub mod admin_service_server {
             tonic::Response<super::DeleteTopicsResponse>,
             tonic::Status,
         >;
-        /// AlterConfigs changes configs of topics; those not named stay.
+        /// AlterConfigs changes topic configs. Configs that the request doesn't name keep their values.
         async fn alter_configs(
             &self,
             request: tonic::Request<super::AlterConfigsRequest>,
@@ -1827,8 +1837,8 @@ pub mod admin_service_server {
             tonic::Response<super::AlterConfigsResponse>,
             tonic::Status,
         >;
-        /// TransferLeader hands leadership of partitions over. Answered by each partition's leader; others
-        /// answer NOT_LEADER_OR_FOLLOWER with a hint.
+        /// TransferLeader transfers the leadership of partitions. Send it to each partition's leader:
+        /// other brokers return NOT_LEADER_OR_FOLLOWER with a leader hint.
         async fn transfer_leader(
             &self,
             request: tonic::Request<super::TransferLeaderRequest>,
@@ -1836,7 +1846,7 @@ pub mod admin_service_server {
             tonic::Response<super::TransferLeaderResponse>,
             tonic::Status,
         >;
-        /// ClusterHealth tells whether the cluster is well, as the asked broker sees it.
+        /// ClusterHealth reports the health of the cluster from this broker's point of view.
         async fn cluster_health(
             &self,
             request: tonic::Request<super::ClusterHealthRequest>,
@@ -1844,8 +1854,8 @@ pub mod admin_service_server {
             tonic::Response<super::ClusterHealthResponse>,
             tonic::Status,
         >;
-        /// DescribePartitionRaft shows the Raft group of partitions. A leader knows how far each replica is;
-        /// a broker that only holds a replica answers for itself.
+        /// DescribePartitionRaft returns the Raft state of partitions. The leader reports the progress of
+        /// every replica, while a follower reports only its own state.
         async fn describe_partition_raft(
             &self,
             request: tonic::Request<super::DescribePartitionRaftRequest>,
@@ -1853,8 +1863,8 @@ pub mod admin_service_server {
             tonic::Response<super::DescribePartitionRaftResponse>,
             tonic::Status,
         >;
-        /// ScrubPartition reads all of a replica again, at the broker that is asked, and has damage mended.
-        /// It answers when everything was read, however long that takes.
+        /// ScrubPartition verifies all data in this broker's replica of a partition, and repairs any
+        /// corruption. It returns only after it has read the whole replica, which can take a long time.
         async fn scrub_partition(
             &self,
             request: tonic::Request<super::ScrubPartitionRequest>,
@@ -1862,8 +1872,9 @@ pub mod admin_service_server {
             tonic::Response<super::ScrubPartitionResponse>,
             tonic::Status,
         >;
-        /// UnsafeRecover has the asked broker go on alone with groups whose majority is lost for good. What the
-        /// lost brokers alone held is gone, acked or not. They are shut out first, and may never come back.
+        /// UnsafeRecover makes this broker the only voter of Raft groups that have permanently lost their
+        /// quorum. Records that only the lost brokers held are lost, even if they were acknowledged. The
+        /// lost brokers are fenced first and can never rejoin.
         async fn unsafe_recover(
             &self,
             request: tonic::Request<super::UnsafeRecoverRequest>,
@@ -1871,8 +1882,9 @@ pub mod admin_service_server {
             tonic::Response<super::UnsafeRecoverResponse>,
             tonic::Status,
         >;
-        /// TrimPartitions deletes the oldest records of partitions by raising their log start. Answered by each
-        /// partition's leader; others answer NOT_LEADER_OR_FOLLOWER with a hint.
+        /// TrimPartitions deletes the oldest records of partitions by advancing the log start offset, like
+        /// Kafka's DeleteRecords. Send it to each partition's leader: other brokers return
+        /// NOT_LEADER_OR_FOLLOWER with a leader hint.
         async fn trim_partitions(
             &self,
             request: tonic::Request<super::TrimPartitionsRequest>,
@@ -1880,9 +1892,10 @@ pub mod admin_service_server {
             tonic::Response<super::TrimPartitionsResponse>,
             tonic::Status,
         >;
-        /// MovePartitions tells which brokers should hold the replicas of partitions, all or none of it. The
-        /// leaders bring it about, which DescribeTopics shows: replicas join once they have caught up, and
-        /// only then leave others. Told something else meanwhile, they turn round.
+        /// MovePartitions reassigns partitions to brokers. Either all items are accepted or none is. The
+        /// partition leaders move the replicas in the background, and remove an old replica only after the
+        /// new ones have caught up. DescribeTopics shows the progress. A later request replaces a
+        /// reassignment that is still in progress.
         async fn move_partitions(
             &self,
             request: tonic::Request<super::MovePartitionsRequest>,
@@ -1890,9 +1903,9 @@ pub mod admin_service_server {
             tonic::Response<super::MovePartitionsResponse>,
             tonic::Status,
         >;
-        /// RebalancePartitions spreads replicas over the brokers that are alive and not being drained: evenly
-        /// by number, as far as racks allow, then by bytes, and who should lead. It moves little, and what it
-        /// moves goes as by MovePartitions.
+        /// RebalancePartitions spreads replicas over the live brokers that are not draining. It evens out
+        /// the replica counts (as far as racks allow), then the bytes, then the preferred leaders. It
+        /// keeps the number of moves low, and carries them out like MovePartitions.
         async fn rebalance_partitions(
             &self,
             request: tonic::Request<super::RebalancePartitionsRequest>,
@@ -1900,8 +1913,8 @@ pub mod admin_service_server {
             tonic::Response<super::RebalancePartitionsResponse>,
             tonic::Status,
         >;
-        /// DrainBroker has all replicas of a broker moved to others, the leaders first, and lets it take no new
-        /// ones. The controller goes on until it is told otherwise; DescribeCluster shows how far it is.
+        /// DrainBroker moves all replicas off a broker, leaders first, and stops new replicas from being
+        /// placed on it. The drain continues until it is cancelled. DescribeCluster shows the progress.
         async fn drain_broker(
             &self,
             request: tonic::Request<super::DrainBrokerRequest>,
@@ -1909,8 +1922,8 @@ pub mod admin_service_server {
             tonic::Response<super::DrainBrokerResponse>,
             tonic::Status,
         >;
-        /// RemoveBroker takes a drained broker out of the cluster, for good: a broker that comes under its id
-        /// later is another one, and has to come with an empty directory.
+        /// RemoveBroker permanently removes a drained broker from the cluster. A broker that reuses the id
+        /// later counts as a new broker and must start with an empty data directory.
         async fn remove_broker(
             &self,
             request: tonic::Request<super::RemoveBrokerRequest>,
@@ -1918,8 +1931,9 @@ pub mod admin_service_server {
             tonic::Response<super::RemoveBrokerResponse>,
             tonic::Status,
         >;
-        /// FinalizeUpgrade raises the feature level of the cluster, for good: from then on no broker can go back
-        /// to a version that does not support it. FEATURE_UPDATE_FAILED while a broker does not.
+        /// FinalizeUpgrade raises the cluster's feature level. This cannot be undone: afterwards no broker
+        /// can be downgraded to a version that doesn't support the level. Fails with FEATURE_UPDATE_FAILED
+        /// if any broker doesn't support it yet.
         async fn finalize_upgrade(
             &self,
             request: tonic::Request<super::FinalizeUpgradeRequest>,
@@ -1927,7 +1941,7 @@ pub mod admin_service_server {
             tonic::Response<super::FinalizeUpgradeResponse>,
             tonic::Status,
         >;
-        /// DescribeReplicas lists the replicas that the asked broker hosts, with their size.
+        /// DescribeReplicas lists the replicas on this broker, with their sizes.
         async fn describe_replicas(
             &self,
             request: tonic::Request<super::DescribeReplicasRequest>,
@@ -1935,13 +1949,13 @@ pub mod admin_service_server {
             tonic::Response<super::DescribeReplicasResponse>,
             tonic::Status,
         >;
-        /// CanStop tells whether a broker may be stopped: whether each partition keeps, without it, a majority
-        /// of replicas that have everything. Replicas that are about to have it are waited for, up to 2 s.
+        /// CanStop checks whether a broker can be stopped safely, meaning that every partition keeps a
+        /// quorum of in-sync replicas without it. It waits up to 2 s for replicas that are nearly in sync.
         async fn can_stop(
             &self,
             request: tonic::Request<super::CanStopRequest>,
         ) -> std::result::Result<tonic::Response<super::CanStopResponse>, tonic::Status>;
-        /// DescribeConfiguration shows the configuration that the asked broker runs with.
+        /// DescribeConfiguration returns this broker's effective configuration.
         async fn describe_configuration(
             &self,
             request: tonic::Request<super::DescribeConfigurationRequest>,
@@ -1949,7 +1963,7 @@ pub mod admin_service_server {
             tonic::Response<super::DescribeConfigurationResponse>,
             tonic::Status,
         >;
-        /// SetLogLevel changes what the asked broker logs, until it stops.
+        /// SetLogLevel changes this broker's log filter until the broker restarts.
         async fn set_log_level(
             &self,
             request: tonic::Request<super::SetLogLevelRequest>,
@@ -1958,8 +1972,8 @@ pub mod admin_service_server {
             tonic::Status,
         >;
     }
-    /// AdminService changes topics and leaders. The controller takes changes of topics; another broker
-    /// forwards them or answers NOT_CONTROLLER with a hint.
+    /// AdminService manages topics, partitions and brokers. The controller handles topic changes.
+    /// Another broker either forwards them or returns NOT_CONTROLLER with a leader hint.
     #[derive(Debug)]
     pub struct AdminServiceServer<T> {
         inner: Arc<T>,
@@ -3428,7 +3442,7 @@ pub mod topic_admin_service_server {
 /// ProduceRequest is one batch for one partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProduceRequest {
-    /// Chosen by the client and carried back by the answer; unique among the batches in flight.
+    /// Chosen by the client and echoed in the response. Must be unique among the batches in flight.
     #[prost(uint64, tag = "1")]
     pub correlation_id: u64,
     /// Name of the topic.
@@ -3443,78 +3457,79 @@ pub struct ProduceRequest {
     /// window of up to 2^27 bytes).
     #[prost(bytes = "bytes", tag = "4")]
     pub batch: ::prost::bytes::Bytes,
-    /// How long the broker may try, from when it has read the request; then it answers
-    /// REQUEST_TIMED_OUT with maybe_written. 0: 30,000. At most 300,000.
+    /// Timeout, counted from when the broker has read the request. When it expires, the broker returns
+    /// REQUEST_TIMED_OUT with maybe_written. 0 means 30,000. At most 300,000.
     #[prost(uint32, tag = "5")]
     pub timeout_ms: u32,
-    /// Id of the topic, as a UUID, when the client knows it; a topic of the same name that was created
-    /// anew answers UNKNOWN_TOPIC_ID. Empty: any.
+    /// Id of the topic, as a UUID, if the client knows it. If the topic has been deleted and
+    /// re-created, the batch fails with UNKNOWN_TOPIC_ID. If empty, the id is not checked.
     #[prost(string, tag = "6")]
     pub topic_id: ::prost::alloc::string::String,
 }
-/// ProduceResponse answers one ProduceRequest.
+/// ProduceResponse is the result of one ProduceRequest.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProduceResponse {
-    /// Of the request.
+    /// The correlation_id of the request.
     #[prost(uint64, tag = "1")]
     pub correlation_id: u64,
-    /// What became of the batch.
+    /// The outcome.
     #[prost(oneof = "produce_response::Result", tags = "2, 3")]
     pub result: ::core::option::Option<produce_response::Result>,
 }
 /// Nested message and enum types in `ProduceResponse`.
 pub mod produce_response {
-    /// What became of the batch.
+    /// The outcome.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// It is durable.
+        /// The batch is committed.
         #[prost(message, tag = "2")]
         Appended(super::Appended),
-        /// It was refused, or its fate is unknown, see Error.maybe_written.
+        /// The batch was rejected, or the outcome is unknown; see Error.maybe_written.
         #[prost(message, tag = "3")]
         Error(super::Error),
     }
 }
-/// Appended tells where a batch lies.
+/// Appended is the position of a committed batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Appended {
-    /// Offset of its first record; the others follow without a gap.
+    /// Offset of the batch's first record. The other records have consecutive offsets.
     #[prost(int64, tag = "1")]
     pub base_offset: i64,
-    /// When the leader appended it.
+    /// When the leader appended the batch.
     #[prost(int64, tag = "2")]
     pub append_time_ms: i64,
-    /// Log start of the partition.
+    /// The partition's log start offset.
     #[prost(int64, tag = "3")]
     pub log_start: i64,
-    /// The batch had been appended before, by an earlier request; base_offset is where.
+    /// True if an earlier request had already appended this batch. base_offset is then the original
+    /// offset.
     #[prost(bool, tag = "4")]
     pub duplicate: bool,
-    /// Leader epoch under which the answering broker leads the partition.
+    /// The responding leader's epoch.
     #[prost(int32, tag = "5")]
     pub leader_epoch: i32,
 }
 /// FetchRequest opens a fetch stream or grants credit.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchRequest {
-    /// The first request of a stream opens it, all others grant credit.
+    /// The first request on a stream must be `open`, and all later ones `credit`.
     #[prost(oneof = "fetch_request::Request", tags = "1, 2")]
     pub request: ::core::option::Option<fetch_request::Request>,
 }
 /// Nested message and enum types in `FetchRequest`.
 pub mod fetch_request {
-    /// The first request of a stream opens it, all others grant credit.
+    /// The first request on a stream must be `open`, and all later ones `credit`.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Request {
-        /// What to read.
+        /// Opens the stream.
         #[prost(message, tag = "1")]
         Open(super::FetchOpen),
-        /// More bytes may be sent.
+        /// Allows the broker to send more bytes.
         #[prost(message, tag = "2")]
         Credit(super::FetchCredit),
     }
 }
-/// FetchOpen says what a fetch stream reads.
+/// FetchOpen names the partition and the range to read.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchOpen {
     /// Name of the topic.
@@ -3526,59 +3541,63 @@ pub struct FetchOpen {
     /// Id of the topic, as in ProduceRequest.topic_id.
     #[prost(string, tag = "3")]
     pub topic_id: ::prost::alloc::string::String,
-    /// The first record to send. Batches come whole, so the first one may begin before it.
+    /// The first record to send. The broker sends whole batches, so the first batch may contain
+    /// earlier records.
     #[prost(message, optional, tag = "4")]
     pub start: ::core::option::Option<OffsetSpec>,
     /// Where to stop.
     #[prost(message, optional, tag = "5")]
     pub until: ::core::option::Option<FetchUntil>,
-    /// The longest time without a response. 0: 500. At least 10, at most 60,000.
+    /// Maximum time between responses. 0 means 500. Range: 10 to 60,000.
     #[prost(uint32, tag = "6")]
     pub max_wait_ms: u32,
-    /// A response waits for so many bytes, but no longer than max_wait_ms. 0: 1. At most 1 MiB.
+    /// The broker waits up to max_wait_ms for this many bytes before it responds. 0 means 1. At most 1
+    /// MiB.
     #[prost(uint32, tag = "7")]
     pub min_bytes: u32,
-    /// The most bytes of batches in a response; a single batch is sent even if it is larger.
-    /// 0: 1 MiB. At most 8 MiB. Unlike with FetchRecords, a response can exceed the default receive limit
-    /// of gRPC clients (4 MiB) if this is set that high; a limit of 17 MiB is always enough.
+    /// Maximum bytes of batches per response, except that a larger batch is sent on its own. 0 means 1
+    /// MiB. At most 8 MiB. Unlike with FetchRecords, a response can exceed the default receive limit
+    /// of gRPC clients (4 MiB) if this is set that high. A limit of 17 MiB is always enough.
     #[prost(uint32, tag = "8")]
     pub max_bytes: u32,
-    /// The newest leader epoch that the client knows. A broker that leads under a lower one answers
-    /// NOT_LEADER_OR_FOLLOWER: it has been deposed without noticing.
+    /// The highest leader epoch that the client knows. A leader with a lower epoch has been deposed
+    /// without noticing, and returns NOT_LEADER_OR_FOLLOWER.
     #[prost(int32, optional, tag = "9")]
     pub leader_epoch: ::core::option::Option<i32>,
-    /// Credit to begin with, in bytes. 0: none, so that only empty responses come.
+    /// Initial credit, in bytes. With 0, the broker sends only empty responses until it gets credit.
     #[prost(uint64, tag = "10")]
     pub credit_bytes: u64,
-    /// Leader epoch of the record before the offset to start at, if the client knows it. A log that has lost
-    /// records since, by a loss of power or a recovery by force, has others at their offsets: where the epoch
-    /// ends before the start, the answer is OFFSET_OUT_OF_RANGE.
+    /// Leader epoch of the record just before the start offset, if the client knows it. This detects
+    /// log truncation, as in KIP-320: after a power loss or an unsafe recovery, different records can
+    /// have the same offsets. If that epoch ends before the start offset, the fetch fails with
+    /// OFFSET_OUT_OF_RANGE.
     #[prost(int32, optional, tag = "11")]
     pub start_epoch: ::core::option::Option<i32>,
 }
-/// FetchUntil says where a fetch stops. Without a value it follows the partition for ever.
+/// FetchUntil sets where a fetch stops. Without a value, the fetch follows the partition
+/// indefinitely.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchUntil {
-    /// The stop.
+    /// The stop position.
     #[prost(oneof = "fetch_until::Until", tags = "1, 2")]
     pub until: ::core::option::Option<fetch_until::Until>,
 }
 /// Nested message and enum types in `FetchUntil`.
 pub mod fetch_until {
-    /// The stop.
+    /// The stop position.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Until {
-        /// Before this offset. The last batch comes whole and may reach beyond it.
+        /// Stop before this offset. The last batch is sent whole and may contain later records.
         #[prost(int64, tag = "1")]
         Offset(i64),
-        /// At the high watermark as it is when the stream opens, which the first response tells. False is
-        /// as without a value.
+        /// If true, stop at the high watermark as of the opening of the stream, which the first response
+        /// reports. False is the same as no value.
         #[prost(bool, tag = "2")]
         End(bool),
     }
 }
-/// FetchCredit lets the broker send more. Credit counts the bytes of batches; while any of it is left
-/// the broker may send one response, even if that takes the credit below zero.
+/// FetchCredit allows the broker to send more. Credit counts the bytes of batches. While it is
+/// positive, the broker may send one response, even if that makes the credit negative.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchCredit {
     /// Bytes to add.
@@ -3591,31 +3610,31 @@ pub struct FetchResponse {
     /// Whole record batches, in order, without a gap between responses.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub batches: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// High watermark: the end of what is committed.
+    /// The high watermark: the offset after the last committed record.
     #[prost(int64, tag = "2")]
     pub high_watermark: i64,
-    /// Log start.
+    /// The log start offset.
     #[prost(int64, tag = "3")]
     pub log_start: i64,
-    /// Where the stream stands after this response: the offset behind the last batch or, before the
-    /// first batch, the start.
+    /// The offset to resume from: the offset after the last batch sent, or the start offset if no
+    /// batch has been sent yet.
     #[prost(int64, tag = "4")]
     pub next_offset: i64,
-    /// Everything up to the stop has been sent; the stream ends with this response.
+    /// True if the whole range has been sent. This is then the last response on the stream.
     #[prost(bool, tag = "5")]
     pub end_of_range: bool,
-    /// Leader epoch under which the broker leads the partition.
+    /// The responding leader's epoch.
     #[prost(int32, tag = "6")]
     pub leader_epoch: i32,
 }
-/// ListOffsetsRequest looks offsets up.
+/// ListOffsetsRequest looks up offsets.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListOffsetsRequest {
-    /// What to look up; at most 10,000.
+    /// The lookups, at most 10,000.
     #[prost(message, repeated, tag = "1")]
     pub items: ::prost::alloc::vec::Vec<ListOffsetsItem>,
-    /// For brokers among themselves: whether what a leader knows by itself will do, without a question to
-    /// its quorum. A leader that was just deposed then answers with what it knew.
+    /// Used only between brokers. If true, the leader responds without confirming its leadership with
+    /// a quorum, so a recently deposed leader can return stale offsets.
     #[prost(bool, tag = "2")]
     pub unconfirmed: bool,
 }
@@ -3628,34 +3647,34 @@ pub struct ListOffsetsItem {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// What to look up. For a plain offset: when the leader appended the record there.
-    /// OFFSET_OUT_OF_RANGE when it is below the log start or above the high watermark.
+    /// The offset to look up. For an explicit offset, the result gives the record's append time. An
+    /// offset below the log start or above the high watermark fails with OFFSET_OUT_OF_RANGE.
     #[prost(message, optional, tag = "3")]
     pub spec: ::core::option::Option<OffsetSpec>,
 }
-/// ListOffsetsResponse answers each item, in order.
+/// ListOffsetsResponse has one result per item, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListOffsetsResponse {
     /// One per item.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<ListOffsetsResult>,
 }
-/// ListOffsetsResult answers one item.
+/// ListOffsetsResult is the result for one item.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListOffsetsResult {
-    /// What was found.
+    /// The outcome.
     #[prost(oneof = "list_offsets_result::Result", tags = "1, 2")]
     pub result: ::core::option::Option<list_offsets_result::Result>,
 }
 /// Nested message and enum types in `ListOffsetsResult`.
 pub mod list_offsets_result {
-    /// What was found.
+    /// The outcome.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
         /// The offset.
         #[prost(message, tag = "1")]
         Found(super::ListedOffset),
-        /// Why there is none.
+        /// Why the lookup failed.
         #[prost(message, tag = "2")]
         Error(super::Error),
     }
@@ -3666,27 +3685,27 @@ pub struct ListedOffset {
     /// The offset.
     #[prost(int64, tag = "1")]
     pub offset: i64,
-    /// For a time: the time of the record at the offset; -1 when no record is so late, the offset then
-    /// is the high watermark. For a plain offset: when the leader appended the record, -1 at the high
-    /// watermark. -1 for the ends of the log.
+    /// For a lookup by time: the record's timestamp, or -1 if no record is that recent (the offset is
+    /// then the high watermark). For an explicit offset: the record's append time, or -1 at the high
+    /// watermark. For an OffsetBound: -1.
     #[prost(int64, tag = "2")]
     pub time_ms: i64,
-    /// Leader epoch under which the broker leads the partition.
+    /// The responding leader's epoch.
     #[prost(int32, tag = "3")]
     pub leader_epoch: i32,
 }
-/// InitProducerRequest asks for a producer id, or for a new epoch of one.
+/// InitProducerRequest asks for a new producer id, or for the next epoch of an existing one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InitProducerRequest {
-    /// The id and epoch that the client holds: it gets the same id with the next epoch, or a new id when
-    /// the epochs are used up. Absent: a new id with epoch 0.
+    /// The client's current id and epoch. The client gets the same id with the next epoch, or a new id
+    /// if the epochs are exhausted. If absent, it gets a new id with epoch 0.
     #[prost(message, optional, tag = "1")]
     pub held: ::core::option::Option<ProducerIdentity>,
 }
 /// InitProducerResponse carries the identity.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InitProducerResponse {
-    /// What to put into batches. Sequences begin at 0 in each partition.
+    /// The id and epoch to put in batch headers. Sequences start at 0 in each partition.
     #[prost(message, optional, tag = "1")]
     pub identity: ::core::option::Option<ProducerIdentity>,
 }
@@ -3726,17 +3745,19 @@ pub struct ProducerIdentity {
     #[prost(int32, tag = "2")]
     pub producer_epoch: i32,
 }
-/// ProduceRecordsRequest is a number of records for one topic.
+/// ProduceRecordsRequest holds records for one topic.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProduceRecordsRequest {
     /// Name of the topic.
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    /// The partition of all of them. Absent: by the murmur2 hash of the key, as Kafka's Java client does;
-    /// records without a key go together to one partition of the broker's choice.
+    /// The partition for all the records. If absent, each record is partitioned by the murmur2 hash of
+    /// its key, as in Kafka's Java client, and all records without a key go to one partition that the
+    /// broker chooses.
     #[prost(uint32, optional, tag = "2")]
     pub partition: ::core::option::Option<u32>,
-    /// The records, at least 1. Together at most the topic's max.message.bytes per partition.
+    /// The records, at least 1. The records for one partition must fit in the topic's
+    /// max.message.bytes.
     #[prost(message, repeated, tag = "3")]
     pub records: ::prost::alloc::vec::Vec<Record>,
     /// As in ProduceRequest.
@@ -3761,32 +3782,32 @@ pub struct ProducerSequence {
     #[prost(int32, tag = "2")]
     pub base_sequence: i32,
 }
-/// ProduceRecordsResponse answers each record, in order.
+/// ProduceRecordsResponse has one result per record, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProduceRecordsResponse {
-    /// One per record. Records of one partition are written together or not at all.
+    /// One per record. The records for one partition are written atomically.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<ProduceRecordsResult>,
 }
-/// ProduceRecordsResult tells what became of one record.
+/// ProduceRecordsResult is the result for one record.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProduceRecordsResult {
-    /// The partition that it was meant for.
+    /// The partition that the record was sent to.
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// What became of it.
+    /// The outcome.
     #[prost(oneof = "produce_records_result::Result", tags = "2, 3")]
     pub result: ::core::option::Option<produce_records_result::Result>,
 }
 /// Nested message and enum types in `ProduceRecordsResult`.
 pub mod produce_records_result {
-    /// What became of it.
+    /// The outcome.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// It is durable at this offset.
+        /// The record is committed at this offset.
         #[prost(int64, tag = "2")]
         Offset(i64),
-        /// It was refused, or its fate is unknown.
+        /// The record was rejected, or the outcome is unknown; see Error.maybe_written.
         #[prost(message, tag = "3")]
         Error(super::Error),
     }
@@ -3800,18 +3821,18 @@ pub struct FetchRecordsRequest {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The first record.
+    /// The first record to return.
     #[prost(message, optional, tag = "3")]
     pub start: ::core::option::Option<OffsetSpec>,
-    /// The most records. 0: 500. At most 10,000.
+    /// Maximum number of records. 0 means 500. At most 10,000.
     #[prost(uint32, tag = "4")]
     pub max_records: u32,
-    /// The most bytes of keys, values and headers, and some for each record and each header; one record is
-    /// sent even if it is larger. 0: 1 MiB. Values up to 8 MiB are accepted, but the broker lowers them
-    /// to keep the response below 4 MiB.
+    /// Maximum bytes of keys, values and headers, plus a fixed overhead per record and per header. A
+    /// larger record is sent on its own. 0 means 1 MiB. Values up to 8 MiB are accepted, but the
+    /// broker lowers them to keep the response below 4 MiB.
     #[prost(uint32, tag = "5")]
     pub max_bytes: u32,
-    /// How long to wait for the first record. 0: not at all. At most 60,000.
+    /// How long to wait for the first record. 0 means no wait. At most 60,000.
     #[prost(uint32, tag = "6")]
     pub max_wait_ms: u32,
 }
@@ -3825,20 +3846,20 @@ pub struct FetchRecordsResponse {
     /// can advance even if there are no records.
     #[prost(int64, tag = "2")]
     pub next_offset: i64,
-    /// High watermark: the end of what is committed.
+    /// The high watermark: the offset after the last committed record.
     #[prost(int64, tag = "3")]
     pub high_watermark: i64,
-    /// Log start.
+    /// The log start offset.
     #[prost(int64, tag = "4")]
     pub log_start: i64,
 }
-/// FetchedRecord is a record and where it lies.
+/// FetchedRecord is a record with its offset.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FetchedRecord {
-    /// Its offset.
+    /// Offset of the record.
     #[prost(int64, tag = "1")]
     pub offset: i64,
-    /// The record; time_ms is set.
+    /// The record. Its time_ms is always set.
     #[prost(message, optional, tag = "2")]
     pub record: ::core::option::Option<Record>,
 }
@@ -3854,8 +3875,8 @@ pub mod log_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// LogService writes and reads the records of partitions. Produce, Fetch and ListOffsets are answered
-    /// by the partition's leader; other brokers answer NOT_LEADER_OR_FOLLOWER with a hint.
+    /// LogService writes and reads the records of partitions. Send Produce, Fetch and ListOffsets to the
+    /// partition's leader: other brokers return NOT_LEADER_OR_FOLLOWER with a leader hint.
     ///
     /// Errors. A failed batch, record or item carries an Error in the response, and the call succeeds. A
     /// failed call ends with a gRPC status that holds one Error in its details (google.rpc.Status). Retry
@@ -3866,7 +3887,7 @@ pub mod log_service_client {
     ///
     /// Any call can fail with:
     /// INVALID_REQUEST             a field is out of bounds; the message names it
-    /// RESOURCE_EXHAUSTED          a limit of the broker is reached; retry after the pause
+    /// RESOURCE_EXHAUSTED          a broker limit was reached; retry after retry_after_ms
     /// CLUSTER_NOT_FORMED, BROKER_NOT_AVAILABLE
     /// the broker is starting or stopping; retry at another one
     /// Any call that names a partition can also fail with:
@@ -3876,7 +3897,7 @@ pub mod log_service_client {
     /// INVALID_TOPIC_EXCEPTION     the topic is internal
     /// NOT_LEADER_OR_FOLLOWER      retry at the hinted leader, or look it up with DescribeTopics
     /// LEADER_NOT_AVAILABLE, REQUEST_TIMED_OUT, KAFKA_STORAGE_ERROR, REPLICA_QUARANTINED
-    /// retry, and look up the leader again if it lasts
+    /// retry, and look up the leader again if the error persists
     ///
     /// Idle streams. The broker never ends a stream for being idle. It pings a silent connection every
     /// 30 s and closes it if the ping is not answered within 20 s; gRPC libraries answer by themselves. A
@@ -3953,18 +3974,19 @@ pub mod log_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Produce appends batches, many in flight. A success means that a quorum has the batch on disk (in
-        /// memory, if the topic has durability=replicated).
+        /// Produce appends batches, and allows many to be in flight. Success means that a quorum has the
+        /// batch on disk (or in memory, if the topic has durability=replicated).
         ///
-        /// Batches of one partition are appended in the order of the requests, and answered in that order;
-        /// between partitions there is no order. A batch that fails does not end the stream. Later batches of
-        /// the same idempotent producer and partition then fail too, with OUT_OF_ORDER_SEQUENCE_NUMBER (or
-        /// UNKNOWN_PRODUCER_ID if the first batch failed), until the failed one is sent again. Later batches
-        /// without a producer id are appended regardless. ProducerIdentity describes safe retries.
+        /// The broker appends and acknowledges the batches of one partition in request order. There is no
+        /// order across partitions. A failed batch does not end the stream. Later batches of the same
+        /// idempotent producer and partition then fail too, with OUT_OF_ORDER_SEQUENCE_NUMBER (or
+        /// UNKNOWN_PRODUCER_ID if the first batch failed), until the failed one is sent again. Later
+        /// batches without a producer id are appended regardless. ProducerIdentity describes safe retries.
         ///
-        /// The broker sends its response headers at once, before the first request: a client that does not
-        /// get them takes the broker for dead. The stream can end at any time, with status OK if the broker
-        /// is stopping. Batches that were not answered by then may or may not have been written.
+        /// The broker sends its response headers immediately, before the first request, so a client that
+        /// doesn't receive them can treat the broker as dead. The stream can end at any time, with status
+        /// OK if the broker is stopping. Batches without a response by then may or may not have been
+        /// written.
         ///
         /// Errors of a batch, besides the common ones and those listed at ProducerIdentity:
         /// CORRUPT_MESSAGE               wrong checksum or length, or the records do not decompress
@@ -3974,7 +3996,7 @@ pub mod log_service_client {
         /// MESSAGE_TOO_LARGE             above the topic's max.message.bytes, or decompresses to more than
         /// 64 MiB (16 MiB for a compacted topic)
         /// UNSUPPORTED_COMPRESSION_TYPE  an unknown codec, or gzip or snappy below feature level 6
-        /// STORAGE_FULL                  the leader's disk is nearly full; retry after the pause
+        /// STORAGE_FULL                  the leader's disk is nearly full; retry after retry_after_ms
         /// REQUEST_TIMED_OUT             no quorum in time, or leadership moved; see Error.maybe_written
         pub async fn produce(
             &mut self,
@@ -4000,19 +4022,20 @@ pub mod log_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.LogService", "Produce"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Fetch sends the batches of one partition, from a start on, as far as the client has granted credit.
+        /// Fetch streams the batches of one partition from a start position, as far as the client's credit
+        /// allows.
         ///
-        /// The first response comes at once, without batches: its next_offset is the offset that the start
-        /// stands for, its high_watermark the end that FetchUntil.end stands for. Later ones come when there
-        /// are batches and credit, and at the latest every max_wait_ms, then without batches: a client that
-        /// hears nothing for longer may take the broker for dead. The range is complete only after a response
-        /// with end_of_range. If the stream ends earlier with OK or a retriable error, open a new one at the
-        /// leader from the last next_offset.
+        /// The first response comes immediately and has no batches. Its next_offset is the resolved start
+        /// offset, and its high_watermark is where FetchUntil.end stops. Further responses come whenever
+        /// there are batches and credit. Otherwise the broker sends an empty response every max_wait_ms,
+        /// so a client can treat a longer silence as a dead broker. The range is complete only after a
+        /// response with end_of_range. If the stream ends earlier with OK or a retriable error, open a new
+        /// one at the leader from the last next_offset.
         ///
         /// Errors, besides the common ones:
         /// OFFSET_OUT_OF_RANGE   the position is below the log start or above the high watermark
         /// OFFSET_NOT_AVAILABLE  the leader cannot search by time yet; retry
-        /// CORRUPT_MESSAGE       the leader's copy is damaged; retry, another replica has the records
+        /// CORRUPT_MESSAGE       the leader's copy is corrupt; retry, another replica has the records
         pub async fn fetch(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::FetchRequest>,
@@ -4037,7 +4060,8 @@ pub mod log_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.LogService", "Fetch"));
             self.inner.streaming(req, path, codec).await
         }
-        /// ListOffsets looks offsets up, of many partitions at once. An item can fail with the errors of Fetch.
+        /// ListOffsets looks up offsets in many partitions at once. An item can fail with the errors of
+        /// Fetch.
         pub async fn list_offsets(
             &mut self,
             request: impl tonic::IntoRequest<super::ListOffsetsRequest>,
@@ -4062,9 +4086,9 @@ pub mod log_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.LogService", "ListOffsets"));
             self.inner.unary(req, path, codec).await
         }
-        /// InitProducer hands out a producer id and epoch for idempotent writes. Any broker answers, and a
-        /// retry is always safe. Besides the common errors it can fail with retriable ones while the cluster
-        /// has no controller.
+        /// InitProducer allocates a producer id and epoch for idempotent writes. Any broker accepts it,
+        /// and a retry is always safe. Besides the common errors, it can fail with retriable ones while
+        /// the cluster has no controller.
         pub async fn init_producer(
             &mut self,
             request: impl tonic::IntoRequest<super::InitProducerRequest>,
@@ -4089,8 +4113,9 @@ pub mod log_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.LogService", "InitProducer"));
             self.inner.unary(req, path, codec).await
         }
-        /// ProduceRecords appends structured records. Any broker takes them, encodes them and forwards them to
-        /// the leaders. Check every result: the call succeeds even if records fail, with the errors of Produce.
+        /// ProduceRecords appends structured records. Any broker accepts them, encodes them and forwards
+        /// them to the leaders. Check every result: the call succeeds even if records fail with the errors
+        /// of Produce.
         ///
         /// With ProduceRecordsRequest.sequence, retries are safe. Without it, a retry after maybe_written may
         /// write the records twice.
@@ -4118,8 +4143,8 @@ pub mod log_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.LogService", "ProduceRecords"));
             self.inner.unary(req, path, codec).await
         }
-        /// FetchRecords reads structured records of one partition. Any broker answers; it forwards to the
-        /// leader.
+        /// FetchRecords reads structured records from one partition. Any broker accepts it and forwards it
+        /// to the leader.
         ///
         /// A response stays below 4 MiB, the default receive limit of gRPC clients, unless a single record is
         /// larger. Such a record is sent alone, in a response of up to 17 MiB. A client with the default limit
@@ -4174,18 +4199,19 @@ pub mod log_service_server {
             >
             + std::marker::Send
             + 'static;
-        /// Produce appends batches, many in flight. A success means that a quorum has the batch on disk (in
-        /// memory, if the topic has durability=replicated).
+        /// Produce appends batches, and allows many to be in flight. Success means that a quorum has the
+        /// batch on disk (or in memory, if the topic has durability=replicated).
         ///
-        /// Batches of one partition are appended in the order of the requests, and answered in that order;
-        /// between partitions there is no order. A batch that fails does not end the stream. Later batches of
-        /// the same idempotent producer and partition then fail too, with OUT_OF_ORDER_SEQUENCE_NUMBER (or
-        /// UNKNOWN_PRODUCER_ID if the first batch failed), until the failed one is sent again. Later batches
-        /// without a producer id are appended regardless. ProducerIdentity describes safe retries.
+        /// The broker appends and acknowledges the batches of one partition in request order. There is no
+        /// order across partitions. A failed batch does not end the stream. Later batches of the same
+        /// idempotent producer and partition then fail too, with OUT_OF_ORDER_SEQUENCE_NUMBER (or
+        /// UNKNOWN_PRODUCER_ID if the first batch failed), until the failed one is sent again. Later
+        /// batches without a producer id are appended regardless. ProducerIdentity describes safe retries.
         ///
-        /// The broker sends its response headers at once, before the first request: a client that does not
-        /// get them takes the broker for dead. The stream can end at any time, with status OK if the broker
-        /// is stopping. Batches that were not answered by then may or may not have been written.
+        /// The broker sends its response headers immediately, before the first request, so a client that
+        /// doesn't receive them can treat the broker as dead. The stream can end at any time, with status
+        /// OK if the broker is stopping. Batches without a response by then may or may not have been
+        /// written.
         ///
         /// Errors of a batch, besides the common ones and those listed at ProducerIdentity:
         /// CORRUPT_MESSAGE               wrong checksum or length, or the records do not decompress
@@ -4195,7 +4221,7 @@ pub mod log_service_server {
         /// MESSAGE_TOO_LARGE             above the topic's max.message.bytes, or decompresses to more than
         /// 64 MiB (16 MiB for a compacted topic)
         /// UNSUPPORTED_COMPRESSION_TYPE  an unknown codec, or gzip or snappy below feature level 6
-        /// STORAGE_FULL                  the leader's disk is nearly full; retry after the pause
+        /// STORAGE_FULL                  the leader's disk is nearly full; retry after retry_after_ms
         /// REQUEST_TIMED_OUT             no quorum in time, or leadership moved; see Error.maybe_written
         async fn produce(
             &self,
@@ -4207,24 +4233,26 @@ pub mod log_service_server {
             >
             + std::marker::Send
             + 'static;
-        /// Fetch sends the batches of one partition, from a start on, as far as the client has granted credit.
+        /// Fetch streams the batches of one partition from a start position, as far as the client's credit
+        /// allows.
         ///
-        /// The first response comes at once, without batches: its next_offset is the offset that the start
-        /// stands for, its high_watermark the end that FetchUntil.end stands for. Later ones come when there
-        /// are batches and credit, and at the latest every max_wait_ms, then without batches: a client that
-        /// hears nothing for longer may take the broker for dead. The range is complete only after a response
-        /// with end_of_range. If the stream ends earlier with OK or a retriable error, open a new one at the
-        /// leader from the last next_offset.
+        /// The first response comes immediately and has no batches. Its next_offset is the resolved start
+        /// offset, and its high_watermark is where FetchUntil.end stops. Further responses come whenever
+        /// there are batches and credit. Otherwise the broker sends an empty response every max_wait_ms,
+        /// so a client can treat a longer silence as a dead broker. The range is complete only after a
+        /// response with end_of_range. If the stream ends earlier with OK or a retriable error, open a new
+        /// one at the leader from the last next_offset.
         ///
         /// Errors, besides the common ones:
         /// OFFSET_OUT_OF_RANGE   the position is below the log start or above the high watermark
         /// OFFSET_NOT_AVAILABLE  the leader cannot search by time yet; retry
-        /// CORRUPT_MESSAGE       the leader's copy is damaged; retry, another replica has the records
+        /// CORRUPT_MESSAGE       the leader's copy is corrupt; retry, another replica has the records
         async fn fetch(
             &self,
             request: tonic::Request<tonic::Streaming<super::FetchRequest>>,
         ) -> std::result::Result<tonic::Response<Self::FetchStream>, tonic::Status>;
-        /// ListOffsets looks offsets up, of many partitions at once. An item can fail with the errors of Fetch.
+        /// ListOffsets looks up offsets in many partitions at once. An item can fail with the errors of
+        /// Fetch.
         async fn list_offsets(
             &self,
             request: tonic::Request<super::ListOffsetsRequest>,
@@ -4232,9 +4260,9 @@ pub mod log_service_server {
             tonic::Response<super::ListOffsetsResponse>,
             tonic::Status,
         >;
-        /// InitProducer hands out a producer id and epoch for idempotent writes. Any broker answers, and a
-        /// retry is always safe. Besides the common errors it can fail with retriable ones while the cluster
-        /// has no controller.
+        /// InitProducer allocates a producer id and epoch for idempotent writes. Any broker accepts it,
+        /// and a retry is always safe. Besides the common errors, it can fail with retriable ones while
+        /// the cluster has no controller.
         async fn init_producer(
             &self,
             request: tonic::Request<super::InitProducerRequest>,
@@ -4242,8 +4270,9 @@ pub mod log_service_server {
             tonic::Response<super::InitProducerResponse>,
             tonic::Status,
         >;
-        /// ProduceRecords appends structured records. Any broker takes them, encodes them and forwards them to
-        /// the leaders. Check every result: the call succeeds even if records fail, with the errors of Produce.
+        /// ProduceRecords appends structured records. Any broker accepts them, encodes them and forwards
+        /// them to the leaders. Check every result: the call succeeds even if records fail with the errors
+        /// of Produce.
         ///
         /// With ProduceRecordsRequest.sequence, retries are safe. Without it, a retry after maybe_written may
         /// write the records twice.
@@ -4254,8 +4283,8 @@ pub mod log_service_server {
             tonic::Response<super::ProduceRecordsResponse>,
             tonic::Status,
         >;
-        /// FetchRecords reads structured records of one partition. Any broker answers; it forwards to the
-        /// leader.
+        /// FetchRecords reads structured records from one partition. Any broker accepts it and forwards it
+        /// to the leader.
         ///
         /// A response stays below 4 MiB, the default receive limit of gRPC clients, unless a single record is
         /// larger. Such a record is sent alone, in a response of up to 17 MiB. A client with the default limit
@@ -4272,8 +4301,8 @@ pub mod log_service_server {
             tonic::Status,
         >;
     }
-    /// LogService writes and reads the records of partitions. Produce, Fetch and ListOffsets are answered
-    /// by the partition's leader; other brokers answer NOT_LEADER_OR_FOLLOWER with a hint.
+    /// LogService writes and reads the records of partitions. Send Produce, Fetch and ListOffsets to the
+    /// partition's leader: other brokers return NOT_LEADER_OR_FOLLOWER with a leader hint.
     ///
     /// Errors. A failed batch, record or item carries an Error in the response, and the call succeeds. A
     /// failed call ends with a gRPC status that holds one Error in its details (google.rpc.Status). Retry
@@ -4284,7 +4313,7 @@ pub mod log_service_server {
     ///
     /// Any call can fail with:
     /// INVALID_REQUEST             a field is out of bounds; the message names it
-    /// RESOURCE_EXHAUSTED          a limit of the broker is reached; retry after the pause
+    /// RESOURCE_EXHAUSTED          a broker limit was reached; retry after retry_after_ms
     /// CLUSTER_NOT_FORMED, BROKER_NOT_AVAILABLE
     /// the broker is starting or stopping; retry at another one
     /// Any call that names a partition can also fail with:
@@ -4294,7 +4323,7 @@ pub mod log_service_server {
     /// INVALID_TOPIC_EXCEPTION     the topic is internal
     /// NOT_LEADER_OR_FOLLOWER      retry at the hinted leader, or look it up with DescribeTopics
     /// LEADER_NOT_AVAILABLE, REQUEST_TIMED_OUT, KAFKA_STORAGE_ERROR, REPLICA_QUARANTINED
-    /// retry, and look up the leader again if it lasts
+    /// retry, and look up the leader again if the error persists
     ///
     /// Idle streams. The broker never ends a stream for being idle. It pings a silent connection every
     /// 30 s and closes it if the ping is not answered within 20 s; gRPC libraries answer by themselves. A
@@ -4694,85 +4723,90 @@ pub mod log_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// HeartbeatRequest is a sign of life.
+/// HeartbeatRequest joins a group or keeps a membership alive.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HeartbeatRequest {
     /// Id of the group.
     #[prost(string, tag = "1")]
     pub group_id: ::prost::alloc::string::String,
-    /// Id of the member, chosen at random by itself (a UUID); never used again after the membership ended.
+    /// Id of the member, a random UUID that the client chooses. Never reuse it after the membership
+    /// ends.
     #[prost(string, tag = "2")]
     pub member_id: ::prost::alloc::string::String,
-    /// Present when the member joins, or changes what it subscribes to; a member that the coordinator does
-    /// not know has to send it.
+    /// Set this to join or to change the subscription. It is required if the coordinator doesn't know
+    /// the member.
     #[prost(message, optional, tag = "3")]
     pub subscription: ::core::option::Option<Subscription>,
     /// The revision of the last response that the member has acted on; 0 before the first.
     #[prost(uint64, tag = "4")]
     pub revision: u64,
-    /// All partitions that the member still holds, when it has given some up; absent otherwise. Partitions
-    /// that were asked back and are not listed are free from then on.
+    /// Acknowledges revocations. After releasing partitions, list all that the member still owns;
+    /// otherwise leave this absent. Revoked partitions that are not listed can then go to other
+    /// members.
     #[prost(message, optional, tag = "5")]
     pub holdings: ::core::option::Option<Holdings>,
-    /// How long the coordinator may wait for a change before it answers. 0: not at all. At most 60,000,
-    /// and at most half of the session timeout.
+    /// How long the coordinator may wait for a change before it responds. 0 means no wait. At most
+    /// 60,000, and at most half of the session timeout.
     #[prost(uint32, tag = "6")]
     pub max_wait_ms: u32,
 }
-/// Subscription says what a member wants.
+/// Subscription holds a member's topics and settings.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Subscription {
-    /// Names of topics; they need not exist yet. At most 1,000.
+    /// Topic names, at most 1,000. The topics don't have to exist yet.
     #[prost(string, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// A regular expression for whole topic names, in the syntax of RE2; empty: none. Internal topics are
-    /// never matched. INVALID_REGULAR_EXPRESSION when it does not parse.
+    /// A regular expression in RE2 syntax that must match the whole topic name. Empty means no
+    /// pattern. Internal topics never match. An invalid pattern fails with INVALID_REGULAR_EXPRESSION.
     #[prost(string, tag = "2")]
     pub topic_pattern: ::prost::alloc::string::String,
-    /// Makes the member static: whoever joins under the same instance id takes its partitions over.
-    /// Empty: dynamic. At most 255 bytes.
+    /// Makes the member static, like Kafka's group.instance.id: a member that joins with the same
+    /// instance id takes over its partitions. Empty for a dynamic member. At most 255 bytes.
     #[prost(string, tag = "3")]
     pub instance_id: ::prost::alloc::string::String,
-    /// Name of the client, for people. At most 255 bytes.
+    /// Name of the client, for display. At most 255 bytes.
     #[prost(string, tag = "4")]
     pub client_id: ::prost::alloc::string::String,
-    /// Without a sign of life for so long the membership ends. 0: 10,000. 1,000 to 1,800,000.
+    /// The member expires if it sends no heartbeat for this long. 0 means 10,000. Range: 1,000 to
+    /// 1,800,000.
     #[prost(uint32, tag = "5")]
     pub session_timeout_ms: u32,
-    /// The longest time that giving partitions up may take, then the membership ends. 0: 60,000.
-    /// 1,000 to 1,800,000.
+    /// The member expires if it takes longer than this to release revoked partitions. 0 means 60,000.
+    /// Range: 1,000 to 1,800,000.
     #[prost(uint32, tag = "6")]
     pub rebalance_timeout_ms: u32,
 }
-/// Holdings are the partitions that a member holds.
+/// Holdings lists the partitions that a member owns.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Holdings {
     /// The partitions.
     #[prost(message, repeated, tag = "1")]
     pub partitions: ::prost::alloc::vec::Vec<TopicPartition>,
 }
-/// HeartbeatResponse tells a member how it stands.
+/// HeartbeatResponse is a member's current assignment.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HeartbeatResponse {
-    /// Goes up with every change of this response; to be sent back.
+    /// Increases whenever this response changes. Send it back in the next heartbeat.
     #[prost(uint64, tag = "1")]
     pub revision: u64,
-    /// Epoch of the member, to be sent with its commits; changes exactly when what it holds changes.
+    /// The member epoch, to be sent with commits. It changes exactly when the member gains or releases
+    /// a partition, or is granted one again.
     #[prost(uint32, tag = "2")]
     pub member_epoch: u32,
-    /// What the member is to hold. What it holds and is not listed, it must give up: stop, commit,
-    /// acknowledge.
+    /// The partitions assigned to the member. The member must release any other partition that it
+    /// owns: stop processing, commit, and acknowledge with `holdings`.
     #[prost(message, repeated, tag = "3")]
     pub assignment: ::prost::alloc::vec::Vec<AssignedPartition>,
-    /// How long the coordinator waits for a sign of life, as in force.
+    /// The effective session timeout.
     #[prost(uint32, tag = "4")]
     pub session_timeout_ms: u32,
-    /// What the member must give up and holds still, without committed offsets. Where granted_epoch is another
-    /// one than the member knows, SeekGroup has moved the partition: nothing of before may be committed any more.
+    /// Revoked partitions that the member still owns, without their committed offsets. If
+    /// granted_epoch differs from the one that the member knows, SeekGroup has reset the partition's
+    /// offset, and the member must not commit its earlier progress.
     #[prost(message, repeated, tag = "5")]
     pub revoking: ::prost::alloc::vec::Vec<AssignedPartition>,
 }
-/// AssignedPartition is a partition that a member holds.
+/// AssignedPartition is a partition that a member owns.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AssignedPartition {
     /// Name of the topic.
@@ -4784,27 +4818,28 @@ pub struct AssignedPartition {
     /// The partition.
     #[prost(uint32, tag = "3")]
     pub partition: u32,
-    /// Epoch under which it was granted. When that changes, the member must begin anew with the partition,
-    /// at the committed offset: somebody else held it meanwhile, or it was moved by SeekGroup.
+    /// The epoch in which the partition was granted to the member. If it changes, the member must
+    /// resume from the committed offset, because another member owned the partition in between or
+    /// SeekGroup reset it.
     #[prost(uint32, tag = "4")]
     pub granted_epoch: u32,
     /// The committed offset, if there is one.
     #[prost(message, optional, tag = "5")]
     pub committed: ::core::option::Option<CommittedOffset>,
 }
-/// CommittedOffset is how far a partition is done.
+/// CommittedOffset is a group's position in a partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommittedOffset {
-    /// The first offset that is not done.
+    /// Offset of the next record to process.
     #[prost(int64, tag = "1")]
     pub offset: i64,
-    /// Leader epoch of the record before it, as the member knew it; -1: unknown.
+    /// Leader epoch of the last processed record, as reported by the member. -1 if unknown.
     #[prost(int32, tag = "2")]
     pub leader_epoch: i32,
-    /// Whatever the committer wanted to keep.
+    /// Arbitrary text that the client stored with the commit.
     #[prost(string, tag = "3")]
     pub metadata: ::prost::alloc::string::String,
-    /// When it was committed, by the coordinator's clock.
+    /// Time of the commit, by the coordinator's clock.
     #[prost(int64, tag = "4")]
     pub commit_time_ms: i64,
 }
@@ -4827,11 +4862,11 @@ pub struct CommitOffsetsRequest {
     /// Id of the group.
     #[prost(string, tag = "1")]
     pub group_id: ::prost::alloc::string::String,
-    /// Id of the member. Empty: nobody's, which only a group without members takes; such a commit makes
-    /// the group.
+    /// Id of the member. Leave it empty to commit without being a member, which is allowed only while
+    /// the group has no members. Such a commit creates the group if necessary.
     #[prost(string, tag = "2")]
     pub member_id: ::prost::alloc::string::String,
-    /// Epoch of the member.
+    /// The member epoch from the latest heartbeat response.
     #[prost(uint32, tag = "3")]
     pub member_epoch: u32,
     /// The offsets; at most 10,000.
@@ -4847,46 +4882,46 @@ pub struct OffsetCommit {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The first offset that is not done; not above the partition's high watermark.
+    /// Offset of the next record to process. Must not exceed the partition's high watermark.
     #[prost(int64, tag = "3")]
     pub offset: i64,
-    /// As in CommittedOffset; absent: unknown.
+    /// See CommittedOffset. Absent if unknown.
     #[prost(int32, optional, tag = "4")]
     pub leader_epoch: ::core::option::Option<i32>,
-    /// As in CommittedOffset; at most 4,096 bytes.
+    /// See CommittedOffset. At most 4,096 bytes.
     #[prost(string, tag = "5")]
     pub metadata: ::prost::alloc::string::String,
-    /// Id of the topic when the client knows it, as in ProduceRequest. Empty: any.
+    /// Id of the topic, as in ProduceRequest. If empty, the id is not checked.
     #[prost(string, tag = "6")]
     pub topic_id: ::prost::alloc::string::String,
 }
-/// CommitOffsetsResponse answers each item, in order.
+/// CommitOffsetsResponse has one result per item, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommitOffsetsResponse {
     /// One per item.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<CommitOffsetsResult>,
 }
-/// CommitOffsetsResult answers one item.
+/// CommitOffsetsResult is the result for one item.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommitOffsetsResult {
-    /// What became of it.
+    /// The outcome.
     #[prost(oneof = "commit_offsets_result::Result", tags = "1, 2")]
     pub result: ::core::option::Option<commit_offsets_result::Result>,
 }
 /// Nested message and enum types in `CommitOffsetsResult`.
 pub mod commit_offsets_result {
-    /// What became of it.
+    /// The outcome.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// What holds now: the commit, or a higher one that was there before.
+        /// The offset now stored: either this commit or an earlier, higher one.
         #[prost(message, tag = "1")]
         Committed(super::CommittedOffset),
         /// Why the offset was not committed:
         ///
         /// * STALE_MEMBER_EPOCH: the member's assignment changed. Retry with the epoch of the next
         ///   heartbeat, but only if the partition's granted_epoch is unchanged.
-        /// * FENCED_MEMBER_EPOCH: the member does not hold the partition. Drop the commit.
+        /// * FENCED_MEMBER_EPOCH: the member does not own the partition. Drop the commit.
         /// * UNKNOWN_MEMBER_ID: the member expired, or member_id is empty and the group has members.
         /// * OFFSET_OUT_OF_RANGE: the offset is negative or above the high watermark.
         /// * UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID: the topic was deleted or re-created.
@@ -4902,14 +4937,14 @@ pub struct FetchOffsetsRequest {
     /// Id of the group.
     #[prost(string, tag = "1")]
     pub group_id: ::prost::alloc::string::String,
-    /// The partitions; none: all that have an offset. At most 10,000.
+    /// The partitions, at most 10,000. Empty means all partitions with a committed offset.
     #[prost(message, repeated, tag = "2")]
     pub partitions: ::prost::alloc::vec::Vec<TopicPartition>,
 }
 /// FetchOffsetsResponse carries offsets.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FetchOffsetsResponse {
-    /// One per partition of the request, in order, or all there are.
+    /// One per requested partition, in request order, or all offsets if the request named none.
     #[prost(message, repeated, tag = "1")]
     pub offsets: ::prost::alloc::vec::Vec<GroupOffset>,
 }
@@ -4932,24 +4967,24 @@ pub struct ListGroupsRequest {}
 /// ListGroupsResponse lists groups.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListGroupsResponse {
-    /// By id.
+    /// The groups, sorted by id.
     #[prost(message, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<GroupListing>,
-    /// Partitions of \_\_consumer_groups that the answer is about. Only between brokers, which answer for
-    /// those that they lead.
+    /// Used only between brokers: the partitions of \_\_consumer_groups that the responding broker
+    /// leads, and that the response therefore covers.
     #[prost(uint32, repeated, tag = "2")]
     pub led: ::prost::alloc::vec::Vec<u32>,
 }
-/// GroupListing is a group in a list.
+/// GroupListing summarizes one group.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupListing {
     /// Id of the group.
     #[prost(string, tag = "1")]
     pub group_id: ::prost::alloc::string::String,
-    /// How it is.
+    /// State of the group.
     #[prost(enumeration = "GroupState", tag = "2")]
     pub state: i32,
-    /// How many members it has.
+    /// Number of members.
     #[prost(uint32, tag = "3")]
     pub members: u32,
 }
@@ -4960,58 +4995,58 @@ pub struct DescribeGroupRequest {
     #[prost(string, tag = "1")]
     pub group_id: ::prost::alloc::string::String,
 }
-/// DescribeGroupResponse tells all about a group.
+/// DescribeGroupResponse describes a group's members and offsets.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeGroupResponse {
     /// Id of the group.
     #[prost(string, tag = "1")]
     pub group_id: ::prost::alloc::string::String,
-    /// How it is.
+    /// State of the group.
     #[prost(enumeration = "GroupState", tag = "2")]
     pub state: i32,
-    /// Its epoch.
+    /// The group epoch, which increases whenever partition ownership changes.
     #[prost(uint32, tag = "3")]
     pub epoch: u32,
-    /// The broker that leads its coordinator.
+    /// The broker that currently coordinates the group.
     #[prost(message, optional, tag = "4")]
     pub coordinator: ::core::option::Option<LeaderHint>,
-    /// Its members, by id.
+    /// The members, sorted by id.
     #[prost(message, repeated, tag = "5")]
     pub members: ::prost::alloc::vec::Vec<GroupMember>,
-    /// Its offsets, by topic and partition. An entry without `committed` is a partition that was added and
-    /// written to while no member subscribed; the group will read it from its beginning.
+    /// The offsets, sorted by topic and partition. An entry without `committed` is a partition that
+    /// was added and written to while no member subscribed. The group will read it from its beginning.
     #[prost(message, repeated, tag = "6")]
     pub offsets: ::prost::alloc::vec::Vec<GroupOffset>,
 }
 /// GroupMember is a member of a group.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupMember {
-    /// Its id.
+    /// Id of the member.
     #[prost(string, tag = "1")]
     pub member_id: ::prost::alloc::string::String,
-    /// Its instance id; empty for a dynamic member.
+    /// The instance id. Empty for a dynamic member.
     #[prost(string, tag = "2")]
     pub instance_id: ::prost::alloc::string::String,
-    /// Name of its client.
+    /// Name of the client.
     #[prost(string, tag = "3")]
     pub client_id: ::prost::alloc::string::String,
-    /// Its epoch.
+    /// The member epoch.
     #[prost(uint32, tag = "4")]
     pub epoch: u32,
-    /// Topics that it names.
+    /// The topics that the member subscribes to by name.
     #[prost(string, repeated, tag = "5")]
     pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Its pattern; empty: none.
+    /// The pattern that the member subscribes to. Empty if it has none.
     #[prost(string, tag = "6")]
     pub topic_pattern: ::prost::alloc::string::String,
-    /// What it holds.
+    /// The partitions that the member owns.
     #[prost(message, repeated, tag = "7")]
     pub holdings: ::prost::alloc::vec::Vec<GroupHolding>,
-    /// Its session timeout.
+    /// The member's session timeout.
     #[prost(uint32, tag = "8")]
     pub session_timeout_ms: u32,
 }
-/// GroupHolding is a partition that a member holds.
+/// GroupHolding is a partition that a member owns.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupHolding {
     /// Name of the topic.
@@ -5020,24 +5055,24 @@ pub struct GroupHolding {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Epoch under which it was granted.
+    /// The epoch in which the partition was granted to the member.
     #[prost(uint32, tag = "3")]
     pub granted_epoch: u32,
-    /// It was asked back and not given up yet.
+    /// True if the partition was revoked and the member has not released it yet.
     #[prost(bool, tag = "4")]
     pub revoking: bool,
 }
-/// SeekGroupRequest sets offsets.
+/// SeekGroupRequest resets a group's offsets.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SeekGroupRequest {
     /// Id of the group.
     #[prost(string, tag = "1")]
     pub group_id: ::prost::alloc::string::String,
-    /// The new offsets; at most 10,000. Not below 0, not above the high watermark.
+    /// The new offsets, at most 10,000. Each must be between 0 and the high watermark.
     #[prost(message, repeated, tag = "2")]
     pub targets: ::prost::alloc::vec::Vec<SeekTarget>,
-    /// Chosen at random and kept over repeats, so that a seek whose answer was lost is done once. A UUID;
-    /// empty: the broker chooses.
+    /// An idempotency key: a random UUID that stays the same across retries, so that the seek is
+    /// applied only once. If empty, the broker generates one.
     #[prost(string, tag = "3")]
     pub seek_id: ::prost::alloc::string::String,
 }
@@ -5050,30 +5085,30 @@ pub struct SeekTarget {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The first offset that is not done.
+    /// Offset of the next record to process.
     #[prost(int64, tag = "3")]
     pub offset: i64,
 }
-/// SeekGroupResponse answers each target, in order.
+/// SeekGroupResponse has one result per target, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SeekGroupResponse {
     /// One per target. All valid ones take effect together.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<SeekGroupResult>,
 }
-/// SeekGroupResult answers one target.
+/// SeekGroupResult is the result for one target.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SeekGroupResult {
-    /// What became of it.
+    /// The outcome.
     #[prost(oneof = "seek_group_result::Result", tags = "1, 2")]
     pub result: ::core::option::Option<seek_group_result::Result>,
 }
 /// Nested message and enum types in `SeekGroupResult`.
 pub mod seek_group_result {
-    /// What became of it.
+    /// The outcome.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// The offset that held before; its `offset` is -1 when there was none.
+        /// The previously committed offset. Its `offset` is -1 if there was none.
         #[prost(message, tag = "1")]
         Before(super::CommittedOffset),
         /// Why nothing changed for this target: UNKNOWN_TOPIC_OR_PARTITION, OFFSET_OUT_OF_RANGE, or
@@ -5093,7 +5128,7 @@ pub struct DeleteGroupRequest {
 /// DeleteGroupResponse is empty.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteGroupResponse {}
-/// DeleteOffsetsRequest names offsets to forget.
+/// DeleteOffsetsRequest names the offsets to delete.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteOffsetsRequest {
     /// Id of the group.
@@ -5103,69 +5138,70 @@ pub struct DeleteOffsetsRequest {
     #[prost(message, repeated, tag = "2")]
     pub partitions: ::prost::alloc::vec::Vec<TopicPartition>,
 }
-/// DeleteOffsetsResponse answers each partition, in order.
+/// DeleteOffsetsResponse has one result per partition, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteOffsetsResponse {
     /// One per partition.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<DeleteOffsetsResult>,
 }
-/// DeleteOffsetsResult answers one partition.
+/// DeleteOffsetsResult is the result for one partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteOffsetsResult {
-    /// Absent when the offset is gone, or there was none. GROUP_SUBSCRIBED_TO_TOPIC while a member subscribes
-    /// to the topic. UNKNOWN_TOPIC_OR_PARTITION if the partition does not exist.
+    /// Absent if the offset was deleted or didn't exist. GROUP_SUBSCRIBED_TO_TOPIC while a member
+    /// subscribes to the topic. UNKNOWN_TOPIC_OR_PARTITION if the partition doesn't exist.
     #[prost(message, optional, tag = "1")]
     pub error: ::core::option::Option<Error>,
 }
-/// SubscribeRequest opens a subscription, grants credit or acknowledges.
+/// SubscribeRequest opens a subscription, grants credit or acknowledges records.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeRequest {
-    /// The first request of a stream opens it.
+    /// The first request on a stream must be `open`.
     #[prost(oneof = "subscribe_request::Request", tags = "1, 2, 3")]
     pub request: ::core::option::Option<subscribe_request::Request>,
 }
 /// Nested message and enum types in `SubscribeRequest`.
 pub mod subscribe_request {
-    /// The first request of a stream opens it.
+    /// The first request on a stream must be `open`.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Request {
-        /// What to receive.
+        /// Opens the subscription.
         #[prost(message, tag = "1")]
         Open(super::SubscribeOpen),
-        /// More records may be sent.
+        /// Allows the broker to send more records.
         #[prost(message, tag = "2")]
         Credit(super::SubscribeCredit),
-        /// Records are done.
+        /// Acknowledges processed records.
         #[prost(message, tag = "3")]
         Ack(super::SubscribeAck),
     }
 }
-/// SubscribeOpen says what a subscription receives.
+/// SubscribeOpen names the group to join and the topics to receive.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeOpen {
     /// Id of the group.
     #[prost(string, tag = "1")]
     pub group_id: ::prost::alloc::string::String,
-    /// What to subscribe to.
+    /// The topics and member settings.
     #[prost(message, optional, tag = "2")]
     pub subscription: ::core::option::Option<Subscription>,
-    /// Where to begin in partitions for which the group has committed nothing: an end of the log or a
-    /// time. Required. Partitions newer than the group's subscription start at their beginning instead.
+    /// Where to start in partitions without a committed offset: the start or end of the log, or a
+    /// time. Required. Partitions newer than the group's subscription start at their beginning
+    /// instead.
     #[prost(message, optional, tag = "3")]
     pub start: ::core::option::Option<OffsetSpec>,
-    /// How many records may be sent to begin with. At most 100,000 in all.
+    /// Initial credit, in records. The total credit is limited to 100,000.
     #[prost(uint32, tag = "4")]
     pub credit_records: u32,
 }
-/// SubscribeCredit lets the broker send more.
+/// SubscribeCredit allows the broker to send more records.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeCredit {
-    /// How many records.
+    /// Number of records to add to the credit.
     #[prost(uint32, tag = "1")]
     pub records: u32,
 }
-/// SubscribeAck says that records are done.
+/// SubscribeAck acknowledges records that the client has processed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeAck {
     /// Name of the topic.
@@ -5174,8 +5210,8 @@ pub struct SubscribeAck {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The records, by offset, in any order. Offsets that this stream has not sent, or whose partition
-    /// went elsewhere, are ignored.
+    /// Offsets of the records, in any order. The broker ignores offsets that this stream has not sent,
+    /// and partitions that it no longer owns.
     #[prost(int64, repeated, tag = "3")]
     pub offsets: ::prost::alloc::vec::Vec<i64>,
     /// The granted_epoch that the records came with. The broker ignores the ack if the partition has been
@@ -5183,30 +5219,30 @@ pub struct SubscribeAck {
     #[prost(uint32, tag = "4")]
     pub granted_epoch: u32,
 }
-/// SubscribeResponse carries records, or news of the membership.
+/// SubscribeResponse carries records or a membership update.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscribeResponse {
-    /// What it is.
+    /// The kind of response.
     #[prost(oneof = "subscribe_response::Response", tags = "1, 2, 3")]
     pub response: ::core::option::Option<subscribe_response::Response>,
 }
 /// Nested message and enum types in `SubscribeResponse`.
 pub mod subscribe_response {
-    /// What it is.
+    /// The kind of response.
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Response {
-        /// The stream is a member of the group; comes first.
+        /// The stream has joined the group. This is always the first response.
         #[prost(message, tag = "1")]
         Opened(super::SubscribeOpened),
         /// Records of one partition.
         #[prost(message, tag = "2")]
         Records(super::SubscribeRecords),
-        /// The partitions that the stream holds have changed.
+        /// The stream's assignment has changed.
         #[prost(message, tag = "3")]
         Assignment(super::SubscribeAssignment),
     }
 }
-/// SubscribeOpened tells who the stream is.
+/// SubscribeOpened gives the member id that the broker chose for the stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeOpened {
     /// Id of the member.
@@ -5222,32 +5258,33 @@ pub struct SubscribeRecords {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The records, in the order of their offsets.
+    /// The records, in offset order.
     #[prost(message, repeated, tag = "3")]
     pub records: ::prost::alloc::vec::Vec<FetchedRecord>,
-    /// To be sent back with their acks.
+    /// Send this back when acknowledging these records.
     #[prost(uint32, tag = "4")]
     pub granted_epoch: u32,
 }
-/// SubscribeAssignment lists all partitions that the stream holds now. It is informational: the broker
-/// merges changes that follow each other quickly, and sends none while the stream has never held a partition.
+/// SubscribeAssignment lists all partitions that the stream owns now. It is informational: the
+/// broker merges changes that follow each other quickly, and sends none until the stream first owns
+/// a partition.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscribeAssignment {
     /// The partitions.
     #[prost(message, repeated, tag = "1")]
     pub partitions: ::prost::alloc::vec::Vec<TopicPartition>,
 }
-/// GroupState is how a group is.
+/// GroupState is the state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum GroupState {
     /// Never sent by this version.
     Unspecified = 0,
-    /// It has no members.
+    /// The group has no members.
     Empty = 1,
-    /// A partition is on its way to its next holder.
+    /// A rebalance is in progress: some member has yet to release a revoked partition.
     Reconciling = 2,
-    /// Every partition is where it should be.
+    /// Every member owns exactly the partitions assigned to it.
     Stable = 3,
 }
 impl GroupState {
@@ -5286,7 +5323,7 @@ pub mod group_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// GroupService is the membership, the offsets and the administration of consumer groups.
+    /// GroupService handles the membership, offsets and administration of consumer groups.
     ///
     /// A group id is 1 to 255 bytes of UTF-8 without control characters. Member ids and instance ids follow
     /// the same rule.
@@ -5379,7 +5416,7 @@ pub mod group_service_client {
         ///
         /// * A new partition, or one whose granted_epoch changed: discard its buffered records and
         ///  uncommitted progress, and read from `committed`. Without `committed`, choose a position and
-        ///  commit it before processing any record. Otherwise the next holder may start later and skip records.
+        ///  commit it before processing any record. Otherwise the next owner may start later and skip records.
         /// * A partition that is no longer in `assignment`: stop processing it, commit, then send `holdings`
         ///  without it, together with this response's `revision`. Holdings with an older revision are
         ///  ignored, so keep sending them.
@@ -5387,7 +5424,7 @@ pub mod group_service_client {
         ///
         /// Errors:
         ///
-        /// * UNKNOWN_MEMBER_ID: the member expired or never joined. It holds nothing and cannot commit. Join
+        /// * UNKNOWN_MEMBER_ID: the member expired or never joined. It owns nothing and cannot commit. Join
         ///  again with a new member id.
         /// * FENCED_INSTANCE_ID: another member joined with the same instance id. Stop; do not join again.
         /// * INVALID_TOPIC_EXCEPTION, INVALID_REGULAR_EXPRESSION, INVALID_SESSION_TIMEOUT: the subscription is
@@ -5548,9 +5585,10 @@ pub mod group_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.GroupService", "DescribeGroup"));
             self.inner.unary(req, path, codec).await
         }
-        /// SeekGroup sets committed offsets, forward or back, also while the group runs: each partition is
-        /// granted anew to its holder under a new epoch, so that what was in flight is fenced and the holder
-        /// goes on from the new place. Creates the group if there is none. Check every SeekGroupResult.
+        /// SeekGroup resets committed offsets, forward or back, even while the group has members. Each
+        /// partition is granted to its current owner again under a new epoch. That fences commits in
+        /// flight and makes the owner resume at the new offset. Creates the group if it doesn't exist.
+        /// Check every SeekGroupResult.
         pub async fn seek_group(
             &mut self,
             request: impl tonic::IntoRequest<super::SeekGroupRequest>,
@@ -5724,7 +5762,7 @@ pub mod group_service_server {
         ///
         /// * A new partition, or one whose granted_epoch changed: discard its buffered records and
         ///  uncommitted progress, and read from `committed`. Without `committed`, choose a position and
-        ///  commit it before processing any record. Otherwise the next holder may start later and skip records.
+        ///  commit it before processing any record. Otherwise the next owner may start later and skip records.
         /// * A partition that is no longer in `assignment`: stop processing it, commit, then send `holdings`
         ///  without it, together with this response's `revision`. Holdings with an older revision are
         ///  ignored, so keep sending them.
@@ -5732,7 +5770,7 @@ pub mod group_service_server {
         ///
         /// Errors:
         ///
-        /// * UNKNOWN_MEMBER_ID: the member expired or never joined. It holds nothing and cannot commit. Join
+        /// * UNKNOWN_MEMBER_ID: the member expired or never joined. It owns nothing and cannot commit. Join
         ///  again with a new member id.
         /// * FENCED_INSTANCE_ID: another member joined with the same instance id. Stop; do not join again.
         /// * INVALID_TOPIC_EXCEPTION, INVALID_REGULAR_EXPRESSION, INVALID_SESSION_TIMEOUT: the subscription is
@@ -5791,9 +5829,10 @@ pub mod group_service_server {
             tonic::Response<super::DescribeGroupResponse>,
             tonic::Status,
         >;
-        /// SeekGroup sets committed offsets, forward or back, also while the group runs: each partition is
-        /// granted anew to its holder under a new epoch, so that what was in flight is fenced and the holder
-        /// goes on from the new place. Creates the group if there is none. Check every SeekGroupResult.
+        /// SeekGroup resets committed offsets, forward or back, even while the group has members. Each
+        /// partition is granted to its current owner again under a new epoch. That fences commits in
+        /// flight and makes the owner resume at the new offset. Creates the group if it doesn't exist.
+        /// Check every SeekGroupResult.
         async fn seek_group(
             &self,
             request: tonic::Request<super::SeekGroupRequest>,
@@ -5881,7 +5920,7 @@ pub mod group_service_server {
             request: tonic::Request<tonic::Streaming<super::SubscribeRequest>>,
         ) -> std::result::Result<tonic::Response<Self::SubscribeStream>, tonic::Status>;
     }
-    /// GroupService is the membership, the offsets and the administration of consumer groups.
+    /// GroupService handles the membership, offsets and administration of consumer groups.
     ///
     /// A group id is 1 to 255 bytes of UTF-8 without control characters. Member ids and instance ids follow
     /// the same rule.
@@ -6474,68 +6513,72 @@ pub struct DescribeClusterRequest {}
 /// DescribeClusterResponse describes the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeClusterResponse {
-    /// Id of the cluster, a UUID. Empty until it has formed; there are no brokers then.
+    /// Id of the cluster, a UUID. Until the cluster has bootstrapped, this and `brokers` are empty.
     #[prost(string, tag = "1")]
     pub cluster_id: ::prost::alloc::string::String,
-    /// Id of the answering broker.
+    /// Id of the responding broker.
     #[prost(uint32, tag = "2")]
     pub broker_id: u32,
-    /// Leader of the metadata group, absent while there is none.
+    /// Id of the controller, the leader of the metadata Raft group. Absent while there is none.
     #[prost(uint32, optional, tag = "3")]
     pub controller_id: ::core::option::Option<u32>,
-    /// The brokers, by id.
+    /// The brokers, sorted by id.
     #[prost(message, repeated, tag = "4")]
     pub brokers: ::prost::alloc::vec::Vec<Broker>,
-    /// Version of the answering broker.
+    /// Version of the responding broker.
     #[prost(string, tag = "5")]
     pub version: ::prost::alloc::string::String,
-    /// Why the cluster has not formed: one line that says for whom the broker waits. Empty once it has.
+    /// While the cluster is bootstrapping, one line that says which brokers this broker is waiting
+    /// for. Empty afterwards.
     #[prost(string, tag = "6")]
     pub waiting_for: ::prost::alloc::string::String,
-    /// Feature level of the cluster; 0 from a version that knows of none, which is level 1.
+    /// The cluster's feature level. A broker that predates feature levels sends 0, which means level
+    /// 1.
     #[prost(uint32, tag = "7")]
     pub feature_level: u32,
-    /// The newest feature level that all brokers support, which FinalizeUpgrade may raise it to.
+    /// The highest feature level that all brokers support. FinalizeUpgrade can raise the cluster to
+    /// it.
     #[prost(uint32, tag = "8")]
     pub feature_level_common: u32,
 }
 /// Broker is a broker of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Broker {
-    /// Its id.
+    /// Id of the broker.
     #[prost(uint32, tag = "1")]
     pub id: u32,
-    /// Its incarnation: raised when it comes back with an empty disk.
+    /// The incarnation, which increases each time the broker rejoins with an empty data directory.
     #[prost(uint32, tag = "2")]
     pub incarnation: u32,
-    /// Where it is reached, one address per listener.
+    /// The broker's addresses, one per listener.
     #[prost(message, repeated, tag = "3")]
     pub addresses: ::prost::alloc::vec::Vec<ListenerAddress>,
-    /// Its rack, empty when none is set.
+    /// The broker's rack. Empty if none is set.
     #[prost(string, tag = "4")]
     pub rack: ::prost::alloc::string::String,
-    /// Whether the answering broker hears from it.
+    /// Whether the responding broker can reach this broker.
     #[prost(bool, tag = "5")]
     pub alive: bool,
-    /// Its advertised address, "host:port", on the listener that the call came in by.
+    /// The advertised address, "host:port", on the listener that received the request.
     #[prost(string, tag = "6")]
     pub address: ::prost::alloc::string::String,
-    /// Whether it is being drained: its replicas go elsewhere, and it is given no new ones.
+    /// Whether the broker is draining: its replicas are moving to other brokers, and it gets no new
+    /// ones.
     #[prost(bool, tag = "7")]
     pub draining: bool,
-    /// Partitions that have a replica there, or whose group may still need one, the cluster's own
-    /// included. Only DescribeCluster tells.
+    /// Number of partitions that have or may still need a replica on the broker, including internal
+    /// ones. Only DescribeCluster sets this.
     #[prost(uint32, tag = "8")]
     pub replicas: u32,
-    /// What it ran when it registered last; absent when that version does not say, which then supports
-    /// feature level 1 only. Only DescribeCluster tells.
+    /// The software that the broker ran when it last registered. Absent for a version that doesn't
+    /// report it, which supports only feature level 1. Only DescribeCluster sets this.
     #[prost(message, optional, tag = "9")]
     pub software: ::core::option::Option<BrokerSoftware>,
 }
-/// BrokerSoftware is what a broker runs.
+/// BrokerSoftware identifies the build that a broker runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BrokerSoftware {
-    /// Its version.
+    /// The Tidelog version.
     #[prost(string, tag = "1")]
     pub version: ::prost::alloc::string::String,
     /// The commit that it was built from, or "unknown".
@@ -6548,7 +6591,7 @@ pub struct BrokerSoftware {
     #[prost(uint32, tag = "4")]
     pub feature_level_max: u32,
 }
-/// ListenerAddress is where one listener is reached.
+/// ListenerAddress is the advertised address of one listener.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListenerAddress {
     /// Name of the listener: client, internal or http.
@@ -6564,41 +6607,42 @@ pub struct ListenerAddress {
 /// DescribeTopicsRequest names topics.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeTopicsRequest {
-    /// Names of topics, each once, at most 1,000.
+    /// Topic names, without duplicates. At most 1,000.
     #[prost(string, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Whether configs are wanted.
+    /// Whether to return the topics' configs.
     #[prost(bool, tag = "2")]
     pub include_configs: bool,
 }
-/// DescribeTopicsResponse answers each name, in order, and lists the brokers besides, since a client
-/// that lost a leader needs both.
+/// DescribeTopicsResponse has one result per topic, in request order. It also lists the brokers,
+/// because a client that has lost a leader needs both.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeTopicsResponse {
-    /// One per name.
+    /// One per topic.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<DescribeTopicsResult>,
-    /// The brokers, by id.
+    /// The brokers, sorted by id.
     #[prost(message, repeated, tag = "2")]
     pub brokers: ::prost::alloc::vec::Vec<Broker>,
 }
-/// DescribeTopicsResult answers one name.
+/// DescribeTopicsResult is the result for one topic.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeTopicsResult {
-    /// What was found.
+    /// The outcome.
     #[prost(oneof = "describe_topics_result::Result", tags = "1, 2")]
     pub result: ::core::option::Option<describe_topics_result::Result>,
 }
 /// Nested message and enum types in `DescribeTopicsResult`.
 pub mod describe_topics_result {
-    /// What was found.
+    /// The outcome.
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Result {
         /// The topic.
         #[prost(message, tag = "1")]
         Topic(super::TopicDescription),
-        /// Why there is none: UNKNOWN_TOPIC_OR_PARTITION only from a broker that made sure, and
-        /// REQUEST_TIMED_OUT from one that could not, to be asked of another or again.
+        /// Why the topic was not found. The broker returns UNKNOWN_TOPIC_OR_PARTITION only after
+        /// confirming that its metadata is current. Otherwise it returns REQUEST_TIMED_OUT: retry, on
+        /// any broker.
         #[prost(message, tag = "2")]
         Error(super::Error),
     }
@@ -6606,78 +6650,79 @@ pub mod describe_topics_result {
 /// TopicDescription describes a topic.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicDescription {
-    /// Its name.
+    /// Name of the topic.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Its id, a UUID: a topic that is deleted and created anew has another one.
+    /// Id of the topic, a UUID. A topic that is deleted and re-created gets a new id.
     #[prost(string, tag = "2")]
     pub id: ::prost::alloc::string::String,
-    /// When it was created.
+    /// When the topic was created.
     #[prost(int64, tag = "3")]
     pub create_time_ms: i64,
-    /// Its partitions, by number.
+    /// The partitions, sorted by number.
     #[prost(message, repeated, tag = "4")]
     pub partitions: ::prost::alloc::vec::Vec<PartitionDescription>,
-    /// Its configs, all of them, if they were asked for.
+    /// All of the topic's configs, if include_configs was set.
     #[prost(message, repeated, tag = "5")]
     pub configs: ::prost::alloc::vec::Vec<ConfigEntry>,
 }
 /// PartitionDescription describes a partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PartitionDescription {
-    /// Its number.
+    /// Partition number.
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// Its leader, absent while none is known. A broker that hosts a replica answers from what that
-    /// replica knows, which is newer than what the leader has reported to the metadata group.
+    /// The leader. Absent if none is known. A broker that hosts a replica uses that replica's Raft
+    /// state, which is more current than the leader recorded in the cluster metadata.
     #[prost(message, optional, tag = "2")]
     pub leader: ::core::option::Option<LeaderHint>,
-    /// Brokers that hold a replica, or should; the first should lead.
+    /// The assigned brokers. The first is the preferred leader.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
-    /// Those replicas whose brokers the answering broker hears from.
+    /// The assigned brokers that the responding broker can reach.
     #[prost(uint32, repeated, tag = "4")]
     pub alive_replicas: ::prost::alloc::vec::Vec<u32>,
-    /// Brokers that still hold a replica and are to give it up: the partition moves.
+    /// During a reassignment, the brokers whose replicas have yet to be removed.
     #[prost(uint32, repeated, tag = "5")]
     pub leaving_replicas: ::prost::alloc::vec::Vec<u32>,
-    /// Brokers that are to hold a replica and do not vote yet, as far as the leader has reported.
+    /// During a reassignment, the assigned brokers that are not voters yet, according to the leader's
+    /// last report.
     #[prost(uint32, repeated, tag = "6")]
     pub joining_replicas: ::prost::alloc::vec::Vec<u32>,
 }
 /// ListTopicsRequest asks for a page of topics.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTopicsRequest {
-    /// The page begins behind this name. Empty: at the first.
+    /// Return topics whose names sort after this one. Empty for the first page.
     #[prost(string, tag = "1")]
     pub after: ::prost::alloc::string::String,
-    /// The most topics. 0: 1,000. At most 10,000.
+    /// Maximum number of topics. 0 means 1,000. At most 10,000.
     #[prost(uint32, tag = "2")]
     pub max_topics: u32,
 }
 /// ListTopicsResponse is a page of topics.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListTopicsResponse {
-    /// Topics in the order of their names.
+    /// The topics, sorted by name.
     #[prost(message, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<TopicListing>,
-    /// Whether more follow behind the last one.
+    /// Whether there is another page.
     #[prost(bool, tag = "2")]
     pub more: bool,
 }
-/// TopicListing is a line of the list of topics.
+/// TopicListing summarizes one topic.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopicListing {
-    /// Its name.
+    /// Name of the topic.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Its id, a UUID.
+    /// Id of the topic, a UUID.
     #[prost(string, tag = "2")]
     pub id: ::prost::alloc::string::String,
-    /// How many partitions it has.
+    /// Number of partitions.
     #[prost(uint32, tag = "3")]
     pub partitions: u32,
-    /// How many replicas each has.
+    /// Replicas per partition.
     #[prost(uint32, tag = "4")]
     pub replication_factor: u32,
 }
@@ -6815,7 +6860,7 @@ pub mod metadata_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.MetadataService", "DescribeTopics"));
             self.inner.unary(req, path, codec).await
         }
-        /// ListTopics lists the topics in the order of their names.
+        /// ListTopics lists the topics, sorted by name.
         pub async fn list_topics(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTopicsRequest>,
@@ -6872,7 +6917,7 @@ pub mod metadata_service_server {
             tonic::Response<super::DescribeTopicsResponse>,
             tonic::Status,
         >;
-        /// ListTopics lists the topics in the order of their names.
+        /// ListTopics lists the topics, sorted by name.
         async fn list_topics(
             &self,
             request: tonic::Request<super::ListTopicsRequest>,

@@ -70,6 +70,7 @@ messages! {
     Broker, ListenerAddress, DescribeTopicsRequest, DescribeTopicsResponse,
     DescribeTopicsResult, TopicDescription, PartitionDescription, ListTopicsRequest,
     ListTopicsResponse, TopicListing, IntroduceRequest, IntroduceResponse, RaftVote, RaftLogId,
+    CommandRequest, CommandResponse,
     RaftEntry, RaftPart, ExchangeRequest, StreamHello, ExchangeResponse, RaftRequest, AppendRequest,
     VoteRequest, TransferRequest, EndStream, Probe, Reachability, ProbeReply, Beat, SleepingGroup, BeatReply, Campaign, RaftResponse,
     AppendSuccess, VoteReply, TransferReply, InstallSnapshotRequest, SnapshotHeader,

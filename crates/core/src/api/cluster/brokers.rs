@@ -2,25 +2,25 @@
 //! replicas that a broker hosts.
 
 use tidelog_proto::v1::{
-    DescribeReplicasResponse, DrainBrokerRequest, DrainBrokerResponse, Error, HostedReplica,
-    RemoveBrokerRequest, RemoveBrokerResponse,
+    DescribeReplicasRequest, DescribeReplicasResponse, DrainBrokerRequest, DrainBrokerResponse,
+    Error, HostedReplica, RemoveBrokerRequest, RemoveBrokerResponse,
 };
 use tidelog_state::metadata::{Command, Outcome, Partition, PartitionMove};
 use tidelog_types::{BrokerId, ErrorCode, GroupId, TopicId};
 use tokio::time::Instant;
 use tracing::info;
 
-use super::admin::admin_deadline;
-use super::{Api, invalid};
-use crate::access::{Operation, Resource};
+use crate::api::admin_deadline;
+use crate::api::{Session, invalid};
+use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, unexpected};
 
-impl Api {
-    pub(super) async fn handle_drain_broker(
+impl Session {
+    pub(crate) async fn handle_drain_broker(
         &self,
         request: DrainBrokerRequest,
     ) -> Result<DrainBrokerResponse, Error> {
-        self.allow(Operation::Alter, Resource::Cluster)?;
+        self.authorize(Operation::Alter, Resource::Cluster)?;
         let deadline = admin_deadline(request.timeout_ms)?;
         let cluster = self.core.cluster()?;
         let (broker, draining) = (BrokerId(request.broker_id), !request.cancel);
@@ -40,11 +40,11 @@ impl Api {
         }
     }
 
-    pub(super) async fn handle_remove_broker(
+    pub(crate) async fn handle_remove_broker(
         &self,
         request: RemoveBrokerRequest,
     ) -> Result<RemoveBrokerResponse, Error> {
-        self.allow(Operation::Alter, Resource::Cluster)?;
+        self.authorize(Operation::Alter, Resource::Cluster)?;
         let deadline = admin_deadline(request.timeout_ms)?;
         let cluster = self.core.cluster()?;
         let broker = BrokerId(request.broker_id);
@@ -68,8 +68,11 @@ impl Api {
         Ok(RemoveBrokerResponse {})
     }
 
-    pub(super) fn handle_describe_replicas(&self) -> Result<DescribeReplicasResponse, Error> {
-        self.allow(Operation::Describe, Resource::Cluster)?;
+    pub(crate) async fn handle_describe_replicas(
+        &self,
+        _: DescribeReplicasRequest,
+    ) -> Result<DescribeReplicasResponse, Error> {
+        self.authorize(Operation::Describe, Resource::Cluster)?;
         let cluster = self.core.cluster()?;
         let hosted = cluster.hosted.all().into_iter().map(|replica| HostedReplica {
             topic: replica.topic.to_string(),

@@ -5,17 +5,17 @@ use tidelog_state::metadata::{Command, Outcome};
 use tidelog_types::{FEATURES, FeatureLevel};
 use tracing::info;
 
-use super::Api;
-use super::admin::admin_deadline;
-use crate::access::{Operation, Resource};
+use crate::api::Session;
+use crate::api::admin_deadline;
+use crate::auth::{Operation, Resource};
 use crate::cluster::unexpected;
 
-impl Api {
-    pub(super) async fn handle_finalize_upgrade(
+impl Session {
+    pub(crate) async fn handle_finalize_upgrade(
         &self,
         request: FinalizeUpgradeRequest,
     ) -> Result<FinalizeUpgradeResponse, Error> {
-        self.allow(Operation::Alter, Resource::Cluster)?;
+        self.authorize(Operation::Alter, Resource::Cluster)?;
         let deadline = admin_deadline(request.timeout_ms)?;
         let cluster = self.core.cluster()?;
         cluster.catch_up(deadline).await?;

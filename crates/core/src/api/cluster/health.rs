@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_proto::v1::{ClusterHealthResponse, HealthStatus, OneWayLink, TopicPartition};
+use tidelog_proto::v1::{
+    ClusterHealthRequest, ClusterHealthResponse, Error, HealthStatus, OneWayLink, TopicPartition,
+};
 use tidelog_raft::Role;
 use tidelog_state::metadata::Partition;
 use tidelog_types::{BrokerId, GroupId, NodeId, PartitionId};
 use tokio::task::yield_now;
 
-use super::Api;
+use crate::api::Session;
+use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::core::Phase;
 use crate::limits;
@@ -32,14 +35,18 @@ struct PartitionList {
 impl PartitionList {
     fn add(&mut self, topic: &str, partition: u32) {
         self.count += 1;
-        if self.named.len() < limits::HEALTH_NAMED_MAX {
+        if self.named.len() < limits::HEALTH_PARTITIONS_MAX {
             self.named.push(TopicPartition { topic: topic.to_owned(), partition });
         }
     }
 }
 
-impl Api {
-    pub(super) async fn health(&self) -> ClusterHealthResponse {
+impl Session {
+    pub(crate) async fn handle_cluster_health(
+        &self,
+        _: ClusterHealthRequest,
+    ) -> Result<ClusterHealthResponse, Error> {
+        self.authorize(Operation::Describe, Resource::Cluster)?;
         let phase = self.core.phase.borrow().clone();
         let broker_id = self.core.config.broker().0;
         let unavailable = |summary: String| ClusterHealthResponse {
@@ -48,7 +55,7 @@ impl Api {
             broker_id,
             ..ClusterHealthResponse::default()
         };
-        match phase {
+        Ok(match phase {
             Phase::Waiting(reason) => unavailable(format!(
                 "the cluster has not formed: broker {broker_id} is waiting for {reason}"
             )),
@@ -59,7 +66,7 @@ impl Api {
                 let health = health_of(&cluster).await;
                 self.with_outages(&cluster, health).await
             }
-        }
+        })
     }
 }
 

@@ -5,14 +5,14 @@ use tidelog_state::metadata::{Command, Outcome, PartitionMove};
 use tidelog_types::BrokerId;
 use tracing::info;
 
-use super::admin::admin_deadline;
-use super::{Api, at_most};
-use crate::access::{Operation, Resource};
+use crate::api::admin_deadline;
+use crate::api::{Session, at_most};
+use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, unexpected};
 use crate::limits;
 
-impl Api {
-    pub(super) async fn handle_move_partitions(
+impl Session {
+    pub(crate) async fn handle_move_partitions(
         &self,
         request: MovePartitionsRequest,
     ) -> Result<MovePartitionsResponse, Error> {
@@ -47,7 +47,7 @@ impl Api {
         cluster: &Cluster,
         item: &MovePartitionsItem,
     ) -> Result<PartitionMove, Error> {
-        self.allow(Operation::Alter, Resource::Topic(&item.topic))?;
+        self.authorize(Operation::Alter, Resource::Topic(&item.topic))?;
         let group = cluster.find_fresh(&item.topic, item.partition, "").await?;
         Ok(PartitionMove { group, replicas: item.replicas.iter().copied().map(BrokerId).collect() })
     }

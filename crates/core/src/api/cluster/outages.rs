@@ -7,24 +7,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_proto::v1::{ClusterHealthRequest, ClusterHealthResponse, DeadBroker, RebuiltOn};
 use tidelog_state::metadata::{Outlook, outlook};
 use tidelog_types::BrokerId;
-use tokio::time::timeout;
 use tracing::debug;
 
-use super::Api;
+use crate::api::Session;
 use crate::cluster::Cluster;
-use crate::drainer::takers;
-use crate::environment::ListenerName;
-use crate::missed::Missed;
+use crate::controller::down_brokers::DownBrokers;
+use crate::controller::drainer::eligible_brokers;
 
 /// How long to wait for the controller. It is short because health checks must also work without
 /// one.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Api {
+impl Session {
     /// Adds the rebuild status of each dead broker in `health`.
     pub(super) async fn with_outages(
         &self,
@@ -35,10 +32,10 @@ impl Api {
         if dead.is_empty() {
             return health;
         }
-        let missed = cluster.missed.borrow().clone();
-        let (reported, rebuild_after_ms) = if let Some(missed) = missed {
+        let down = cluster.down_brokers.borrow().clone();
+        let (reported, rebuild_after_ms) = if let Some(down) = down {
             let after = self.core.config.replicas.rebuild_after.0;
-            (outages(cluster, &dead, &missed, after), Some(after.as_millis() as u64))
+            (outages(cluster, &dead, &down, after), Some(after.as_millis() as u64))
         } else if self.may_forward() {
             let reported = ask_controller(cluster).await;
             reported
@@ -60,31 +57,25 @@ impl Api {
 /// Asks the controller for its health report. Returns `None` if it is unreachable.
 async fn ask_controller(cluster: &Cluster) -> Option<ClusterHealthResponse> {
     let leader = cluster.controller().filter(|leader| *leader != cluster.me)?;
-    let address = cluster.address(leader.broker, ListenerName::Internal)?;
-    let channel = cluster.others.channel(&address).ok()?;
-    let mut client = AdminServiceClient::new(channel);
-    let asked = client.cluster_health(ClusterHealthRequest {});
-    match timeout(RESPONSE_TIMEOUT, asked).await {
-        Ok(Ok(reported)) => Some(reported.into_inner()),
-        Ok(Err(status)) => {
-            debug!(node = %leader, err = status.message(), "cannot get the rebuild status of dead brokers from the controller");
-            None
-        }
-        Err(_) => None,
-    }
+    let health = cluster.forward(leader.broker, &ClusterHealthRequest {}, RESPONSE_TIMEOUT).await;
+    health
+        .inspect_err(
+            |err| debug!(node = %leader, %err, "cannot get the rebuild status from the controller"),
+        )
+        .ok()
 }
 
 fn outages(
     cluster: &Cluster,
     dead: &BTreeSet<BrokerId>,
-    missed: &Missed,
+    down: &DownBrokers,
     rebuild_after: Duration,
 ) -> Vec<DeadBroker> {
     let (machine, live) = (cluster.machine(), cluster.live_brokers());
-    let takers = takers(cluster, &machine, &live);
+    let takers = eligible_brokers(cluster, &machine, &live);
     let outlooks = outlook(&machine, dead, &live, &takers);
     let one = |(id, outlook): (BrokerId, Outlook)| {
-        let gone = missed.for_how_long(id);
+        let gone = down.down_for(id);
         let draining = machine.broker(id).is_some_and(|broker| broker.is_draining);
         let left = gone.filter(|_| !rebuild_after.is_zero());
         let left = left.map(|gone| rebuild_after.saturating_sub(gone));

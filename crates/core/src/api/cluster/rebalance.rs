@@ -6,22 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_proto::v1::{
     DescribeReplicasRequest, Error, HostedReplica, PlannedLoad, PlannedMove,
     RebalancePartitionsRequest, RebalancePartitionsResponse,
 };
 use tidelog_state::metadata::{Command, Grounds, Load, Machine, PartitionMove, rebalance};
 use tidelog_types::{BrokerId, GroupId, PartitionId};
-use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::admin::admin_deadline;
-use super::{Api, task_failed, topic_name};
-use crate::access::{Operation, Resource};
+use crate::api::admin_deadline;
+use crate::api::{Session, task_failed, topic_name};
+use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
-use crate::drainer::takers;
-use crate::environment::ListenerName;
+use crate::controller::drainer::eligible_brokers;
 use crate::limits;
 
 /// How long another broker may take to list its replicas. After that, the plan ignores the sizes on
@@ -30,18 +27,18 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
 type Bytes = BTreeMap<GroupId, u64>;
 
-impl Api {
-    pub(super) async fn handle_rebalance_partitions(
+impl Session {
+    pub(crate) async fn handle_rebalance_partitions(
         &self,
         request: RebalancePartitionsRequest,
     ) -> Result<RebalancePartitionsResponse, Error> {
-        self.allow(Operation::Alter, Resource::Cluster)?;
+        self.authorize(Operation::Alter, Resource::Cluster)?;
         let deadline = admin_deadline(request.timeout_ms)?;
         let cluster = self.core.cluster()?;
         cluster.catch_up(deadline).await?;
         let bytes = bytes_of_partitions(&cluster).await;
         let machine = cluster.machine();
-        let takers = takers(&cluster, &machine, &cluster.live_brokers());
+        let takers = eligible_brokers(&cluster, &machine, &cluster.live_brokers());
         let moves_max = limits::ADMIN_PARTITIONS_MAX;
         let of = Arc::clone(&machine);
         // Planning scans all partitions for each move, so keep it off the async workers.
@@ -67,7 +64,7 @@ impl Api {
     }
 }
 
-pub(super) fn planned_move(machine: &Machine, bytes: &Bytes, one: &PartitionMove) -> PlannedMove {
+pub(crate) fn planned_move(machine: &Machine, bytes: &Bytes, one: &PartitionMove) -> PlannedMove {
     let ids = |replicas: &[BrokerId]| replicas.iter().map(|id| id.0).collect();
     let before = machine.partition(one.group).map(|partition| ids(&partition.replicas));
     PlannedMove {
@@ -92,7 +89,7 @@ fn planned_load(id: BrokerId, (before, after): &(Load, Load)) -> PlannedLoad {
 }
 
 /// The log size of each partition, taken from its largest replica.
-pub(super) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
+pub(crate) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
     let others = cluster.live_brokers().into_iter().filter(|id| *id != cluster.me.broker);
     let reported = join_all(others.map(|other| remote_replicas(cluster, other))).await;
     let mut bytes = Bytes::new();
@@ -111,19 +108,9 @@ pub(super) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
 }
 
 async fn remote_replicas(cluster: &Cluster, other: BrokerId) -> Vec<HostedReplica> {
-    let reported = async {
-        let address = cluster.address(other, ListenerName::Internal).ok_or("no known address")?;
-        let channel = cluster.others.channel(&address).map_err(|err| err.to_string())?;
-        let mut client =
-            AdminServiceClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
-        let asked = client.describe_replicas(DescribeReplicasRequest {});
-        let response =
-            timeout(RESPONSE_TIMEOUT, asked).await.map_err(|_| "the request timed out")?;
-        let response = response.map_err(|status| status.message().to_owned())?;
-        Ok::<_, String>(response.into_inner().replicas)
-    };
-    reported.await.unwrap_or_else(|err| {
-        warn!(broker = %other, err, "cannot get replica sizes from a broker");
+    let response = cluster.forward(other, &DescribeReplicasRequest {}, RESPONSE_TIMEOUT).await;
+    response.map(|response| response.replicas).unwrap_or_else(|err| {
+        warn!(broker = %other, %err, "cannot get replica sizes from a broker");
         Vec::new()
     })
 }

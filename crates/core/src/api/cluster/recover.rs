@@ -21,12 +21,12 @@ use tidelog_types::{BrokerId, GroupId, LogPosition, NodeId, Term};
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use super::admin::admin_deadline;
-use super::{Api, at_most, invalid, topic_name, unknown_broker};
-use crate::access::{Operation, Resource};
+use crate::api::admin_deadline;
+use crate::api::{Session, at_most, invalid, topic_name, unknown_broker};
+use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::limits;
-use crate::mover::shown;
+use crate::replicas::reassignment::format_ids;
 
 /// The maximum number of Raft groups that are recovered concurrently.
 const CONCURRENCY_MAX: usize = 16;
@@ -34,12 +34,12 @@ const CONCURRENCY_MAX: usize = 16;
 /// The status of each other broker's replicas, by Raft group.
 type PeerReplicas = BTreeMap<NodeId, BTreeMap<GroupId, Standing>>;
 
-impl Api {
-    pub(super) async fn handle_unsafe_recover(
+impl Session {
+    pub(crate) async fn handle_unsafe_recover(
         &self,
         request: UnsafeRecoverRequest,
     ) -> Result<UnsafeRecoverResponse, Error> {
-        self.allow(Operation::Alter, Resource::Cluster)?;
+        self.authorize(Operation::Alter, Resource::Cluster)?;
         at_most(request.partitions.len(), limits::ADMIN_PARTITIONS_MAX, "partitions")?;
         let deadline = admin_deadline(request.timeout_ms)?;
         let cluster = self.core.cluster()?;
@@ -60,7 +60,11 @@ impl Api {
                 let within = deadline.saturating_duration_since(Instant::now());
                 let rejected = |err: RecoverError| invalid(err.to_string());
                 let _turn = cluster.node.take_turn(within).map_err(rejected)?;
-                info!(lost = shown(&lost), partitions = groups.len(), "unsafe recovery started");
+                info!(
+                    lost = format_ids(&lost),
+                    partitions = groups.len(),
+                    "unsafe recovery started"
+                );
                 let done = fence_and_recover(&cluster, groups, &lost, deadline).await;
                 // Lift the fence on the other brokers. If this fails, the fence expires at the
                 // deadline.

@@ -7,17 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_proto::v1::{CanStopRequest, CanStopResponse, Error, StopRisk};
 use tidelog_raft::{RaftStatus, Role};
 use tidelog_types::{BrokerId, GroupId, LogIndex, NodeId};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::{Api, topic_name, unknown_broker};
-use crate::access::{Operation, Resource};
+use crate::api::{Session, topic_name, unknown_broker};
+use crate::auth::{Operation, Resource};
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
-use crate::environment::ListenerName;
 use crate::limits;
 
 /// How long a follower may take to replicate the entries that were committed when the request
@@ -39,12 +37,12 @@ struct StopCheck {
     risks: BTreeMap<GroupId, String>,
 }
 
-impl Api {
-    pub(super) async fn handle_can_stop(
+impl Session {
+    pub(crate) async fn handle_can_stop(
         &self,
         request: CanStopRequest,
     ) -> Result<CanStopResponse, Error> {
-        self.allow(Operation::Describe, Resource::Cluster)?;
+        self.authorize(Operation::Describe, Resource::Cluster)?;
         let cluster = self.core.cluster()?;
         let broker = BrokerId(request.broker_id);
         if !self.may_forward() {
@@ -72,7 +70,7 @@ impl Api {
         if let Err(error) = caught_up {
             found.risks.insert(GroupId::METADATA, error.message);
         }
-        Ok(response(&cluster, broker, &found, limits::HEALTH_NAMED_MAX))
+        Ok(response(&cluster, broker, &found, limits::HEALTH_PARTITIONS_MAX))
     }
 }
 
@@ -118,19 +116,10 @@ fn response(
 
 /// Asks `other` to check the Raft groups that it leads. Returns `None` if it does not respond.
 async fn check_remote(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> Option<StopCheck> {
-    let address = cluster.address(other, ListenerName::Internal)?;
-    let channel = cluster.others.waiting_channel(&address).ok()?;
-    let mut client =
-        AdminServiceClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
-    let asked = client.can_stop(CanStopRequest { broker_id: broker.0 });
-    let reply = match timeout(RESPONSE_TIMEOUT, asked).await {
-        Ok(Ok(reply)) => reply.into_inner(),
-        Ok(Err(status)) => {
-            warn!(%other, err = status.message(), "cannot get the result of the stop check from a broker");
-            return None;
-        }
-        Err(_) => return None,
-    };
+    let reply =
+        cluster.forward(other, &CanStopRequest { broker_id: broker.0 }, RESPONSE_TIMEOUT).await;
+    let reply =
+        reply.inspect_err(|err| warn!(%other, %err, "cannot get a broker's stop check")).ok()?;
     let group = |bytes: &bytes::Bytes| Some(GroupId::from_bytes(bytes[..].try_into().ok()?));
     let machine = cluster.machine();
     let risk = |risk: StopRisk| {

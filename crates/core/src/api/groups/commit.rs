@@ -5,34 +5,33 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::{self, StreamExt};
 use tidelog_proto::v1::commit_offsets_result::Result as CommitResult;
-use tidelog_proto::v1::group_service_client::GroupServiceClient;
-use tidelog_proto::v1::seek_group_result::Result as Sought;
+use tidelog_proto::v1::seek_group_result::Result as SeekResult;
 use tidelog_proto::v1::{
     CommitOffsetsRequest, CommitOffsetsResponse, CommitOffsetsResult, CommittedOffset, Error,
     OffsetCommit, SeekGroupRequest, SeekGroupResponse, SeekGroupResult, SeekTarget,
 };
 use tidelog_state::group::{Command, Committer, OFFSET_METADATA_BYTES_MAX, OffsetChange, Outcome};
-use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, TopicId, TopicName, failpoint};
-use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, TopicName, failpoint};
 use tracing::info;
 
-use super::super::offsets::high_watermark;
-use super::super::{Api, at_most, invalid};
 use super::heartbeat::committed_to_proto;
 use super::route::Call;
 use super::{command_error, member_id};
-use crate::access::Operation;
-use crate::groups::{LocalCoordinator, new_partitions};
+use crate::api::offsets::high_watermark;
+use crate::api::{Session, at_most, invalid};
+use crate::auth::Operation;
+use crate::coordinator::{LocalCoordinator, new_partitions};
 use crate::limits;
 
 /// The maximum number of concurrent high watermark lookups.
 const CONCURRENCY_MAX: usize = 32;
 
 impl Call for CommitOffsetsRequest {
-    type Response = CommitOffsetsResponse;
-
     const OPERATION: Operation = Operation::Read;
+
+    fn topics(&self) -> impl Iterator<Item = &String> {
+        self.offsets.iter().map(|it| &it.topic)
+    }
 
     fn without_coordinators(&self) -> Option<Result<CommitOffsetsResponse, Error>> {
         None
@@ -52,7 +51,7 @@ impl Call for CommitOffsetsRequest {
 
     async fn handle(
         &self,
-        api: &Api,
+        session: &Session,
         led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<CommitOffsetsResponse, Error> {
@@ -61,7 +60,7 @@ impl Call for CommitOffsetsRequest {
             "" => None,
             id => Some(Committer { member: member_id(id)?, epoch: self.member_epoch }),
         };
-        let checked = check_all(api, led, self.offsets.iter().map(Target::of_commit)).await;
+        let checked = check_all(session, led, self.offsets.iter().map(Target::of_commit)).await;
         let results = store_offsets(led, checked, |offsets| Command::Commit {
             group: group.clone(),
             committer,
@@ -71,26 +70,21 @@ impl Call for CommitOffsetsRequest {
         let result = |result| CommitOffsetsResult {
             result: Some(match result {
                 Ok(Stored::Committed(committed)) => CommitResult::Committed(committed),
-                Ok(Stored::Sought(_)) => unreachable!("a commit returns committed offsets"),
+                Ok(Stored::Previous(_)) => unreachable!("a commit returns committed offsets"),
                 Err(error) => CommitResult::Error(error),
             }),
         };
         failpoint!("answer", "commit", Before);
         Ok(CommitOffsetsResponse { results: results.into_iter().map(result).collect() })
     }
-
-    async fn forward(
-        self,
-        mut client: GroupServiceClient<Channel>,
-    ) -> Result<Response<CommitOffsetsResponse>, Status> {
-        client.commit_offsets(self).await
-    }
 }
 
 impl Call for SeekGroupRequest {
-    type Response = SeekGroupResponse;
-
     const OPERATION: Operation = Operation::Alter;
+
+    fn topics(&self) -> impl Iterator<Item = &String> {
+        self.targets.iter().map(|it| &it.topic)
+    }
 
     fn without_coordinators(&self) -> Option<Result<SeekGroupResponse, Error>> {
         None
@@ -100,16 +94,16 @@ impl Call for SeekGroupRequest {
         &self.group_id
     }
 
-    fn prepare(&mut self, api: &Api) -> Result<(), Error> {
+    fn prepare(&mut self, session: &Session) -> Result<(), Error> {
         if self.seek_id.is_empty() {
-            self.seek_id = TopicId(api.core.env.random_uuid()).to_string();
+            self.seek_id = session.core.env.random_uuid().to_string();
         }
         Ok(())
     }
 
     fn mark_maybe_written(response: &mut SeekGroupResponse) {
         for result in &mut response.results {
-            if let Some(Sought::Error(error)) = &mut result.result {
+            if let Some(SeekResult::Error(error)) = &mut result.result {
                 error.maybe_written = true;
             }
         }
@@ -117,46 +111,39 @@ impl Call for SeekGroupRequest {
 
     async fn handle(
         &self,
-        api: &Api,
+        session: &Session,
         led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<SeekGroupResponse, Error> {
         at_most(self.targets.len(), limits::GROUP_OFFSETS_MAX, "offsets")?;
         let token =
-            self.seek_id.parse::<TopicId>().map_err(|_| invalid("seek_id must be a UUID"))?;
-        let mut checked = check_all(api, led, self.targets.iter().map(Target::of_seek)).await;
+            uuid::Uuid::try_parse(&self.seek_id).map_err(|_| invalid("seek_id must be a UUID"))?;
+        let mut checked = check_all(session, led, self.targets.iter().map(Target::of_seek)).await;
         fail_all_if_retriable(&mut checked);
-        let started = start_other_new_partitions(api, led, group, &checked).await;
+        let started = start_other_new_partitions(session, led, group, &checked).await;
         started.map_err(|err| command_error(led, group, err))?;
         let results = store_offsets(led, checked, |offsets| Command::Seek {
             group: group.clone(),
-            token: token.0,
+            token: token.as_u128(),
             offsets,
         });
         let results = results.await.map_err(|err| command_error(led, group, err))?;
         log_seek(group, &self.targets, &results);
         let result = |result| SeekGroupResult {
             result: Some(match result {
-                Ok(Stored::Sought(before)) => Sought::Before(before),
+                Ok(Stored::Previous(before)) => SeekResult::Before(before),
                 Ok(Stored::Committed(_)) => unreachable!("a seek returns the previous offsets"),
-                Err(error) => Sought::Error(error),
+                Err(error) => SeekResult::Error(error),
             }),
         };
         Ok(SeekGroupResponse { results: results.into_iter().map(result).collect() })
-    }
-
-    async fn forward(
-        self,
-        mut client: GroupServiceClient<Channel>,
-    ) -> Result<Response<SeekGroupResponse>, Status> {
-        client.seek_group(self).await
     }
 }
 
 /// Stores the start offsets of new partitions that a seek in their topic leaves out. The seek
 /// renews the commit times that tell new partitions from old ones.
 async fn start_other_new_partitions(
-    api: &Api,
+    session: &Session,
     led: &LocalCoordinator,
     name: &GroupName,
     checked: &[Checked],
@@ -172,14 +159,14 @@ async fn start_other_new_partitions(
         let at = candidate.raft_group();
         topics.contains(&at.topic) && !targets.contains(&(at.topic, at.partition))
     });
-    new_partitions::start_candidates(&api.core, led, name, candidates).await
+    new_partitions::start_candidates(&session.core, led, name, candidates).await
 }
 
 /// Logs one line per topic, with the old and new offset of each partition that was moved.
 fn log_seek(group: &GroupName, targets: &[SeekTarget], results: &[Result<Stored, Error>]) {
     let mut by_topic: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (SeekTarget { topic, partition, offset }, result) in targets.iter().zip(results) {
-        let Ok(Stored::Sought(before)) = result else { continue };
+        let Ok(Stored::Previous(before)) = result else { continue };
         let before = if before.offset < 0 { "none".to_owned() } else { before.offset.to_string() };
         by_topic.entry(topic).or_default().push(format!("{partition}: {before} -> {offset}"));
     }
@@ -191,7 +178,7 @@ fn log_seek(group: &GroupName, targets: &[SeekTarget], results: &[Result<Stored,
 /// The result of storing one offset: the committed offset, or the offset before a reset.
 enum Stored {
     Committed(CommittedOffset),
-    Sought(CommittedOffset),
+    Previous(CommittedOffset),
 }
 
 /// One offset of a commit or seek request.
@@ -222,7 +209,7 @@ impl<'a> Target<'a> {
     }
 
     /// Checks that the partition exists and that the offset is not beyond its high watermark.
-    async fn check(self, api: &Api, led: &LocalCoordinator) -> Result<OffsetChange, Error> {
+    async fn check(self, session: &Session, led: &LocalCoordinator) -> Result<OffsetChange, Error> {
         let at = led.cluster.find_fresh(self.topic, self.partition, self.topic_id).await?;
         let out_of_range = |message| Error::new(ErrorCode::OffsetOutOfRange, message);
         let offset = Offset::from_wire(self.offset).ok_or_else(|| {
@@ -241,7 +228,7 @@ impl<'a> Target<'a> {
         let known =
             here.and_then(|replica| Some(replica.partition()?.progress().borrow().high_watermark));
         if known.is_none_or(|known| known < offset) {
-            let end = high_watermark(api, &led.cluster, self.topic, at).await?;
+            let end = high_watermark(session, &led.cluster, self.topic, at).await?;
             if offset > end {
                 let message = format!(
                     "offset {offset} is beyond the end offset {end} of {}/{}",
@@ -264,11 +251,11 @@ impl<'a> Target<'a> {
 type Checked = Result<OffsetChange, Error>;
 
 async fn check_all<'a>(
-    api: &Api,
+    session: &Session,
     led: &LocalCoordinator,
     targets: impl ExactSizeIterator<Item = Target<'a>>,
 ) -> Vec<Checked> {
-    let checks: Vec<_> = targets.map(|target| target.check(api, led)).collect();
+    let checks: Vec<_> = targets.map(|target| target.check(session, led)).collect();
     let mut checked: Vec<_> = stream::iter(checks).buffered(CONCURRENCY_MAX).collect().await;
     reject_duplicates(&mut checked);
     checked
@@ -317,7 +304,7 @@ async fn store_offsets(
             let none = || CommittedOffset { offset: -1, leader_epoch: -1, ..Default::default() };
             let before =
                 before.iter().map(|before| before.as_ref().map_or_else(none, committed_to_proto));
-            before.map(|before| Ok(Stored::Sought(before))).collect()
+            before.map(|before| Ok(Stored::Previous(before))).collect()
         }
         Outcome::Done => unreachable!("commits and seeks return one result per offset"),
     }

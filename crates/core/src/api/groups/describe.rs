@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::{
     DeleteGroupRequest, DeleteGroupResponse, DescribeGroupRequest, DescribeGroupResponse, Error,
     GroupHolding, GroupListing, GroupMember, GroupOffset, GroupState, ListGroupsRequest,
@@ -13,20 +12,18 @@ use tidelog_proto::v1::{
 };
 use tidelog_state::group::{Command, Group, Member, State};
 use tidelog_types::{BrokerId, ErrorCode, GroupId, GroupName, MemberId, PartitionId, TopicId};
-use tokio::time::{Instant, sleep, timeout};
-use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::super::Api;
 use super::offsets::all_offsets;
 use super::route::Call;
 use super::{command_error, group_not_found};
-use crate::access::{Operation, Resource};
+use crate::api::Session;
+use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
-use crate::environment::ListenerName;
-use crate::groups::{LocalCoordinator, coordinators, new_partitions};
+use crate::coordinator::{LocalCoordinator, coordinators, new_partitions};
 use crate::limits;
+use crate::network::ListenerName;
 
 /// How long another broker may take to list the groups that it coordinates.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,12 +31,14 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before retrying when a coordinator has no reachable leader.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Lists all consumer groups. If the caller is another broker, lists only the groups whose
-/// coordinators this broker leads.
-pub(super) async fn list(api: &Api) -> Result<ListGroupsResponse, Error> {
-    api.allow(Operation::Describe, Resource::Cluster)?;
-    let cluster = api.core.cluster()?;
-    if !api.may_forward() {
+/// Lists the consumer groups that the caller may describe. If the caller is another broker, lists
+/// only the groups whose coordinators this broker leads.
+pub(crate) async fn list(
+    session: &Session,
+    _: ListGroupsRequest,
+) -> Result<ListGroupsResponse, Error> {
+    let cluster = session.core.cluster()?;
+    if !session.may_forward() {
         let led = cluster.led_coordinators();
         let groups = led.iter().flat_map(listings).collect();
         let led = led.iter().map(|led| led.coordinator.id().partition.0).collect();
@@ -52,7 +51,9 @@ pub(super) async fn list(api: &Api) -> Result<ListGroupsResponse, Error> {
     loop {
         match list_once(&cluster).await {
             Ok(groups) => {
-                let groups = groups.into_values().collect();
+                let may_see =
+                    |it: &GroupListing| session.may_describe(Resource::Group(&it.group_id));
+                let groups = groups.into_values().filter(may_see).collect();
                 return Ok(ListGroupsResponse { groups, led: Vec::new() });
             }
             Err(error) if Instant::now() + RETRY_DELAY >= deadline => return Err(error),
@@ -96,15 +97,8 @@ async fn list_remote(
         let message = format!("cannot list the groups that broker {broker} coordinates: {reason}");
         Error::new(ErrorCode::CoordinatorNotAvailable, message)
     };
-    let address = cluster.address(broker, ListenerName::Internal);
-    let address = address.ok_or_else(|| unavailable("it has no known address".to_owned()))?;
-    let channel = cluster.others.channel(&address).map_err(|err| unavailable(err.to_string()))?;
-    let mut client =
-        GroupServiceClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
-    let listed = timeout(LIST_TIMEOUT, client.list_groups(ListGroupsRequest {})).await;
-    let listed = listed.map_err(|_| unavailable("the request timed out".to_owned()))?;
-    let listed = listed.map_err(|status| unavailable(status.message().to_owned()))?;
-    let ListGroupsResponse { groups, led } = listed.into_inner();
+    let listed = cluster.forward(broker, &ListGroupsRequest {}, LIST_TIMEOUT).await;
+    let ListGroupsResponse { groups, led } = listed.map_err(|err| unavailable(err.to_string()))?;
     match wanted.into_iter().find(|number| !led.contains(number)) {
         Some(number) => Err(unavailable(format!("it does not lead coordinator {number} yet"))),
         None => Ok(groups),
@@ -129,9 +123,16 @@ fn state(group: &Group) -> GroupState {
 }
 
 impl Call for DescribeGroupRequest {
-    type Response = DescribeGroupResponse;
-
     const OPERATION: Operation = Operation::Describe;
+
+    fn hide_unauthorized(response: &mut DescribeGroupResponse, session: &Session) {
+        let may_see = |topic: &String| session.may_describe(Resource::Topic(topic));
+        response.offsets.retain(|offset| may_see(&offset.topic));
+        for member in &mut response.members {
+            member.topics.retain(may_see);
+            member.holdings.retain(|holding| may_see(&holding.topic));
+        }
+    }
 
     fn group_id(&self) -> &str {
         &self.group_id
@@ -139,7 +140,7 @@ impl Call for DescribeGroupRequest {
 
     async fn handle(
         &self,
-        api: &Api,
+        session: &Session,
         led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<DescribeGroupResponse, Error> {
@@ -148,35 +149,29 @@ impl Call for DescribeGroupRequest {
         let known = led.coordinator.group(group.as_str()).ok_or_else(|| group_not_found(group))?;
         // The call may have been forwarded, so name the client listener instead of the one that
         // received it.
-        let coordinator = led.cluster.hint(led.coordinator.id(), ListenerName::Client);
+        let coordinator = led.cluster.leader_hint(led.coordinator.id());
+        let coordinator = coordinator.map(|hint| led.cluster.locate(hint, ListenerName::Client));
         Ok(DescribeGroupResponse {
             group_id: group.to_string(),
             state: state(&known).into(),
             epoch: known.epoch(),
             coordinator,
             members: known.members().map(|(id, found)| member(&known, id, found)).collect(),
-            offsets: offsets(api, led, &known).await?,
+            offsets: offsets(session, led, &known).await?,
         })
-    }
-
-    async fn forward(
-        self,
-        mut client: GroupServiceClient<Channel>,
-    ) -> Result<Response<DescribeGroupResponse>, Status> {
-        client.describe_group(self).await
     }
 }
 
 /// The group's committed offsets, and an entry without an offset for each new partition that it has
 /// yet to read. Otherwise the lag of a stopped group would leave those partitions out.
 async fn offsets(
-    api: &Api,
+    session: &Session,
     led: &LocalCoordinator,
     group: &Group,
 ) -> Result<Vec<GroupOffset>, Error> {
     let mut offsets = all_offsets(led, group).await?;
     let candidates = new_partitions::added_to_committed_topics(&led.cluster.machine(), group);
-    for start in new_partitions::with_unread_records(&api.core, led, candidates).await {
+    for start in new_partitions::with_unread_records(&session.core, led, candidates).await {
         let (topic, partition) = (start.name.to_string(), start.partition.0);
         offsets.push(GroupOffset { topic, partition, committed: None });
     }
@@ -205,8 +200,6 @@ fn member(group: &Group, id: &MemberId, member: &Member) -> GroupMember {
 }
 
 impl Call for DeleteGroupRequest {
-    type Response = DeleteGroupResponse;
-
     const OPERATION: Operation = Operation::Delete;
 
     fn group_id(&self) -> &str {
@@ -215,7 +208,7 @@ impl Call for DeleteGroupRequest {
 
     async fn handle(
         &self,
-        _: &Api,
+        _: &Session,
         led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<DeleteGroupResponse, Error> {
@@ -223,12 +216,5 @@ impl Call for DeleteGroupRequest {
         deleted.map_err(|err| command_error(led, group, err))?;
         info!(%group, "group deleted");
         Ok(DeleteGroupResponse {})
-    }
-
-    async fn forward(
-        self,
-        mut client: GroupServiceClient<Channel>,
-    ) -> Result<Response<DeleteGroupResponse>, Status> {
-        client.delete_group(self).await
     }
 }

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::{
     AssignedPartition, CommittedOffset, Error, HeartbeatRequest, HeartbeatResponse,
     LeaveGroupRequest, LeaveGroupResponse, Subscription as SubscriptionProto,
@@ -16,15 +15,16 @@ use tidelog_types::{
     ErrorCode, GROUP_ID_BYTES_MAX, GroupName, InstanceId, MemberId, PartitionId, TopicId, TopicName,
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
-use tonic::transport::Channel;
-use tonic::{Response, Status};
 use tracing::info;
 
-use super::super::{Api, at_most, invalid, time};
 use super::route::Call;
 use super::{command_error, member_id};
-use crate::access::Operation;
-use crate::groups::{LocalCoordinator, check_pattern, new_partitions, not_coordinator, resolve};
+use crate::api::{Session, at_most, invalid, time};
+use crate::auth::Operation;
+use crate::cluster::CATCH_UP_TIMEOUT;
+use crate::coordinator::{
+    LocalCoordinator, check_pattern, new_partitions, not_coordinator, resolve,
+};
 use crate::limits;
 
 /// The session timeout of a member that does not set one.
@@ -32,9 +32,6 @@ const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// How long a member may take to release revoked partitions, unless it sets its own timeout.
 const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-
-/// How long a new coordinator leader waits for current metadata before it resolves topics.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a new subscription waits for the latest metadata. It fits into the shortest heartbeat.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
@@ -44,9 +41,11 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
 
 impl Call for HeartbeatRequest {
-    type Response = HeartbeatResponse;
-
     const OPERATION: Operation = Operation::Read;
+
+    fn topics(&self) -> impl Iterator<Item = &String> {
+        self.subscription.iter().flat_map(|it| &it.topics)
+    }
 
     fn without_coordinators(&self) -> Option<Result<HeartbeatResponse, Error>> {
         // Only a join creates a group, so other heartbeats do not create the coordinators.
@@ -67,7 +66,7 @@ impl Call for HeartbeatRequest {
 
     async fn handle(
         &self,
-        api: &Api,
+        session: &Session,
         led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<HeartbeatResponse, Error> {
@@ -75,9 +74,9 @@ impl Call for HeartbeatRequest {
         let wait =
             time(self.max_wait_ms, Duration::ZERO, limits::HEARTBEAT_WAIT_MAX, "max_wait_ms")?;
         let (coordinator, term) = (&led.coordinator, led.leadership.term);
-        api.core.sessions.record_heartbeat(coordinator.id(), term, group, &member);
+        session.core.sessions.record_heartbeat(coordinator.id(), term, group, &member);
         if let Some(requested) = &self.subscription {
-            join(api, led, group, &member, requested).await?;
+            join(session, led, group, &member, requested).await?;
         }
         if let Some(holdings) = &self.holdings {
             at_most(holdings.partitions.len(), PARTITIONS_MAX, "held partitions")?;
@@ -85,20 +84,13 @@ impl Call for HeartbeatRequest {
             let held = held.map(|p| (p.topic.as_str(), p.partition));
             acknowledge(led, group, &member, self.revision, held).await?;
         }
-        await_assignment(api, led, group, &member, self.revision, wait).await
-    }
-
-    async fn forward(
-        self,
-        mut client: GroupServiceClient<Channel>,
-    ) -> Result<Response<HeartbeatResponse>, Status> {
-        client.heartbeat(self).await
+        await_assignment(session, led, group, &member, self.revision, wait).await
     }
 }
 
 /// Responds when the member's assignment revision differs from `revision`, or after `wait`.
 async fn await_assignment(
-    api: &Api,
+    session: &Session,
     led: &LocalCoordinator,
     group: &GroupName,
     member: &MemberId,
@@ -107,7 +99,7 @@ async fn await_assignment(
 ) -> Result<HeartbeatResponse, Error> {
     let mut changes = led.coordinator.changes();
     let mut leadership = led.coordinator.leadership();
-    let mut stopping = api.core.stopping.subscribe();
+    let mut stopping = session.core.stopping.subscribe();
     let mut until = None;
     loop {
         changes.borrow_and_update();
@@ -200,7 +192,7 @@ fn unknown_member(group: &str, member: &str) -> Error {
 
 /// Adds the member to the group or updates its subscription. Does nothing if neither has changed.
 async fn join(
-    api: &Api,
+    session: &Session,
     led: &LocalCoordinator,
     group: &GroupName,
     member: &MemberId,
@@ -223,19 +215,19 @@ async fn join(
     let is_subscribed = before.is_some_and(|before| covers(&before, &join.subscription));
     // A new leader's metadata may be older than the topics that its groups already know.
     let (id, term) = (led.coordinator.id(), led.leadership.term);
-    if !api.core.sessions.has_caught_up(id, term) {
+    if !session.core.sessions.has_caught_up(id, term) {
         led.cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await?;
-        api.core.sessions.mark_caught_up(id, term);
+        session.core.sessions.mark_caught_up(id, term);
     } else if !is_subscribed {
         // With stale metadata, a partition that was created just before this subscription would
         // later count as new. That only replays its few records, so the join goes on if this fails.
         let deadline = Instant::now() + REFRESH_TIMEOUT;
-        let _ = timeout_at(deadline, led.cluster.hear_news(deadline)).await;
+        let _ = timeout_at(deadline, led.cluster.catch_up_in_memory(deadline)).await;
     }
     let machine = led.cluster.machine();
     let pattern = join.subscription.pattern.as_deref();
     let topics = resolve(&machine, join.subscription.topics.iter(), pattern.into_iter());
-    let started = start_new_partitions(api, led, group, &machine, &topics).await;
+    let started = start_new_partitions(session, led, group, &machine, &topics).await;
     started.map_err(|err| command_error(led, group, err))?;
     let command = Command::Join { group: group.clone(), join, topics };
     led.coordinator.propose(&command).await.map_err(|err| command_error(led, group, err))?;
@@ -252,7 +244,7 @@ fn covers(group: &Group, subscription: &Subscription) -> bool {
 
 /// Stores the start offsets of the new partitions that a join with these topics would assign.
 async fn start_new_partitions(
-    api: &Api,
+    session: &Session,
     led: &LocalCoordinator,
     name: &GroupName,
     machine: &Machine,
@@ -264,7 +256,8 @@ async fn start_new_partitions(
         candidates.extend(new_partitions::matched_since_last_commit(machine, &group, joining));
         candidates
     });
-    new_partitions::start_candidates(&api.core, led, name, candidates.unwrap_or_default()).await?;
+    new_partitions::start_candidates(&session.core, led, name, candidates.unwrap_or_default())
+        .await?;
     new_partitions::start_added(led, name, machine).await
 }
 
@@ -358,8 +351,6 @@ async fn acknowledge<'a>(
 }
 
 impl Call for LeaveGroupRequest {
-    type Response = LeaveGroupResponse;
-
     const OPERATION: Operation = Operation::Read;
 
     fn without_coordinators(&self) -> Option<Result<LeaveGroupResponse, Error>> {
@@ -372,7 +363,7 @@ impl Call for LeaveGroupRequest {
 
     async fn handle(
         &self,
-        _: &Api,
+        _: &Session,
         led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<LeaveGroupResponse, Error> {
@@ -389,12 +380,5 @@ impl Call for LeaveGroupRequest {
             info!(%group, %member, client_id, "member left the group");
         }
         Ok(LeaveGroupResponse {})
-    }
-
-    async fn forward(
-        self,
-        mut client: GroupServiceClient<Channel>,
-    ) -> Result<Response<LeaveGroupResponse>, Status> {
-        client.leave_group(self).await
     }
 }

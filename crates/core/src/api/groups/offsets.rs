@@ -1,9 +1,7 @@
 //! Fetches and deletes committed offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::{
     DeleteOffsetsRequest, DeleteOffsetsResponse, DeleteOffsetsResult, Error, FetchOffsetsRequest,
     FetchOffsetsResponse, GroupOffset, TopicPartition,
@@ -13,25 +11,27 @@ use tidelog_state::group::{Command, Group};
 use tidelog_state::metadata::TopicState;
 use tidelog_types::{ErrorCode, GroupId, GroupName, PartitionId, TopicId};
 use tokio::time::Instant;
-use tonic::transport::Channel;
-use tonic::{Response, Status};
 use tracing::info;
 
-use super::super::{Api, at_most};
 use super::heartbeat::committed_to_proto;
 use super::route::Call;
 use super::{command_error, group_not_found};
-use crate::access::Operation;
-use crate::groups::LocalCoordinator;
+use crate::api::{Session, at_most};
+use crate::auth::{Operation, Resource};
+use crate::cluster::CATCH_UP_TIMEOUT;
+use crate::coordinator::LocalCoordinator;
 use crate::limits;
 
-/// How long to wait for this broker's metadata to catch up with the controller.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-
 impl Call for FetchOffsetsRequest {
-    type Response = FetchOffsetsResponse;
-
     const OPERATION: Operation = Operation::Describe;
+
+    fn topics(&self) -> impl Iterator<Item = &String> {
+        self.partitions.iter().map(|it| &it.topic)
+    }
+
+    fn hide_unauthorized(response: &mut FetchOffsetsResponse, session: &Session) {
+        response.offsets.retain(|it| session.may_describe(Resource::Topic(&it.topic)));
+    }
 
     fn without_coordinators(&self) -> Option<Result<FetchOffsetsResponse, Error>> {
         let offsets =
@@ -39,7 +39,7 @@ impl Call for FetchOffsetsRequest {
         Some(Ok(FetchOffsetsResponse { offsets }))
     }
 
-    fn prepare(&mut self, _: &Api) -> Result<(), Error> {
+    fn prepare(&mut self, _: &Session) -> Result<(), Error> {
         at_most(self.partitions.len(), limits::GROUP_OFFSETS_MAX, "partitions")
     }
 
@@ -49,7 +49,7 @@ impl Call for FetchOffsetsRequest {
 
     async fn handle(
         &self,
-        _: &Api,
+        _: &Session,
         led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<FetchOffsetsResponse, Error> {
@@ -74,13 +74,6 @@ impl Call for FetchOffsetsRequest {
         };
         let offsets = self.partitions.iter().zip(raft_groups).map(offset).collect();
         Ok(FetchOffsetsResponse { offsets })
-    }
-
-    async fn forward(
-        self,
-        mut client: GroupServiceClient<Channel>,
-    ) -> Result<Response<FetchOffsetsResponse>, Status> {
-        client.fetch_offsets(self).await
     }
 }
 
@@ -130,9 +123,11 @@ pub(super) async fn all_offsets(
 }
 
 impl Call for DeleteOffsetsRequest {
-    type Response = DeleteOffsetsResponse;
-
     const OPERATION: Operation = Operation::Delete;
+
+    fn topics(&self) -> impl Iterator<Item = &String> {
+        self.partitions.iter().map(|it| &it.topic)
+    }
 
     fn group_id(&self) -> &str {
         &self.group_id
@@ -140,7 +135,7 @@ impl Call for DeleteOffsetsRequest {
 
     async fn handle(
         &self,
-        _: &Api,
+        _: &Session,
         led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<DeleteOffsetsResponse, Error> {
@@ -172,13 +167,6 @@ impl Call for DeleteOffsetsRequest {
             error: checked.and_then(|()| done.clone()).err(),
         };
         Ok(DeleteOffsetsResponse { results: checked.into_iter().map(result).collect() })
-    }
-
-    async fn forward(
-        self,
-        mut client: GroupServiceClient<Channel>,
-    ) -> Result<Response<DeleteOffsetsResponse>, Status> {
-        client.delete_offsets(self).await
     }
 }
 

@@ -9,19 +9,16 @@ use std::future::Future;
 use std::time::Duration;
 
 use tidelog_proto::v1::Error;
-use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_types::{ErrorCode, GroupName};
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::transport::Channel;
-use tonic::{Response, Status};
 
-use super::super::{Api, forwarded_error};
 use super::{group_name, group_not_found};
-use crate::access::{Operation, Resource};
+use crate::api::Session;
+use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
-use crate::environment::ListenerName;
-use crate::groups::{LocalCoordinator, create_coordinators, not_coordinator};
+use crate::coordinator::{LocalCoordinator, create_coordinators, not_coordinator};
 use crate::limits;
+use crate::peer::forward::Rpc;
 
 /// The delay before looking up the coordinator's leader again.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -31,10 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request that a consumer group's coordinator handles.
-pub(super) trait Call: Clone + Send + Sync + 'static {
-    /// The response to the request.
-    type Response: Send;
-
+pub(crate) trait Call: Rpc + 'static {
     /// The operation that the caller must be authorized to perform on the group.
     const OPERATION: Operation;
 
@@ -47,60 +41,70 @@ pub(super) trait Call: Clone + Send + Sync + 'static {
     /// The id of the consumer group.
     fn group_id(&self) -> &str;
 
+    /// The topics that the request names.
+    fn topics(&self) -> impl Iterator<Item = &String> {
+        std::iter::empty()
+    }
+
+    /// Removes the topics that the caller may not describe from a response.
+    fn hide_unauthorized(_response: &mut Self::Response, _session: &Session) {}
+
     /// How long the coordinator may hold the call before it responds.
     fn wait(&self) -> Duration {
         Duration::ZERO
     }
 
     /// Validates or completes the request. Runs once, before the first attempt.
-    fn prepare(&mut self, _api: &Api) -> Result<(), Error> {
+    fn prepare(&mut self, _session: &Session) -> Result<(), Error> {
         Ok(())
     }
 
     /// Sets `maybe_written` on the errors in a response, because an earlier attempt may have
     /// succeeded and lost its response.
-    fn mark_maybe_written(_answer: &mut Self::Response) {}
+    fn mark_maybe_written(_response: &mut Self::Response) {}
 
     /// Handles the call on the coordinator's leader.
     fn handle(
         &self,
-        api: &Api,
+        session: &Session,
         led: &LocalCoordinator,
         group: &GroupName,
     ) -> impl Future<Output = Result<Self::Response, Error>> + Send;
-
-    /// Forwards the call to another broker.
-    fn forward(
-        self,
-        client: GroupServiceClient<Channel>,
-    ) -> impl Future<Output = Result<Response<Self::Response>, Status>> + Send;
 }
 
 /// Runs a call on the leader of its group's coordinator, retrying across leader changes.
-pub(super) async fn to_coordinator<C: Call>(api: &Api, mut call: C) -> Result<C::Response, Error> {
+pub(crate) async fn to_coordinator<C: Call>(
+    session: &Session,
+    mut call: C,
+) -> Result<C::Response, Error> {
     let group = group_name(call.group_id())?;
-    api.allow(C::OPERATION, Resource::Group(group.as_str()))?;
-    call.prepare(api)?;
-    let cluster = api.core.cluster()?;
+    session.authorize(C::OPERATION, Resource::Group(group.as_str()))?;
+    // Check the topics on this broker, because the coordinator trusts a forwarded call. As in
+    // Kafka, looking at offsets needs `Describe` on the topic, and everything else needs `Read`.
+    let on_topic = if C::OPERATION == Operation::Describe { C::OPERATION } else { Operation::Read };
+    call.topics().try_for_each(|topic| session.authorize(on_topic, Resource::Topic(topic)))?;
+    call.prepare(session)?;
+    let cluster = session.core.cluster()?;
     let deadline = Instant::now() + limits::COORDINATOR_TIMEOUT;
     let mut maybe_applied = false;
     loop {
-        let error = match attempt(api, &cluster, &call, &group, deadline).await {
+        let error = match attempt(session, &cluster, &call, &group, deadline).await {
             Ok(mut response) => {
                 if maybe_applied {
                     C::mark_maybe_written(&mut response);
                 }
+                C::hide_unauthorized(&mut response, session);
                 return Ok(response);
             }
             Err(error) => error,
         };
         maybe_applied |= error.maybe_written;
-        if should_retry(api, &error, deadline) {
+        if should_retry(session, &error, deadline) {
             sleep(RETRY_DELAY).await;
             continue;
         }
         let maybe_applied = maybe_applied && C::OPERATION != Operation::Describe;
-        if is_not_coordinator(&error) && api.may_forward() {
+        if is_not_coordinator(&error) && session.may_forward() {
             let message = format!("the coordinator of group {group} has no leader");
             let unavailable = Error::new(ErrorCode::CoordinatorNotAvailable, message);
             let unavailable = unavailable.with_retry_after(limits::RETRY_AFTER);
@@ -116,16 +120,16 @@ fn is_not_coordinator(error: &Error) -> bool {
     matches!(code, Ok(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
 }
 
-fn should_retry(api: &Api, error: &Error, deadline: Instant) -> bool {
-    let stopping = *api.core.stopping.borrow();
+fn should_retry(session: &Session, error: &Error, deadline: Instant) -> bool {
+    let stopping = session.core.is_stopping();
     is_not_coordinator(error)
-        && api.may_forward()
+        && session.may_forward()
         && !stopping
         && Instant::now() + RETRY_DELAY < deadline
 }
 
 async fn attempt<C: Call>(
-    api: &Api,
+    session: &Session,
     cluster: &std::sync::Arc<Cluster>,
     call: &C,
     group: &GroupName,
@@ -141,7 +145,7 @@ async fn attempt<C: Call>(
                     return response;
                 }
             }
-            create_coordinators(&api.core, cluster, deadline).await?;
+            create_coordinators(&session.core, cluster, deadline).await?;
             cluster.coordinator_of(group).ok_or_else(|| not_coordinator(cluster, group))?
         }
     };
@@ -150,26 +154,14 @@ async fn attempt<C: Call>(
     if let Some(led) = cluster.led_coordinator(coordinator) {
         // A leader that is cut off from its quorum notices late, and its proposals block until
         // then.
-        let here = timeout_at(deadline + call.wait(), call.handle(api, &led, group)).await;
+        let here = timeout_at(deadline + call.wait(), call.handle(session, &led, group)).await;
         return here.unwrap_or_else(|_| Err(lost()));
     }
-    if !api.may_forward() {
+    if !session.may_forward() {
         return Err(elsewhere());
     }
     let leader = cluster.leader_of(coordinator).map(|(leader, _)| leader);
     let leader = leader.filter(|leader| *leader != cluster.me).ok_or_else(elsewhere)?;
-    let address = cluster.address(leader.broker, ListenerName::Internal).ok_or_else(elsewhere)?;
-    let others = &cluster.others;
-    let waits = call.wait() > Duration::ZERO;
-    let channel = if waits { others.waiting_channel(&address) } else { others.channel(&address) };
-    let channel = channel.map_err(|_| elsewhere())?;
-    let client = GroupServiceClient::new(channel)
-        .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
-    let until = Instant::now() + call.wait() + ATTEMPT_TIMEOUT;
-    match timeout_at(until, call.clone().forward(client)).await {
-        Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => Err(forwarded_error(&status, lost)),
-        Err(_) => Err(lost()),
-    }
+    let response = cluster.forward(leader.broker, call, call.wait() + ATTEMPT_TIMEOUT).await;
+    response.map_err(|err| err.or_else(|_| lost()))
 }

@@ -7,15 +7,19 @@ use tidelog_proto::v1::{Broker, BrokerSoftware, TopicDescription};
 use tidelog_state::metadata::Machine;
 use tidelog_types::{BrokerId, GroupId, PartitionId, TopicId};
 
-use super::Api;
+use crate::api::Session;
 use crate::cluster::Cluster;
 use crate::config::HostPort;
 
 /// Fills in whether each broker is alive, and its address on the caller's listener.
-pub(super) fn complete_brokers(api: &Api, live: &BTreeSet<BrokerId>, brokers: &mut [Broker]) {
+pub(super) fn complete_brokers(
+    session: &Session,
+    live: &BTreeSet<BrokerId>,
+    brokers: &mut [Broker],
+) {
     for broker in brokers {
         broker.alive = live.contains(&BrokerId(broker.id));
-        let listener = api.listener.as_str();
+        let listener = session.listener().as_str();
         let address = broker.addresses.iter().find(|address| address.listener == listener);
         broker.address = address
             .map(|at| HostPort { host: at.host.clone(), port: at.port as u16 }.to_string())
@@ -52,7 +56,7 @@ pub(super) fn complete_software(machine: &Machine, brokers: &mut [Broker]) {
 
 /// Fills in the current leader and the live replicas of each partition.
 pub(super) fn complete_topic(
-    api: &Api,
+    session: &Session,
     cluster: &Cluster,
     live: &BTreeSet<BrokerId>,
     topic: &mut TopicDescription,
@@ -61,13 +65,9 @@ pub(super) fn complete_topic(
     for partition in &mut topic.partitions {
         let group = GroupId::new(id, PartitionId(partition.partition));
         // A local replica may know a newer leader than the view does, so take the higher epoch.
-        let known = cluster.hint(group, api.listener);
-        let epoch = |hint: &tidelog_proto::v1::LeaderHint| hint.leader_epoch;
-        let shown = partition.leader.take().map(|mut hint| {
-            hint.address = cluster.address(hint.broker(), api.listener).unwrap_or_default();
-            hint
-        });
-        partition.leader = known.into_iter().chain(shown).max_by_key(epoch);
+        let known = cluster.leader_hint(group).into_iter().chain(partition.leader.take());
+        let leader = known.max_by_key(|hint| hint.leader_epoch);
+        partition.leader = leader.map(|hint| cluster.locate(hint, session.listener()));
         let replicas = partition.replicas.iter().copied();
         partition.alive_replicas = replicas.filter(|id| live.contains(&BrokerId(*id))).collect();
     }

@@ -1,50 +1,29 @@
-//! `MetadataService`: describes the cluster and its topics from the metadata view.
+//! Describes the cluster and its topics from the metadata view.
+
+mod describe;
 
 use std::collections::HashSet;
 
 use tidelog_proto::v1::describe_topics_result::Result as Described;
-use tidelog_proto::v1::metadata_service_server::MetadataService;
 use tidelog_proto::v1::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeTopicsRequest, DescribeTopicsResponse,
     DescribeTopicsResult, Error, ListTopicsRequest, ListTopicsResponse, TopicListing,
 };
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
 
-use super::describe::{complete_brokers, complete_software, complete_topic, count_replicas};
-use super::{Api, at_most, invalid, size, view_failed};
-use crate::access::{Operation, Resource};
+use self::describe::{complete_brokers, complete_software, complete_topic, count_replicas};
+use crate::api::{Session, at_most, invalid, size, view_failed};
+use crate::auth::{Operation, Resource};
 use crate::cluster::{CATCH_UP_TIMEOUT, unknown_topic};
 use crate::core::Phase;
 use crate::limits;
 
-#[tonic::async_trait]
-impl MetadataService for Api {
-    async fn describe_cluster(
+impl Session {
+    pub(crate) async fn handle_describe_cluster(
         &self,
-        _request: Request<DescribeClusterRequest>,
-    ) -> Result<Response<DescribeClusterResponse>, Status> {
-        Ok(Response::new(self.handle_describe_cluster().await?))
-    }
-
-    async fn describe_topics(
-        &self,
-        request: Request<DescribeTopicsRequest>,
-    ) -> Result<Response<DescribeTopicsResponse>, Status> {
-        Ok(Response::new(self.handle_describe_topics(request.into_inner()).await?))
-    }
-
-    async fn list_topics(
-        &self,
-        request: Request<ListTopicsRequest>,
-    ) -> Result<Response<ListTopicsResponse>, Status> {
-        Ok(Response::new(self.handle_list_topics(request.into_inner()).await?))
-    }
-}
-
-impl Api {
-    async fn handle_describe_cluster(&self) -> Result<DescribeClusterResponse, Error> {
-        self.allow(Operation::Describe, Resource::Cluster)?;
+        _: DescribeClusterRequest,
+    ) -> Result<DescribeClusterResponse, Error> {
+        self.authorize(Operation::Describe, Resource::Cluster)?;
         let mut response = DescribeClusterResponse {
             broker_id: self.core.config.broker().0,
             version: self.core.env.software.version().to_owned(),
@@ -76,7 +55,7 @@ impl Api {
         Ok(response)
     }
 
-    async fn handle_describe_topics(
+    pub(crate) async fn handle_describe_topics(
         &self,
         request: DescribeTopicsRequest,
     ) -> Result<DescribeTopicsResponse, Error> {
@@ -103,7 +82,7 @@ impl Api {
         }
         let missing = |name: &str| refresh_error.clone().unwrap_or_else(|| unknown_topic(name));
         let describe = |(name, found): (&String, Option<_>)| -> Result<_, Error> {
-            self.allow(Operation::Describe, Resource::Topic(name))?;
+            self.authorize(Operation::Describe, Resource::Topic(name))?;
             let mut topic = found.ok_or_else(|| missing(name))?;
             complete_topic(self, &cluster, &live, &mut topic);
             if !request.include_configs {
@@ -117,21 +96,30 @@ impl Api {
         });
         let results = results.collect();
         let mut brokers = cluster.view.brokers().await.map_err(|err| view_failed(&err))?;
+        // A client needs the brokers to reach the leaders of a topic, and only then.
+        let mut resources =
+            request.topics.iter().map(|name| Resource::Topic(name)).chain([Resource::Cluster]);
+        if !resources.any(|resource| self.may_describe(resource)) {
+            brokers.clear();
+        }
         complete_brokers(self, &live, &mut brokers);
         Ok(DescribeTopicsResponse { results, brokers })
     }
 
-    async fn handle_list_topics(
+    pub(crate) async fn handle_list_topics(
         &self,
         request: ListTopicsRequest,
     ) -> Result<ListTopicsResponse, Error> {
-        self.allow(Operation::Describe, Resource::Cluster)?;
         let (default, max) = (limits::LIST_TOPICS_DEFAULT, limits::LIST_TOPICS_MAX);
         let count = size(request.max_topics, default, max, "max_topics")?;
         let cluster = self.core.cluster()?;
-        // Read one extra topic to find out whether there is another page.
-        let page = cluster.view.page(request.after, count + 1).await;
-        let mut page = page.map_err(|err| view_failed(&err))?;
+        // Collect one extra topic to find out whether there is another page.
+        let (mut page, mut after) = (Vec::new(), Some(request.after));
+        while let Some(from) = after.take().filter(|_| page.len() <= count) {
+            let rows = cluster.view.page(from, count + 1).await.map_err(|err| view_failed(&err))?;
+            after = rows.get(count).map(|last| last.name.clone());
+            page.extend(rows.into_iter().filter(|it| self.may_describe(Resource::Topic(&it.name))));
+        }
         let more = page.len() > count;
         page.truncate(count);
         let topics = page.into_iter().map(|topic| TopicListing {

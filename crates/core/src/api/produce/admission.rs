@@ -14,12 +14,12 @@ use tidelog_types::{ErrorCode, FeatureLevel, GroupId, Term};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-use super::errors::{exhausted, invalid_batch};
-use crate::budget::Permit;
+use super::errors::invalid_batch;
+use crate::api::{Session, exhausted, task_failed};
 use crate::cluster::Cluster;
-use crate::hosted::{Replica, Takes};
 use crate::limits;
-use crate::services::{Api, task_failed};
+use crate::limits::budget::Reservation;
+use crate::replicas::hosted::{BatchRules, Replica};
 
 /// A batch that has a memory reservation on the partition's leader, but is not validated yet.
 pub(super) struct Reserved {
@@ -27,7 +27,8 @@ pub(super) struct Reserved {
     pub(super) replica: Arc<Replica>,
     /// The term in which this broker led when the batch arrived.
     pub(super) term: Term,
-    pub(super) permit: Permit,
+    /// The batch's bytes in the partition's budget and in the broker's.
+    pub(super) memory: (Reservation, Reservation),
     pub(super) deadline: Instant,
     batch: Bytes,
     codec: Codec,
@@ -38,14 +39,14 @@ impl Reserved {
     /// Checks that this broker leads `group` and accepts a batch of this size and codec, and
     /// reserves memory for it.
     pub(super) fn new(
-        api: &Api,
+        session: &Session,
         cluster: Arc<Cluster>,
         group: GroupId,
         batch: Bytes,
         deadline: Instant,
     ) -> Result<Self, Error> {
-        let (replica, leadership) = cluster.serving(group, api.listener)?;
-        let rules = rules(replica.takes());
+        let (replica, leadership) = cluster.serving(group)?;
+        let rules = rules(replica.batch_rules());
         if batch.len() > rules.batch_bytes_max {
             let (bytes, bytes_max) = (batch.len(), rules.batch_bytes_max);
             return Err(invalid_batch(BatchError::TooLarge { bytes, bytes_max }));
@@ -53,16 +54,17 @@ impl Reserved {
         // Validation reports a malformed header, after the checksum.
         let codec = Info::read(&batch).map_or(Codec::None, |info| info.codec);
         require_feature_level(&cluster, codec)?;
-        let core = &api.core;
-        let permit =
-            Permit::take(&core.in_flight, &replica.share, batch.len()).ok_or_else(|| {
-                core.counters.produce_throttled.add(1);
-                exhausted(
-                    "too many bytes in flight for the broker or this partition \
+        let core = &session.core;
+        let share = replica.share.reserve(batch.len());
+        let memory = share.and_then(|share| Some((share, core.in_flight.reserve(batch.len())?)));
+        let memory = memory.ok_or_else(|| {
+            core.counters.produce_throttled.add(1);
+            exhausted(
+                "too many bytes in flight for the broker or this partition \
              (limits.in_flight_bytes): retry later",
-                )
-            })?;
-        Ok(Self { cluster, replica, term: leadership.term, permit, deadline, batch, codec, rules })
+            )
+        })?;
+        Ok(Self { cluster, replica, term: leadership.term, memory, deadline, batch, codec, rules })
     }
 
     pub(super) fn is_compressed(&self) -> bool {
@@ -76,11 +78,11 @@ impl Reserved {
     }
 
     /// Validates any batch before its deadline.
-    pub(super) async fn validate(&self, api: &Api) -> Result<Batch, Error> {
+    pub(super) async fn validate(&self, session: &Session) -> Result<Batch, Error> {
         if !self.is_compressed() {
             return self.validate_uncompressed();
         }
-        timeout_at(self.deadline, self.validate_compressed(api)).await.unwrap_or_else(|_| {
+        timeout_at(self.deadline, self.validate_compressed(session)).await.unwrap_or_else(|_| {
             let message = "the batch timed out while it waited to be decompressed and validated";
             Err(Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(false))
         })
@@ -88,15 +90,16 @@ impl Reserved {
 
     /// Nearly all batches are small, and several of those are validated at once. The rare large one
     /// starts again in the single slot that has memory for it.
-    async fn validate_compressed(&self, api: &Api) -> Result<Batch, Error> {
+    async fn validate_compressed(&self, session: &Session) -> Result<Batch, Error> {
         let mut small = self.rules;
         small.decompressed_bytes_max = limits::SMALL_BATCH_BYTES_MAX;
-        let validated = match self.validate_in(api, &api.core.searching, small).await? {
-            Err(BatchError::TooLarge { .. }) => {
-                self.validate_in(api, &api.core.inflating, self.rules).await?
-            }
-            validated => validated,
-        };
+        let validated =
+            match self.validate_in(session, &session.core.validation_slots, small).await? {
+                Err(BatchError::TooLarge { .. }) => {
+                    self.validate_in(session, &session.core.decompression_slots, self.rules).await?
+                }
+                validated => validated,
+            };
         validated.map_err(|err| match err {
             // The size of the compressed batch was checked before.
             BatchError::TooLarge { bytes_max, .. } => Error::new(
@@ -111,13 +114,13 @@ impl Reserved {
 
     async fn validate_in(
         &self,
-        api: &Api,
+        session: &Session,
         slots: &Arc<Semaphore>,
         rules: Rules,
     ) -> Result<Result<Batch, BatchError>, Error> {
         let slot = Arc::clone(slots).acquire_owned().await;
         let batch = self.batch.clone();
-        let validated = api.core.env.blocking(move || {
+        let validated = session.core.env.blocking(move || {
             // The work continues if its caller gives up, so the work holds the slot.
             let _slot = slot;
             batch::validate(batch, &rules)
@@ -128,9 +131,12 @@ impl Reserved {
 
 /// Limits the decompressed size to what compaction can handle, or for other topics to what a
 /// consumer with default settings can handle.
-fn rules(Takes { batch_bytes_max, needs_keys }: Takes) -> Rules {
-    let decompressed_bytes_max =
-        if needs_keys { limits::KEYS_INFLATE_BYTES_MAX } else { limits::INFLATE_BYTES_MAX };
+fn rules(BatchRules { batch_bytes_max, needs_keys }: BatchRules) -> Rules {
+    let decompressed_bytes_max = if needs_keys {
+        limits::COMPACTED_DECOMPRESSED_BYTES_MAX
+    } else {
+        limits::DECOMPRESSED_BYTES_MAX
+    };
     let mut rules = Rules::new(batch_bytes_max, decompressed_bytes_max);
     rules.needs_keys = needs_keys;
     rules

@@ -7,10 +7,10 @@ use tidelog_raft::ProposeError;
 use tidelog_types::batch::{BatchError, Info};
 use tidelog_types::{ErrorCode, GroupId};
 
+use crate::api::{Session, exhausted, topic_name};
 use crate::cluster::Cluster;
-use crate::hosted::Replica;
 use crate::limits;
-use crate::services::{Api, topic_name};
+use crate::replicas::hosted::Replica;
 
 /// The retry delay suggested to the producer when the leader is briefly unable to append.
 const LEADER_BUSY: Duration = Duration::from_millis(10);
@@ -19,13 +19,9 @@ pub(super) fn invalid_batch(err: BatchError) -> Error {
     Error::new(err.error_code(), err.to_string())
 }
 
-pub(super) fn exhausted(message: &str) -> Error {
-    Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
-}
-
 /// The error for a batch that its partition did not append.
 pub(super) fn append_error(
-    api: &Api,
+    session: &Session,
     cluster: &Cluster,
     replica: &Replica,
     batch: &Info,
@@ -53,7 +49,7 @@ pub(super) fn append_error(
             };
             (code, problem)
         }
-        _ => return propose_error(api, cluster, replica.group, err),
+        _ => return propose_error(session, cluster, replica.group, err),
     };
     let message = format!(
         "{}/{}: producer {} sent epoch {} and sequence {}: {problem}",
@@ -67,15 +63,15 @@ pub(super) fn append_error(
 }
 
 /// Converts a failed proposal into a protocol error.
-pub(in crate::services) fn propose_error(
-    api: &Api,
+pub(in crate::api) fn propose_error(
+    session: &Session,
     cluster: &Cluster,
     group: GroupId,
     err: &ProposeError,
 ) -> Error {
     let name = || format!("{}/{}", topic_name(&cluster.machine(), group), group.partition);
     match err {
-        ProposeError::NotLeader { .. } => cluster.not_leader(group, api.listener),
+        ProposeError::NotLeader { .. } => cluster.not_leader(group),
         ProposeError::Rejected(ErrorCode::ResourceExhausted) => {
             exhausted(&format!("{} already tracks the maximum number of active producers", name()))
         }
@@ -85,7 +81,8 @@ pub(in crate::services) fn propose_error(
         }
         ProposeError::Overloaded => exhausted(&err.to_string()),
         ProposeError::StorageFull => {
-            let (broker, floor) = (api.core.config.broker().0, api.core.config.storage.free_min);
+            let (broker, floor) =
+                (session.core.config.broker().0, session.core.config.storage.free_min);
             let message = format!(
                 "the disk of broker {broker} is full or has less free space than \
                  storage.free_min = {floor}: writes are rejected until space is freed"

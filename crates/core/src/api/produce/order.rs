@@ -14,12 +14,12 @@ use tokio::task::JoinHandle;
 
 use super::QueuedBatch;
 use super::admission::Reserved;
+use crate::api::{Session, task_failed};
 use crate::limits;
-use crate::services::{Api, task_failed};
 
 /// The batches of one stream that have a memory reservation but are not queued at their partitions
 /// yet.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct Validations {
     /// Never aborted: a batch could overtake an aborted predecessor.
     tasks: FuturesUnordered<JoinHandle<()>>,
@@ -45,26 +45,31 @@ impl Validations {
     }
 
     /// Validates a batch and queues it at its partition, after all batches admitted before it.
-    pub(super) fn admit(&mut self, api: &Api, reserved: Reserved) -> Result<Admitted, Error> {
+    pub(super) fn admit(
+        &mut self,
+        session: &Session,
+        reserved: Reserved,
+    ) -> Result<Admitted, Error> {
         if self.tasks.is_empty() && !reserved.is_compressed() {
             let batch = reserved.validate_uncompressed()?;
-            return QueuedBatch::enqueue(api, reserved, batch).map(Admitted::Now);
+            return QueuedBatch::enqueue(session, reserved, batch).map(Admitted::Now);
         }
         let (done, newest_done) = oneshot::channel();
         let previous_done = self.newest_done.replace(newest_done);
         let (result, later) = oneshot::channel();
-        let api = api.clone();
+        let session = session.clone();
         self.tasks.push(tokio::spawn(async move {
-            let validated = reserved.validate(&api).await;
+            let validated = reserved.validate(&session).await;
             // Wait even if the batch is invalid: the next task waits only for this one.
             if let Some(previous_done) = previous_done {
                 // The sender signals by being dropped.
                 let _ = previous_done.await;
             }
-            let taken = validated.and_then(|batch| QueuedBatch::enqueue(&api, reserved, batch));
+            let queued =
+                validated.and_then(|batch| QueuedBatch::enqueue(&session, reserved, batch));
             drop(done);
             // The stream may have ended.
-            let _ = result.send(taken);
+            let _ = result.send(queued);
         }));
         Ok(Admitted::Later(later))
     }
@@ -72,9 +77,9 @@ impl Validations {
 
 impl Admitted {
     /// The batch, once it is queued at its partition.
-    pub(super) async fn taken(self) -> Result<QueuedBatch, Error> {
+    pub(super) async fn queued(self) -> Result<QueuedBatch, Error> {
         match self {
-            Self::Now(taken) => Ok(taken),
+            Self::Now(queued) => Ok(queued),
             Self::Later(later) => later.await.unwrap_or_else(|_| {
                 let failed = std::io::Error::other("the task that validated the batch failed");
                 Err(task_failed(failed).with_maybe_written(true))

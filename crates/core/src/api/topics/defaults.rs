@@ -1,64 +1,41 @@
-//! `TopicAdminService`: the replication factor of a topic, and the cluster-wide topic defaults.
+//! The replication factor of a topic, and the cluster-wide topic defaults.
 //!
 //! Both use metadata commands that every broker version applies, so neither needs a feature level.
 
 use std::sync::Arc;
 
-use tidelog_proto::v1::topic_admin_service_server::TopicAdminService;
 use tidelog_proto::v1::{
     AlterTopicDefaultsRequest, AlterTopicDefaultsResponse, ConfigEntry,
     DescribeTopicDefaultsRequest, DescribeTopicDefaultsResponse, Error,
     SetReplicationFactorRequest, SetReplicationFactorResponse,
 };
 use tidelog_state::metadata::{Command, ConfigScope, Grounds, change_replication_factor};
-use tonic::{Request, Response, Status};
 use tracing::info;
 
-use super::admin::admin_deadline;
-use super::create::{config_changes, format_changes};
-use super::rebalance::{bytes_of_partitions, planned_move};
-use super::{Api, task_failed};
-use crate::access::{Operation, Resource};
+use super::{config_changes, format_changes};
+use crate::api::admin_deadline;
+use crate::api::cluster::rebalance::{bytes_of_partitions, planned_move};
+use crate::api::{Session, task_failed};
+use crate::auth::{Operation, Resource};
+use crate::cluster::view::describe_configs;
 use crate::cluster::{Cluster, rejected, unknown_topic};
-use crate::drainer::takers;
-use crate::view::describe_configs;
+use crate::controller::drainer::eligible_brokers;
 
-#[tonic::async_trait]
-impl TopicAdminService for Api {
-    async fn set_replication_factor(
+impl Session {
+    pub(crate) async fn handle_describe_topic_defaults(
         &self,
-        request: Request<SetReplicationFactorRequest>,
-    ) -> Result<Response<SetReplicationFactorResponse>, Status> {
-        let _permit = self.enter()?;
-        Ok(Response::new(self.change_replicas(request.into_inner()).await?))
+        _: DescribeTopicDefaultsRequest,
+    ) -> Result<DescribeTopicDefaultsResponse, Error> {
+        self.authorize(Operation::Describe, Resource::Cluster)?;
+        Ok(DescribeTopicDefaultsResponse { configs: topic_defaults(&*self.core.cluster()?) })
     }
 
-    async fn describe_topic_defaults(
-        &self,
-        _request: Request<DescribeTopicDefaultsRequest>,
-    ) -> Result<Response<DescribeTopicDefaultsResponse>, Status> {
-        let _permit = self.enter()?;
-        self.allow(Operation::Describe, Resource::Cluster)?;
-        let configs = topic_defaults(&*self.core.cluster()?);
-        Ok(Response::new(DescribeTopicDefaultsResponse { configs }))
-    }
-
-    async fn alter_topic_defaults(
-        &self,
-        request: Request<AlterTopicDefaultsRequest>,
-    ) -> Result<Response<AlterTopicDefaultsResponse>, Status> {
-        let _permit = self.enter()?;
-        Ok(Response::new(self.change_defaults(request.into_inner()).await?))
-    }
-}
-
-impl Api {
-    async fn change_replicas(
+    pub(crate) async fn handle_set_replication_factor(
         &self,
         request: SetReplicationFactorRequest,
     ) -> Result<SetReplicationFactorResponse, Error> {
         let (name, factor) = (&request.topic, request.replication_factor);
-        self.allow(Operation::Alter, Resource::Topic(name))?;
+        self.authorize(Operation::Alter, Resource::Topic(name))?;
         let deadline = admin_deadline(request.timeout_ms)?;
         let cluster = self.core.cluster()?;
         let bytes = bytes_of_partitions(&cluster).await;
@@ -66,7 +43,7 @@ impl Api {
         let id = cluster.find(name, 0, "")?.topic;
         let (machine, live) = (cluster.machine(), cluster.live_brokers());
         let topic = machine.topic(id).cloned().ok_or_else(|| unknown_topic(name))?;
-        let takers = takers(&cluster, &machine, &live);
+        let takers = eligible_brokers(&cluster, &machine, &live);
         let snapshot = Arc::clone(&machine);
         // Planning visits every partition of the cluster, so keep it off the async workers.
         let planned = self.core.env.blocking(move || {
@@ -84,11 +61,11 @@ impl Api {
         Ok(SetReplicationFactorResponse { moves: described })
     }
 
-    async fn change_defaults(
+    pub(crate) async fn handle_alter_topic_defaults(
         &self,
         request: AlterTopicDefaultsRequest,
     ) -> Result<AlterTopicDefaultsResponse, Error> {
-        self.allow(Operation::Alter, Resource::Cluster)?;
+        self.authorize(Operation::Alter, Resource::Cluster)?;
         let deadline = admin_deadline(request.timeout_ms)?;
         let cluster = self.core.cluster()?;
         cluster.catch_up(deadline).await?;

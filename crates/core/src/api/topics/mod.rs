@@ -1,5 +1,8 @@
 //! Creates, deletes and configures topics, and adds partitions to them.
 
+mod defaults;
+mod trim;
+
 use tidelog_proto::v1::create_topics_result::Result as Created;
 use tidelog_proto::v1::{
     AlterConfigsRequest, AlterConfigsResponse, AlterConfigsResult, ConfigValue,
@@ -12,14 +15,14 @@ use tidelog_types::{ErrorCode, TopicId, failpoint};
 use tokio::time::Instant;
 use tracing::info;
 
-use super::admin::admin_deadline;
-use super::{Api, at_most, invalid};
-use crate::access::{Operation, Resource};
+use crate::api::admin_deadline;
+use crate::api::{Session, at_most, invalid};
+use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, rejected, unexpected};
 use crate::limits;
 
-impl Api {
-    pub(super) async fn handle_create_topics(
+impl Session {
+    pub(crate) async fn handle_create_topics(
         &self,
         request: CreateTopicsRequest,
     ) -> Result<CreateTopicsResponse, Error> {
@@ -43,7 +46,7 @@ impl Api {
         validate_only: bool,
         deadline: Instant,
     ) -> Result<CreatedTopic, Error> {
-        self.allow(Operation::Create, Resource::Topic(&new.name))?;
+        self.authorize(Operation::Create, Resource::Topic(&new.name))?;
         let name = new.name.clone();
         // Catch up first. Once the controller responds, the other brokers have had time to connect,
         // so `dead_brokers` is accurate and new replicas avoid only brokers that are really down.
@@ -67,7 +70,7 @@ impl Api {
             None => Err(invalid(format!("config {} of a new topic has no value", config.name))),
         };
         Ok(Command::CreateTopic {
-            topic: TopicId(self.core.env.random_uuid()),
+            topic: TopicId(self.core.env.random_uuid().as_u128()),
             name: new.name,
             partitions: (new.partitions > 0).then_some(new.partitions),
             replication_factor: (new.replication_factor > 0).then_some(new.replication_factor),
@@ -78,12 +81,12 @@ impl Api {
     }
 
     /// Applies the command to a copy of the metadata state machine and returns its outcome.
-    pub(super) fn rehearse(&self, machine: &Machine, command: &Command) -> Result<Outcome, Error> {
+    pub(crate) fn rehearse(&self, machine: &Machine, command: &Command) -> Result<Outcome, Error> {
         let outcome = machine.rehearse(command, self.core.env.node.clock.now());
         outcome.map_err(rejected)
     }
 
-    pub(super) async fn handle_create_partitions(
+    pub(crate) async fn handle_create_partitions(
         &self,
         request: CreatePartitionsRequest,
     ) -> Result<CreatePartitionsResponse, Error> {
@@ -105,7 +108,7 @@ impl Api {
         validate_only: bool,
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.allow(Operation::Alter, Resource::Topic(&new.topic))?;
+        self.authorize(Operation::Alter, Resource::Topic(&new.topic))?;
         cluster.catch_up(deadline).await?;
         let topic = cluster.find_fresh(&new.topic, 0, "").await?.topic;
         let command = Command::AddPartitions {
@@ -122,7 +125,7 @@ impl Api {
         Ok(())
     }
 
-    pub(super) async fn handle_delete_topics(
+    pub(crate) async fn handle_delete_topics(
         &self,
         request: DeleteTopicsRequest,
     ) -> Result<DeleteTopicsResponse, Error> {
@@ -143,7 +146,7 @@ impl Api {
         name: &str,
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.allow(Operation::Delete, Resource::Topic(name))?;
+        self.authorize(Operation::Delete, Resource::Topic(name))?;
         // The topic may have been deleted and re-created, so stale metadata would give the old id.
         cluster.catch_up(deadline).await?;
         let topic = cluster.find_fresh(name, 0, "").await?.topic;
@@ -158,7 +161,7 @@ impl Api {
         Ok(())
     }
 
-    pub(super) async fn handle_alter_configs(
+    pub(crate) async fn handle_alter_configs(
         &self,
         request: AlterConfigsRequest,
     ) -> Result<AlterConfigsResponse, Error> {
@@ -181,7 +184,7 @@ impl Api {
         validate_only: bool,
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.allow(Operation::Alter, Resource::Topic(&requested.topic))?;
+        self.authorize(Operation::Alter, Resource::Topic(&requested.topic))?;
         cluster.catch_up(deadline).await?;
         let topic = cluster.find_fresh(&requested.topic, 0, "").await?.topic;
         let changes = config_changes(requested.configs);

@@ -8,18 +8,18 @@ use tidelog_types::{ErrorCode, Offset};
 use tokio::time::timeout_at;
 use tracing::info;
 
-use super::admin::admin_deadline;
-use super::produce::propose_error;
-use super::{Api, at_most, invalid};
-use crate::access::{Operation, Resource};
+use crate::api::admin_deadline;
+use crate::api::produce::propose_error;
+use crate::api::{Session, at_most, invalid};
+use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::limits;
 
 /// Stands for the high watermark, as in Kafka's `DeleteRecords`.
 const ALL: i64 = -1;
 
-impl Api {
-    pub(super) async fn handle_trim_partitions(
+impl Session {
+    pub(crate) async fn handle_trim_partitions(
         &self,
         request: TrimPartitionsRequest,
     ) -> Result<TrimPartitionsResponse, Error> {
@@ -37,7 +37,7 @@ impl Api {
                     )
                 };
                 let trimmed = trimmed.unwrap_or_else(|_| Err(timed_out().with_maybe_written(true)));
-                let start = trimmed.map(Offset::to_wire);
+                let start = trimmed.map(Offset::to_wire).map_err(|error| self.locate(error));
                 let result = Some(start.map_or_else(Trimmed::Error, Trimmed::LogStart));
                 TrimPartitionsResult { result }
             }
@@ -52,11 +52,11 @@ impl Api {
         cluster: &Cluster,
         item: &TrimPartitionsItem,
     ) -> Result<Offset, Error> {
-        self.allow(Operation::Delete, Resource::Topic(&item.topic))?;
+        self.authorize(Operation::Delete, Resource::Topic(&item.topic))?;
         let group = cluster.find_fresh(&item.topic, item.partition, "").await?;
-        let (replica, _) = cluster.serving(group, self.listener)?;
+        let (replica, _) = cluster.serving(group)?;
         let partition = replica.partition();
-        let partition = partition.ok_or_else(|| cluster.not_leader(group, self.listener))?;
+        let partition = partition.ok_or_else(|| cluster.not_leader(group))?;
         let (name, number) = (&item.topic, item.partition);
         let before = partition.now().progress;
         let to = match item.before_offset {

@@ -9,7 +9,7 @@ use tidelog_types::{BrokerId, FeatureLevel, Incarnation, Timestamp, TopicId};
 use super::*;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::environment::TcpNetwork;
+use crate::network::TcpNetwork;
 
 fn environment(maps: Arc<dyn OpenMap>) -> Environment {
     let node = tidelog_raft::Environment {

@@ -44,7 +44,7 @@ impl Candidate {
 
 /// The start offsets of the partitions in `current` that the group's state does not list yet.
 /// `current` must be resolved from the group's own names and patterns.
-pub(in crate::groups) fn added_while_subscribed(
+pub(in crate::coordinator) fn added_while_subscribed(
     group: &Group,
     current: &Topics,
 ) -> Vec<OffsetChange> {

@@ -9,8 +9,8 @@ use tidelog_proto::v1::{
     OffsetCommit, Subscription, TopicPartition,
 };
 
-use super::super::super::Api;
 use super::super::route::to_coordinator;
+use crate::api::Session;
 
 /// The longest time that the coordinator may hold a heartbeat before it responds.
 const WAIT_MS_MAX: u32 = 3_000;
@@ -44,7 +44,7 @@ pub(super) type Heartbeat = BoxFuture<'static, Result<HeartbeatResponse, Error>>
 /// The subscription's identity and state as a member of its consumer group.
 #[derive(Debug)]
 pub(super) struct Membership {
-    api: Api,
+    session: Session,
     group: String,
     pub(super) member: String,
     subscription: Subscription,
@@ -55,8 +55,13 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    pub(super) fn new(api: Api, group: String, member: String, subscription: Subscription) -> Self {
-        Self { api, group, member, subscription, revision: 0, epoch: 0, session_timeout_ms: 0 }
+    pub(super) fn new(
+        session: Session,
+        group: String,
+        member: String,
+        subscription: Subscription,
+    ) -> Self {
+        Self { session, group, member, subscription, revision: 0, epoch: 0, session_timeout_ms: 0 }
     }
 
     /// Builds the next heartbeat. `holdings` lists all owned partitions, so omitting a revoked
@@ -76,8 +81,8 @@ impl Membership {
             holdings: listed.map(|partitions| Holdings { partitions }),
             max_wait_ms: wait_ms(self.session_timeout_ms),
         };
-        let api = self.api.clone();
-        Box::pin(async move { to_coordinator(&api, request).await })
+        let session = self.session.clone();
+        Box::pin(async move { to_coordinator(&session, request).await })
     }
 
     /// Updates the membership from a heartbeat response.
@@ -103,9 +108,9 @@ impl Membership {
             member_epoch: self.epoch,
             offsets: dues.iter().map(commit).collect(),
         };
-        let api = self.api.clone();
+        let session = self.session.clone();
         Box::pin(async move {
-            let response = to_coordinator(&api, request).await?;
+            let response = to_coordinator(&session, request).await?;
             let kept = response.results.into_iter().map(|result| match result.result {
                 Some(Committed::Committed(committed)) => Some(committed.offset),
                 Some(Committed::Error(_)) | None => None,
@@ -118,7 +123,7 @@ impl Membership {
     pub(super) async fn leave(&self) -> Result<(), Error> {
         let request =
             LeaveGroupRequest { group_id: self.group.clone(), member_id: self.member.clone() };
-        to_coordinator(&self.api, request).await.map(|_| ())
+        to_coordinator(&self.session, request).await.map(|_| ())
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 use prost::Message;
 use tidelog_proto::v1::{AssignedPartition, FetchRecordsResponse, FetchedRecord};
 
-use super::puller::{Puller, Reservation};
+use super::puller::{ChunkMemory, Puller};
 
 /// A partition that is assigned to the subscription.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(super) struct OwnedPartition {
     /// `None` while the start offset is being looked up.
     progress: Option<Progress>,
     /// The end offset and memory reservation of each chunk that is not completely sent.
-    reservations: VecDeque<(i64, Reservation)>,
+    reservations: VecDeque<(i64, ChunkMemory)>,
 }
 
 impl OwnedPartition {
@@ -50,7 +50,7 @@ impl OwnedPartition {
     }
 
     /// Buffers a chunk, and keeps its memory reservation until its records are sent.
-    pub(super) fn receive(&mut self, read: FetchRecordsResponse, reservation: Reservation) {
+    pub(super) fn receive(&mut self, read: FetchRecordsResponse, reservation: ChunkMemory) {
         self.requested = false;
         if let Some(progress) = &mut self.progress {
             self.reservations.push_back((read.next_offset, reservation));

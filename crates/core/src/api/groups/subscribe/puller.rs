@@ -1,5 +1,5 @@
 //! Reads one partition for a subscription, one chunk at a time. The next chunk is read only when
-//! the session requests it, so a slow client delays only its own partitions.
+//! the subscriber requests it, so a slow client delays only its own partitions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,11 +13,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::super::super::offsets::find_offset;
-use super::super::super::{Api, records};
 use super::membership::PartitionKey;
-use crate::budget::Loan;
+use crate::api::offsets::find_offset;
+use crate::api::{Session, records};
 use crate::limits;
+use crate::limits::budget::Reservation;
 
 /// The maximum number of records in a chunk.
 const RECORDS_MAX: u32 = 500;
@@ -31,7 +31,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The retry delay if the topic was deleted. The coordinator will soon revoke the partition.
 const DELETED_TOPIC_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The result of one read, which a puller sends to its session.
+/// The result of one read, which a puller sends to its subscriber.
 #[derive(Debug)]
 pub(super) struct Chunk {
     /// The topic and partition.
@@ -48,20 +48,20 @@ pub(super) enum Read {
     /// The start offset of a partition that has no committed offset.
     Begins(i64),
     /// Records, and their memory reservation until they are sent.
-    Records(FetchRecordsResponse, Reservation),
+    Records(FetchRecordsResponse, ChunkMemory),
 }
 
 /// The resources that a chunk holds: memory, and one of its subscription's chunk permits.
 #[derive(Debug)]
-pub(super) struct Reservation {
-    loan: Loan,
+pub(super) struct ChunkMemory {
+    memory: Reservation,
     _permit: OwnedSemaphorePermit,
 }
 
 /// The partition that a puller reads, and where it starts.
 #[derive(Debug)]
 pub(super) struct Source {
-    pub(super) api: Api,
+    pub(super) session: Session,
     pub(super) partition: PartitionKey,
     /// The topic's id, which distinguishes a re-created topic of the same name.
     pub(super) topic_id: String,
@@ -124,7 +124,7 @@ impl Source {
             _ => {
                 let first = self.start_offset().await;
                 let Ok(offset) = first.clone() else {
-                    // The task ends whether or not the session receives the error.
+                    // The task ends whether or not the subscriber receives the error.
                     let _ = chunks.send(chunk(first.map(Read::Begins))).await;
                     return;
                 };
@@ -155,9 +155,9 @@ impl Source {
         let (topic, partition) = &self.partition;
         loop {
             let find = async {
-                let cluster = self.api.core.cluster()?;
+                let cluster = self.session.core.cluster()?;
                 let group = cluster.find_fresh(topic, *partition, &self.topic_id).await?;
-                find_offset(&self.api, &cluster, topic, group, self.start).await
+                find_offset(&self.session, &cluster, topic, group, self.start).await
             };
             match find.await {
                 Ok(found) => return Ok(found.to_wire()),
@@ -167,9 +167,9 @@ impl Source {
     }
 
     /// Waits, without a timeout, for records at or after `next`.
-    async fn records_from(&self, next: i64) -> Result<(FetchRecordsResponse, Reservation), Error> {
+    async fn records_from(&self, next: i64) -> Result<(FetchRecordsResponse, ChunkMemory), Error> {
         loop {
-            let read = self.read(next, limits::SUBSCRIBE_PIECE_BYTES_MAX, WAIT_MS).await?;
+            let read = self.read(next, limits::SUBSCRIBE_CHUNK_BYTES_MAX, WAIT_MS).await?;
             if read.next_offset == next {
                 continue;
             }
@@ -179,32 +179,32 @@ impl Source {
             // Drop the records and read them again later, so that a waiting puller holds no memory.
             drop(read);
             let mut reservation = self.reserve().await?;
-            let read = self.read(next, reservation.loan.bytes(), 0).await?;
+            let read = self.read(next, reservation.memory.bytes(), 0).await?;
             if read.next_offset > next {
-                reservation.loan.settle(read.encoded_len());
+                reservation.memory.resize(read.encoded_len());
                 return Ok((read, reservation));
             }
         }
     }
 
     /// Reserves a chunk permit and `bytes` of memory, if both are available now.
-    fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
+    fn try_reserve(&self, bytes: usize) -> Option<ChunkMemory> {
         let permit = Arc::clone(&self.chunk_permits).try_acquire_owned().ok()?;
-        let loan = self.loan(bytes);
-        (loan.bytes() >= bytes).then_some(Reservation { loan, _permit: permit })
+        let memory = self.memory(bytes);
+        (memory.bytes() >= bytes).then_some(ChunkMemory { memory, _permit: permit })
     }
 
     /// Waits for a chunk permit, then reserves as much memory as is available for one chunk.
-    async fn reserve(&self) -> Result<Reservation, Error> {
+    async fn reserve(&self) -> Result<ChunkMemory, Error> {
         let permit = Arc::clone(&self.chunk_permits).acquire_owned().await;
         let permit = permit
             .map_err(|_| Error::new(ErrorCode::BrokerNotAvailable, "the subscription has ended"))?;
-        Ok(Reservation { loan: self.loan(limits::SUBSCRIBE_PIECE_BYTES_MAX), _permit: permit })
+        Ok(ChunkMemory { memory: self.memory(limits::SUBSCRIBE_CHUNK_BYTES_MAX), _permit: permit })
     }
 
-    fn loan(&self, bytes: usize) -> Loan {
-        let budget = &self.api.core.counters.subscribe_bytes.0;
-        budget.take_some(bytes, limits::SUBSCRIBE_PIECE_BYTES_LEAST)
+    fn memory(&self, bytes: usize) -> Reservation {
+        let budget = &self.session.core.counters.subscribe_bytes.0;
+        budget.reserve_up_to(bytes, limits::SUBSCRIBE_CHUNK_BYTES_MIN)
     }
 
     /// Reads one chunk, retrying after retriable errors.
@@ -224,7 +224,7 @@ impl Source {
             max_wait_ms: wait_ms,
         };
         loop {
-            match records::fetch_chunk(&self.api, request.clone(), &self.topic_id).await {
+            match records::fetch(&self.session, &request, &self.topic_id).await.map(|it| it.0) {
                 Ok(read) if read.next_offset >= next => return Ok(read),
                 Ok(read) => {
                     let returned = read.next_offset;

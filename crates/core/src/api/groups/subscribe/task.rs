@@ -16,17 +16,17 @@ use tidelog_proto::v1::{
     AssignedPartition, Error, HeartbeatResponse, SubscribeAck, SubscribeAssignment, SubscribeOpen,
     SubscribeOpened, SubscribeRecords, SubscribeRequest, SubscribeResponse, TopicPartition,
 };
-use tidelog_types::{ErrorCode, TopicId};
+use tidelog_types::ErrorCode;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
-use tonic::{Status, Streaming};
 use tracing::debug;
 
-use super::super::super::{Api, at_most, invalid};
-use super::Sent;
-use super::held::OwnedPartition;
 use super::membership::{Commit, CommitResults, DueOffset, Heartbeat, Membership, PartitionKey};
+use super::owned::OwnedPartition;
 use super::puller::{Chunk, Puller, Read, Source};
+use super::{Requests, Sent};
+use crate::GaugeGuard;
+use crate::api::{Session, at_most, invalid};
 use crate::limits;
 
 /// The interval between commits.
@@ -43,7 +43,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a closing stream waits for start offsets that are still being looked up.
 const FINAL_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The capacity of the channel from the pullers to the session. Each puller queues at most one
+/// The capacity of the channel from the pullers to the subscriber. Each puller queues at most one
 /// chunk.
 const CHUNKS_MAX: usize = 16;
 
@@ -59,8 +59,8 @@ struct Revoking {
 }
 
 /// The task of a subscription.
-pub(super) struct Session {
-    api: Api,
+pub(super) struct Subscriber {
+    session: Session,
     membership: Membership,
     start: Spec,
     held: BTreeMap<PartitionKey, OwnedPartition>,
@@ -83,10 +83,10 @@ pub(super) struct Session {
     stopping: watch::Receiver<bool>,
 }
 
-/// An event that wakes the session's loop.
+/// An event that wakes the subscriber's loop.
 enum Event {
     Heartbeat(Result<HeartbeatResponse, Error>),
-    ClientRequest(Option<Result<SubscribeRequest, Status>>),
+    ClientRequest(Option<SubscribeRequest>),
     Chunk(Chunk),
     Committed(Result<CommitResults, Error>),
     CommitDue,
@@ -97,22 +97,22 @@ enum Event {
     Stopping,
 }
 
-impl Session {
+impl Subscriber {
     /// Creates a subscription that has not joined its group yet.
     pub(super) fn new(
-        api: Api,
+        session: Session,
         open: SubscribeOpen,
         start: Spec,
         responses: mpsc::Sender<Sent>,
     ) -> Self {
-        let member = TopicId(api.core.env.random_uuid()).to_string();
+        let member = session.core.env.random_uuid().to_string();
         let subscription = open.subscription.unwrap_or_default();
         let opened = ResponseBody::Opened(SubscribeOpened { member_id: member.clone() });
-        let membership = Membership::new(api.clone(), open.group_id, member, subscription);
+        let membership = Membership::new(session.clone(), open.group_id, member, subscription);
         let (chunk_sender, chunks) = mpsc::channel(CHUNKS_MAX);
         Self {
-            stopping: api.core.stopping.subscribe(),
-            api,
+            stopping: session.core.stopping.subscribe(),
+            session,
             heartbeat: membership.heartbeat(None),
             membership,
             start,
@@ -125,18 +125,36 @@ impl Session {
             responses,
             chunks,
             chunk_sender,
-            chunk_permits: Arc::new(Semaphore::new(limits::SUBSCRIPTION_PIECES_MAX)),
+            chunk_permits: Arc::new(Semaphore::new(limits::SUBSCRIPTION_CHUNKS_MAX)),
             commit: None,
             commit_due: Instant::now() + COMMIT_INTERVAL,
             commit_retry_delay: COMMIT_RETRY_DELAY,
         }
     }
 
+    /// Runs the subscription in a task of its own, which holds `permits`.
+    #[inline(never)]
+    pub(super) fn spawn(
+        self,
+        requests: Requests,
+        joined: oneshot::Sender<Result<(), Error>>,
+        permits: (GaugeGuard, GaugeGuard),
+    ) {
+        let responses = self.responses.clone();
+        tokio::spawn(async move {
+            let _permits = permits;
+            if let Err(error) = self.run(requests, joined).await {
+                // The client may have disconnected.
+                let _ = responses.send((Err(error), None)).await;
+            }
+        });
+    }
+
     /// Joins the group and reports the result to `joined`. Then runs until the client disconnects,
     /// the broker stops or an error occurs, and finally commits and leaves the group.
-    pub(super) async fn run(
+    async fn run(
         mut self,
-        requests: Streaming<SubscribeRequest>,
+        requests: Requests,
         joined: oneshot::Sender<Result<(), Error>>,
     ) -> Result<(), Error> {
         // If `joined` has no receiver, the response channel is closed too, and `serve` returns.
@@ -189,13 +207,13 @@ impl Session {
         }
     }
 
-    async fn serve(&mut self, mut requests: Streaming<SubscribeRequest>) -> Result<(), Error> {
+    async fn serve(&mut self, mut requests: Requests) -> Result<(), Error> {
         loop {
             self.release();
             let full = self.send();
             self.read_ahead();
             match self.next(&mut requests, full).await {
-                Event::Gone | Event::ClientRequest(None | Some(Err(_))) => return Ok(()),
+                Event::Gone | Event::ClientRequest(None) => return Ok(()),
                 Event::Stopping => {
                     return Err(Error::new(
                         ErrorCode::BrokerNotAvailable,
@@ -204,7 +222,7 @@ impl Session {
                 }
                 Event::Writable | Event::Overdue => {}
                 Event::Heartbeat(response) => self.apply_assignment(&response?),
-                Event::ClientRequest(Some(Ok(request))) => self.handle_request(request)?,
+                Event::ClientRequest(Some(request)) => self.handle_request(request)?,
                 Event::Chunk(chunk) => self.receive(chunk)?,
                 Event::CommitDue => {
                     self.commit_due = Instant::now() + COMMIT_INTERVAL;
@@ -219,7 +237,7 @@ impl Session {
         }
     }
 
-    async fn next(&mut self, requests: &mut Streaming<SubscribeRequest>, full: bool) -> Event {
+    async fn next(&mut self, requests: &mut Requests, full: bool) -> Event {
         let overdue = self.leaving.values().map(|leaving| leaving.until).min();
         let Self { responses, stopping, commit, commit_due, chunks, heartbeat, .. } = self;
         let committing = commit.is_some();
@@ -315,7 +333,7 @@ impl Session {
     fn start_partition(&mut self, name: PartitionKey, assigned: &AssignedPartition) {
         let committed = assigned.committed.as_ref().map(|committed| committed.offset);
         let source = Source {
-            api: self.api.clone(),
+            session: self.session.clone(),
             partition: name.clone(),
             topic_id: assigned.topic_id.clone(),
             start: committed.map_or(self.start, Spec::Offset),
@@ -370,23 +388,23 @@ impl Session {
             let Ok(permit) = self.responses.try_reserve() else {
                 return !self.queued.is_empty() || self.next_to_send().is_some();
             };
-            let (body, loan) = if self.queued.is_empty() {
+            let (body, memory) = if self.queued.is_empty() {
                 let Some((name, most)) = self.next_to_send() else { return false };
                 let held = self.held.get_mut(&name).expect("it was just found");
-                let (records, bytes) = held.send(most, limits::SUBSCRIBE_PIECE_BYTES_MAX);
+                let (records, bytes) = held.send(most, limits::SUBSCRIBE_CHUNK_BYTES_MAX);
                 let granted_epoch = held.granted;
-                let budget = &self.api.core.counters.subscribe_bytes.0;
-                let loan = budget.take_some(bytes, bytes);
+                let budget = &self.session.core.counters.subscribe_bytes.0;
+                let memory = budget.reserve_up_to(bytes, bytes);
                 self.credit -= records.len() as u32;
                 self.outstanding += records.len();
                 let (topic, partition) = name.clone();
                 self.turn = Some(name);
                 let sent = SubscribeRecords { topic, partition, records, granted_epoch };
-                (ResponseBody::Records(sent), Some(loan))
+                (ResponseBody::Records(sent), Some(memory))
             } else {
                 (self.queued.remove(0), None)
             };
-            permit.send((Ok(SubscribeResponse { response: Some(body) }), loan));
+            permit.send((Ok(SubscribeResponse { response: Some(body) }), memory));
         }
     }
 
@@ -414,7 +432,7 @@ impl Session {
     /// reading overlaps with sending.
     fn read_ahead(&mut self) {
         let pending: usize = self.held.values().map(OwnedPartition::pending_bytes).sum();
-        if self.may_send() > 0 && pending < limits::SUBSCRIBE_PIECE_BYTES_MAX {
+        if self.may_send() > 0 && pending < limits::SUBSCRIBE_CHUNK_BYTES_MAX {
             self.held.values_mut().for_each(OwnedPartition::read_ahead);
         }
     }

@@ -1,11 +1,11 @@
-//! Maps a key to a partition with Kafka's murmur2 hash, so that all producers agree.
+//! Which partition a key belongs to: Kafka's murmur2, so that all producers agree.
 
 /// Kafka's seed.
 const SEED: u32 = 0x9747_b28c;
 
 /// The partition of `key` among `partitions`, which must not be 0.
-pub(crate) fn by_key(key: &[u8], partitions: u32) -> u32 {
-    // Like Kafka, clear the sign bit instead of taking the absolute value, which can overflow.
+pub fn partition_for_key(key: &[u8], partitions: u32) -> u32 {
+    // Kafka takes the sign bit away instead of the absolute value, which overflows for one hash.
     (murmur2(key) & 0x7fff_ffff) % partitions
 }
 
@@ -33,23 +33,3 @@ fn murmur2(bytes: &[u8]) -> u32 {
     hash ^ hash >> 15
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hashes_are_kafkas() {
-        // From Kafka's own UtilsTest.
-        let cases: [(&str, i32); 6] = [
-            ("21", -973_932_308),
-            ("foobar", -790_332_482),
-            ("a-little-bit-long-string", -985_981_536),
-            ("a-little-bit-longer-string", -1_486_304_829),
-            ("lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8", -58_897_971),
-            ("abc", 479_470_107),
-        ];
-        for (key, hash) in cases {
-            assert_eq!(murmur2(key.as_bytes()) as i32, hash, "{key}");
-        }
-    }
-}

@@ -1,0 +1,172 @@
+//! The request-response calls of a [`Session`], and the limits on how many run at once.
+//!
+//! The requests and responses are the plain structs of `tidelog-proto`, where each field is
+//! documented. A broker forwards them to another broker as they are.
+
+use futures_util::future::{BoxFuture, FutureExt};
+use tidelog_proto::v1;
+
+use super::{groups, offsets, produce, records};
+use crate::{Error, GaugeGuard, Session, limits};
+
+// The futures are boxed so that they are compiled here, and not again in each front end.
+macro_rules! calls {
+    ($($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident
+        = $handler:path $(, $class:ident)?;)*) => {
+        impl Session {$(
+            $(#[$doc])*
+            #[inline(never)]
+            pub fn $name(&self, request: v1::$request) -> Response<'_, v1::$response> {
+                Box::pin(async move {
+                    $(let _permit = self.admit(Class::$class)?;)?
+                    $handler(self, request).await.map_err(|error| self.locate(error))
+                })
+            }
+        )*}
+    };
+}
+
+type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;
+
+calls! {
+    /// Describes the cluster and its brokers.
+    describe_cluster(DescribeClusterRequest) -> DescribeClusterResponse
+        = Self::handle_describe_cluster;
+    /// Describes topics, with the leaders of their partitions.
+    describe_topics(DescribeTopicsRequest) -> DescribeTopicsResponse = Self::handle_describe_topics;
+    /// Lists one page of the topics that the caller may describe.
+    list_topics(ListTopicsRequest) -> ListTopicsResponse = Self::handle_list_topics;
+    /// Looks up offsets by time or position.
+    list_offsets(ListOffsetsRequest) -> ListOffsetsResponse = offsets::list;
+    /// Allocates a producer id, or bumps its epoch.
+    init_producer(InitProducerRequest) -> InitProducerResponse = produce::init_producer;
+    /// Writes records through any broker.
+    produce_records(ProduceRecordsRequest) -> ProduceRecordsResponse = records::produce;
+    /// Lists the consumer groups that the caller may describe.
+    list_groups(ListGroupsRequest) -> ListGroupsResponse = groups::list, Group;
+    /// Joins a consumer group or stays in it, and returns the assignment.
+    heartbeat(HeartbeatRequest) -> HeartbeatResponse = groups::to_coordinator, Group;
+    /// Removes a member from its consumer group.
+    leave_group(LeaveGroupRequest) -> LeaveGroupResponse = groups::to_coordinator, Group;
+    /// Commits offsets.
+    commit_offsets(CommitOffsetsRequest) -> CommitOffsetsResponse = groups::to_coordinator, Group;
+    /// Returns committed offsets.
+    fetch_offsets(FetchOffsetsRequest) -> FetchOffsetsResponse = groups::to_coordinator, Group;
+    /// Deletes committed offsets.
+    delete_offsets(DeleteOffsetsRequest) -> DeleteOffsetsResponse = groups::to_coordinator, Group;
+    /// Resets committed offsets.
+    seek_group(SeekGroupRequest) -> SeekGroupResponse = groups::to_coordinator, Group;
+    /// Describes a consumer group.
+    describe_group(DescribeGroupRequest) -> DescribeGroupResponse = groups::to_coordinator, Group;
+    /// Deletes a consumer group that has no members.
+    delete_group(DeleteGroupRequest) -> DeleteGroupResponse = groups::to_coordinator, Group;
+    /// Creates topics.
+    create_topics(CreateTopicsRequest) -> CreateTopicsResponse = Self::handle_create_topics, Admin;
+    /// Adds partitions to topics.
+    create_partitions(CreatePartitionsRequest) -> CreatePartitionsResponse
+        = Self::handle_create_partitions, Admin;
+    /// Deletes topics.
+    delete_topics(DeleteTopicsRequest) -> DeleteTopicsResponse = Self::handle_delete_topics, Admin;
+    /// Changes topic configs.
+    alter_configs(AlterConfigsRequest) -> AlterConfigsResponse = Self::handle_alter_configs, Admin;
+    /// Deletes the records before an offset.
+    trim_partitions(TrimPartitionsRequest) -> TrimPartitionsResponse
+        = Self::handle_trim_partitions, Admin;
+    /// Changes a topic's replication factor.
+    set_replication_factor(SetReplicationFactorRequest) -> SetReplicationFactorResponse
+        = Self::handle_set_replication_factor, Admin;
+    /// Returns the cluster-wide topic defaults.
+    describe_topic_defaults(DescribeTopicDefaultsRequest) -> DescribeTopicDefaultsResponse
+        = Self::handle_describe_topic_defaults, Admin;
+    /// Changes the cluster-wide topic defaults.
+    alter_topic_defaults(AlterTopicDefaultsRequest) -> AlterTopicDefaultsResponse
+        = Self::handle_alter_topic_defaults, Admin;
+    /// Transfers the leadership of partitions.
+    transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse
+        = Self::handle_transfer_leader, Admin;
+    /// Reports the cluster's health.
+    cluster_health(ClusterHealthRequest) -> ClusterHealthResponse
+        = Self::handle_cluster_health, Admin;
+    /// Describes the Raft groups of partitions.
+    describe_partition_raft(DescribePartitionRaftRequest) -> DescribePartitionRaftResponse
+        = Self::handle_describe_partition_raft, Admin;
+    /// Recovers Raft groups that have lost their quorum. This can lose data.
+    unsafe_recover(UnsafeRecoverRequest) -> UnsafeRecoverResponse
+        = Self::handle_unsafe_recover, Admin;
+    /// Reassigns replicas.
+    move_partitions(MovePartitionsRequest) -> MovePartitionsResponse
+        = Self::handle_move_partitions, Admin;
+    /// Spreads replicas evenly over the brokers.
+    rebalance_partitions(RebalancePartitionsRequest) -> RebalancePartitionsResponse
+        = Self::handle_rebalance_partitions, Admin;
+    /// Starts or cancels moving all replicas off a broker.
+    drain_broker(DrainBrokerRequest) -> DrainBrokerResponse = Self::handle_drain_broker, Admin;
+    /// Removes a drained broker.
+    remove_broker(RemoveBrokerRequest) -> RemoveBrokerResponse = Self::handle_remove_broker, Admin;
+    /// Raises the cluster's feature level.
+    finalize_upgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse
+        = Self::handle_finalize_upgrade, Admin;
+    /// Lists this broker's replicas.
+    describe_replicas(DescribeReplicasRequest) -> DescribeReplicasResponse
+        = Self::handle_describe_replicas, Admin;
+    /// Checks whether every Raft group keeps its quorum without a broker.
+    can_stop(CanStopRequest) -> CanStopResponse = Self::handle_can_stop, Admin;
+    /// Verifies the checksums of this broker's replica.
+    scrub_partition(ScrubPartitionRequest) -> ScrubPartitionResponse
+        = Self::handle_scrub_partition, Scrub;
+    /// Returns this broker's configuration.
+    describe_configuration(DescribeConfigurationRequest) -> DescribeConfigurationResponse
+        = Self::handle_describe_configuration;
+    /// Changes this broker's log filter.
+    set_log_level(SetLogLevelRequest) -> SetLogLevelResponse = Self::handle_set_log_level;
+}
+
+/// A class of calls that share a concurrency limit.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Class {
+    Admin,
+    /// A scrub can take days, so scrubs do not count against the limit of admin calls.
+    Scrub,
+    Group,
+    Subscription,
+    /// Calls that convert between records and batches, and so may decompress a batch.
+    Records,
+    Reader,
+}
+
+impl Session {
+    /// Reads records through any broker. Keep the second value until the response is sent: it
+    /// reserves the response's memory.
+    #[inline(never)]
+    pub fn fetch_records(
+        &self,
+        request: v1::FetchRecordsRequest,
+    ) -> Response<'_, records::Fetched> {
+        async move { records::fetch(self, &request, "").await }.boxed()
+    }
+
+    /// Counts a call as running, or rejects it if its class is at its limit.
+    pub(super) fn admit(&self, class: Class) -> Result<GaugeGuard, Error> {
+        let (counters, streams_max) =
+            (&self.core.counters, self.core.config.limits.fetch_streams as usize);
+        let (gauge, max, what) = match class {
+            Class::Admin => (&counters.admin_calls, limits::ADMIN_CALLS_MAX, "admin calls"),
+            Class::Scrub => (&counters.scrub_calls, limits::SCRUB_CALLS_MAX, "scrubs"),
+            Class::Group => {
+                (&counters.group_calls, limits::GROUP_CALLS_MAX, "consumer group calls")
+            }
+            Class::Subscription => {
+                (&counters.subscriptions, limits::SUBSCRIPTIONS_MAX, "subscriptions")
+            }
+            Class::Records => (
+                &counters.records_calls,
+                limits::RECORDS_CALLS_MAX,
+                "ProduceRecords and FetchRecords calls",
+            ),
+            Class::Reader => {
+                (&counters.fetch_streams, streams_max, "fetch streams (limits.fetch_streams)")
+            }
+        };
+        gauge.admit(max, what)
+    }
+}

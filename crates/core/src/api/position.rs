@@ -1,0 +1,121 @@
+//! Finds a position in a partition that this broker leads: confirms the leadership, then resolves
+//! an offset, a time or a bound.
+
+use std::sync::Arc;
+
+use tidelog_proto::v1::offset_spec::Spec;
+use tidelog_proto::v1::{Error, OffsetBound};
+use tidelog_raft::{Partition, ReadError, View};
+use tidelog_types::{ErrorCode, GroupId, Offset, Timestamp};
+use tokio::time::timeout;
+
+use super::produce::propose_error;
+use super::{Session, invalid};
+use crate::cluster::Cluster;
+use crate::limits;
+use crate::replicas::hosted::Replica;
+
+/// Returns the partition if this broker leads it, in a leader epoch at least as new as the
+/// client's.
+pub(super) fn serving(
+    cluster: &Cluster,
+    group: GroupId,
+    leader_epoch: Option<i32>,
+) -> Result<(Arc<Replica>, Partition), Error> {
+    let (replica, leadership) = cluster.serving(group)?;
+    let deposed = leader_epoch.is_some_and(|known| leadership.term.to_leader_epoch() < known);
+    match replica.partition().cloned() {
+        Some(partition) if !deposed => Ok((replica, partition)),
+        _ => Err(cluster.not_leader(group)),
+    }
+}
+
+/// Returns watermarks that include everything committed before the call. A quorum confirms the
+/// leadership first, so that a deposed leader cannot hide acknowledged records or reject a valid
+/// offset.
+pub(super) async fn fresh_view(
+    session: &Session,
+    cluster: &Cluster,
+    partition: &Partition,
+) -> Result<View, Error> {
+    let group = partition.group();
+    let fresh = async {
+        let confirmed = partition.linearize().await;
+        confirmed.map_err(|err| propose_error(session, cluster, group, &err))?;
+        // Records become visible before openraft learns that their entry was applied.
+        Ok(partition.now())
+    };
+    let timed_out = |_| cluster.not_leader(group);
+    timeout(limits::LINEARIZE_TIMEOUT, fresh).await.map_err(timed_out)?
+}
+
+/// Resolves `spec` to an offset between the log start and the high watermark.
+pub(super) async fn resolve(
+    partition: &Partition,
+    view: View,
+    spec: &Spec,
+) -> Result<Offset, Error> {
+    let progress = view.progress;
+    match spec {
+        Spec::Offset(wire) => {
+            let offset = Offset::from_wire(*wire);
+            let offset = offset
+                .ok_or_else(|| invalid(format!("offset is {wire}, but must not be negative")))?;
+            if (progress.log_start..=progress.high_watermark).contains(&offset) {
+                return Ok(offset);
+            }
+            Err(read_error(&ReadError::OutOfRange {
+                offset,
+                log_start: progress.log_start,
+                high_watermark: progress.high_watermark,
+            }))
+        }
+        Spec::TimeMs(time) => {
+            let found = find_time(partition, view, Timestamp(*time)).await?;
+            Ok(found.map_or(progress.high_watermark, |(offset, _)| offset))
+        }
+        Spec::Bound(bound) => match OffsetBound::try_from(*bound) {
+            Ok(OffsetBound::Earliest) => Ok(progress.log_start),
+            Ok(OffsetBound::Latest) => Ok(progress.high_watermark),
+            Ok(OffsetBound::Unspecified) | Err(_) => {
+                Err(invalid(format!("bound is {bound}, but must be earliest or latest")))
+            }
+        },
+    }
+}
+
+/// Finds the first record at or after `time`. The search covers all committed records, so it first
+/// waits until they are on this replica's own disk.
+pub(super) async fn find_time(
+    partition: &Partition,
+    view: View,
+    time: Timestamp,
+) -> Result<Option<(Offset, Timestamp)>, Error> {
+    let here = |now: &View| now.readable >= view.progress.high_watermark;
+    let timed_out = || {
+        Error::new(
+            ErrorCode::OffsetNotAvailable,
+            "the leader has not written all committed records to its own disk yet: retry later",
+        )
+        .with_retry_after(limits::RETRY_AFTER)
+    };
+    let mut changes = partition.view();
+    match timeout(limits::LINEARIZE_TIMEOUT, changes.wait_for(here)).await {
+        Ok(Ok(_)) => {}
+        _ => return Err(timed_out()),
+    }
+    partition.offset_at(time).await.map_err(|err| read_error(&err))
+}
+
+/// Converts a failed read into a protocol error.
+pub(super) fn read_error(err: &ReadError) -> Error {
+    let code = match err {
+        ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        ReadError::Corrupt(_) => ErrorCode::CorruptMessage,
+        _ => ErrorCode::StorageError,
+    };
+    let mut error = Error::new(code, err.to_string());
+    // A retry can succeed, because the broker repairs corruption from the other replicas.
+    error.retriable |= matches!(err, ReadError::Corrupt(_));
+    error
+}

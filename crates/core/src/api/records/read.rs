@@ -1,0 +1,240 @@
+//! Reads a partition from any broker: decodes batches on the leader, or forwards the call there.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use tidelog_proto::v1::{
+    Error, FetchRecordsRequest, FetchRecordsResponse, FetchedRecord, Record, RecordHeader,
+};
+use tidelog_types::{BrokerId, ErrorCode, GroupId, Offset, batch};
+use tokio::time::{Instant, sleep};
+
+use super::{RETRY_DELAY, may_retry, remote_leader};
+use crate::api::fetch::{READ_BYTES_MIN, Reader, Start};
+use crate::api::{Class, Session, size, task_failed, time};
+use crate::auth::{Operation, Resource};
+use crate::cluster::Cluster;
+use crate::{GaugeGuard, Reservation, limits};
+
+/// How long a fetch keeps trying to reach a leader.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A response, with the memory and the call permit that it holds. An empty response may have no
+/// permit.
+pub(crate) type Fetched = (FetchRecordsResponse, (Reservation, Option<GaugeGuard>));
+
+/// Fetches records. `topic_id`, unless it is empty, guards against a re-created topic.
+pub(crate) async fn fetch(
+    session: &Session,
+    request: &FetchRecordsRequest,
+    topic_id: &str,
+) -> Result<Fetched, Error> {
+    let bounds = FetchLimits::of(request)?;
+    session.authorize(Operation::Read, Resource::Topic(&request.topic))?;
+    let cluster = session.core.cluster()?;
+    let group = cluster.find_fresh(&request.topic, request.partition, topic_id).await?;
+    let until = Instant::now() + FETCH_TIMEOUT;
+    loop {
+        let read = match remote_leader(session, &cluster, group) {
+            None => fetch_local(session, &cluster, group, request, &bounds).await,
+            Some(leader) => {
+                let read =
+                    fetch_remote(session, &cluster, leader, request, &bounds, until + bounds.wait)
+                        .await;
+                // The request names the topic without its id, so check that the topic was not
+                // re-created meanwhile.
+                read.and_then(|read| {
+                    cluster.find(&request.topic, request.partition, topic_id).map(|_| read)
+                })
+            }
+        };
+        match read {
+            Err(error) if may_retry(session, &error, until) => sleep(RETRY_DELAY).await,
+            other => return other.map_err(|error| session.fetch_failed(error)),
+        }
+    }
+}
+
+async fn fetch_remote(
+    session: &Session,
+    cluster: &Cluster,
+    leader: BrokerId,
+    request: &FetchRecordsRequest,
+    bounds: &FetchLimits,
+    until: Instant,
+) -> Result<Fetched, Error> {
+    // A long poll takes no permit while it waits, so that idle consumers do not block other calls.
+    let mut permit =
+        if bounds.wait.is_zero() { Some(session.admit(Class::Records)?) } else { None };
+    let mut request = request.clone();
+    // Ask the leader for no more bytes than this broker could reserve.
+    let reserved = session.core.fetched.reserve_up_to(bounds.bytes, READ_BYTES_MIN).bytes();
+    request.max_bytes = u32::try_from(reserved).unwrap_or(u32::MAX);
+    let lost = |reason| {
+        Error::new(
+            ErrorCode::BrokerNotAvailable,
+            format!("cannot read from the partition's leader: {reason}"),
+        )
+    };
+    let response = cluster.forward(leader, &request, until - Instant::now()).await;
+    let response = response.map_err(|err| err.or_else(lost))?;
+    if permit.is_none() && !response.records.is_empty() {
+        // Without a permit, drop the response: fetching it again is better than unbounded memory
+        // use.
+        permit = Some(session.admit(Class::Records)?);
+    }
+    let bytes = response.encoded_len();
+    let memory = session.core.fetched.reserve_up_to(bytes, bytes);
+    Ok((response, (memory, permit)))
+}
+
+/// The validated limits of a `FetchRecords` request.
+struct FetchLimits {
+    records: usize,
+    bytes: usize,
+    wait: Duration,
+}
+
+impl FetchLimits {
+    fn of(request: &FetchRecordsRequest) -> Result<Self, Error> {
+        let (default, max) =
+            (limits::FETCH_RESPONSE_BYTES_DEFAULT, limits::FETCH_RESPONSE_BYTES_MAX);
+        let records = size(
+            request.max_records,
+            limits::FETCH_RECORDS_DEFAULT,
+            limits::FETCH_RECORDS_MAX,
+            "max_records",
+        )?;
+        let bytes = size(request.max_bytes, default, max, "max_bytes")?;
+        let bytes = bytes.min(limits::FETCH_RECORDS_BYTES_MAX);
+        let wait =
+            time(request.max_wait_ms, Duration::ZERO, limits::FETCH_WAIT_MAX, "max_wait_ms")?;
+        Ok(Self { records, bytes, wait })
+    }
+}
+
+async fn fetch_local(
+    session: &Session,
+    cluster: &Arc<Cluster>,
+    group: GroupId,
+    request: &FetchRecordsRequest,
+    bounds: &FetchLimits,
+) -> Result<Fetched, Error> {
+    let position = request.start.and_then(|start| start.spec);
+    let mut reader =
+        Reader::open(session, Arc::clone(cluster), group, Start { position, ..Start::default() })
+            .await?;
+    reader.pause = *reader.replica.read_pause.borrow();
+    reader.wait_for_records(Instant::now() + bounds.wait).await;
+    // Take the permit only after the wait, so that idle consumers do not block other calls.
+    let permit = session.admit(Class::Records)?;
+    let (read, mut memory) = reader.read_batches(bounds.bytes).await?;
+    reader.replica.read_pause.send_replace(reader.pause);
+    let (start, next, batches, bytes_max) =
+        (reader.next_offset(), read.next, read.batches.len(), memory.bytes());
+    let decompress_permit = Arc::clone(&session.core.decompression_slots).acquire_owned().await;
+    // Decode on a blocking thread: decompressing a large batch on an async worker could delay Raft
+    // heartbeats for too long.
+    let records_max = bounds.records;
+    let decoded = move || {
+        // The work continues if the call is cancelled, so the work holds the permit.
+        let _decompress_permit = decompress_permit;
+        decode(&read.batches, start, records_max, bytes_max)
+    };
+    let decoded = session.core.env.blocking(decoded).await;
+    let decoded = decoded
+        .map_err(task_failed)?
+        .map_err(|err| Error::new(err.error_code(), err.to_string()))?;
+    reader.advance(
+        decoded.next.unwrap_or(next),
+        batches,
+        decoded.records.len() as u64,
+        decoded.bytes,
+    );
+    memory.resize(decoded.bytes);
+    let response = FetchRecordsResponse {
+        records: decoded.records,
+        next_offset: reader.next_offset().to_wire(),
+        high_watermark: reader.retained().end.max(next).to_wire(),
+        log_start: reader.retained().start.to_wire(),
+    };
+    Ok((response, (memory, Some(permit))))
+}
+
+/// The decoded records of one response.
+#[derive(Default)]
+struct Decoded {
+    records: Vec<FetchedRecord>,
+    bytes: usize,
+    /// The offset of the first record that did not fit.
+    next: Option<Offset>,
+}
+
+/// Decodes `batches` from offset `start`, up to the limits. The first record may exceed
+/// `bytes_max`.
+///
+/// # Errors
+/// Fails if a batch is corrupt, or if the first record exceeds the maximum message size.
+fn decode(
+    batches: &[Bytes],
+    start: Offset,
+    records_max: usize,
+    bytes_max: usize,
+) -> Result<Decoded, batch::BatchError> {
+    let mut decoded = Decoded::default();
+    for batch in batches {
+        for record in batch::records(batch, limits::DECOMPRESSED_BYTES_MAX)? {
+            let record = record?;
+            if record.offset < start {
+                continue;
+            }
+            let bytes = decoded.bytes + record_bytes(&record);
+            let full = decoded.records.len() >= records_max || bytes > bytes_max;
+            if full && !decoded.records.is_empty() {
+                decoded.next = Some(record.offset);
+                return Ok(decoded);
+            }
+            if bytes > limits::MESSAGE_BYTES_MAX {
+                return Err(batch::BatchError::TooLarge {
+                    bytes,
+                    bytes_max: limits::MESSAGE_BYTES_MAX,
+                });
+            }
+            decoded.bytes = bytes;
+            decoded.records.push(record_to_proto(record));
+        }
+    }
+    Ok(decoded)
+}
+
+/// The memory that a record takes in a response, including per-record and per-header overhead. It
+/// always exceeds the encoded size, so a limit on the sum also limits the encoded response.
+fn record_bytes(record: &batch::Record) -> usize {
+    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+    let header = |header: &batch::Header| {
+        size_of::<RecordHeader>() + header.name.len() + length(&header.value)
+    };
+    let headers = record.headers.iter().map(header).sum::<usize>();
+    size_of::<FetchedRecord>() + length(&record.key) + length(&record.value) + headers
+}
+
+/// Copies a record into its protobuf message. Sharing the batch's buffer would keep the whole
+/// decompressed batch in memory until the client has read the response.
+fn record_to_proto(record: batch::Record) -> FetchedRecord {
+    let own = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
+    let header = |header: batch::Header| RecordHeader {
+        name: header.name.as_str().to_owned(),
+        value: own(header.value),
+    };
+    FetchedRecord {
+        offset: record.offset.to_wire(),
+        record: Some(Record {
+            key: own(record.key),
+            value: own(record.value),
+            headers: record.headers.into_iter().map(header).collect(),
+            time_ms: Some(record.timestamp.0),
+        }),
+    }
+}

@@ -1,0 +1,227 @@
+//! Writes to a partition from any broker: encodes records, and forwards them to the leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tidelog_proto::v1::produce_records_result::Result as Written;
+use tidelog_proto::v1::produce_response::Result as ProduceResult;
+use tidelog_proto::v1::{
+    Error, ProduceRecordsRequest, ProduceRecordsResponse, ProduceRecordsResult, ProduceRequest,
+    Record, RecordHeader,
+};
+use tidelog_types::batch::{self, Builder, Codec, NewRecord};
+use tidelog_types::partitioner::partition_for_key;
+use tidelog_types::{BrokerId, ErrorCode, GroupId, ProducerEpoch, ProducerId, Timestamp};
+use tokio::time::{Instant, sleep};
+
+use super::{RETRY_DELAY, may_retry, remote_leader};
+use crate::api::produce::{append, deadline};
+use crate::api::{Class, Session, at_most, invalid};
+use crate::auth::{Operation, Resource};
+use crate::cluster::Cluster;
+use crate::limits;
+
+/// Extra time after a forwarded call's deadline, so that the leader's own timeout error can arrive.
+const GRACE: Duration = Duration::from_millis(500);
+
+/// The producer id, epoch and base sequence of an idempotent write.
+type Sequence = (ProducerId, ProducerEpoch, i32);
+
+pub(crate) async fn produce(
+    session: &Session,
+    request: ProduceRecordsRequest,
+) -> Result<ProduceRecordsResponse, Error> {
+    if request.records.is_empty() {
+        return Err(invalid("the request contains no records"));
+    }
+    at_most(request.records.len(), limits::PRODUCE_RECORDS_MAX, "records")?;
+    let sequence = sequence(&request)?;
+    let _permit = session.admit(Class::Records)?;
+    let until = Instant::now() + deadline(request.timeout_ms)?;
+    session.authorize(Operation::Write, Resource::Topic(&request.topic))?;
+    let cluster = session.core.cluster()?;
+    let first = request.partition.unwrap_or_default();
+    let group = cluster.find_fresh(&request.topic, first, "").await?;
+    let machine = cluster.machine();
+    let partitions = machine.topic(group.topic).map_or(1, |topic| topic.partitions.len() as u32);
+    let targets = choose_partitions(session, &request, partitions);
+
+    let mut by_partition: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
+    for (index, partition) in targets.iter().enumerate() {
+        by_partition.entry(*partition).or_default().push(index);
+    }
+    let writes = by_partition.into_iter().map(|(partition, indexes)| {
+        let (cluster, request) = (&cluster, &request);
+        async move {
+            let records: Vec<_> = indexes.iter().map(|n| &request.records[*n]).collect();
+            let written =
+                write(session, cluster, &request.topic, partition, &records, sequence, until).await;
+            (indexes, written)
+        }
+    });
+    let mut results: Vec<_> = targets
+        .iter()
+        .map(|partition| ProduceRecordsResult { partition: *partition, result: None })
+        .collect();
+    for (indexes, written) in join_all(writes).await {
+        for (n, index) in indexes.into_iter().enumerate() {
+            let result = written.clone().map(|base| base + n as i64);
+            results[index].result = Some(result.map_or_else(Written::Error, Written::Offset));
+        }
+    }
+    Ok(ProduceRecordsResponse { results })
+}
+
+/// The sequence of an idempotent request.
+fn sequence(request: &ProduceRecordsRequest) -> Result<Option<Sequence>, Error> {
+    let Some(sequence) = &request.sequence else { return Ok(None) };
+    if request.partition.is_none() {
+        return Err(invalid("sequence requires partition: sequences are counted per partition"));
+    }
+    let producer = sequence.producer.and_then(|producer| producer.parts());
+    let (id, epoch) = producer
+        .ok_or_else(|| invalid("sequence.producer must be an identity from InitProducer"))?;
+    match sequence.base_sequence {
+        base @ 0.. => Ok(Some((id, epoch, base))),
+        base => Err(invalid(format!("sequence.base_sequence is {base}, it must not be negative"))),
+    }
+}
+
+/// Chooses the partition of each record.
+fn choose_partitions(
+    session: &Session,
+    request: &ProduceRecordsRequest,
+    partitions: u32,
+) -> Vec<u32> {
+    if let Some(partition) = request.partition {
+        return vec![partition; request.records.len()];
+    }
+    let keyless = ((session.core.env.node.entropy)() % u64::from(partitions)) as u32;
+    let keys = request.records.iter().map(|record| record.key.as_ref());
+    keys.map(|key| key.map_or(keyless, |key| partition_for_key(key, partitions))).collect()
+}
+
+/// Writes records to one partition through its leader, and returns the offset of the first. Retries
+/// only while it is certain that nothing was written.
+async fn write(
+    session: &Session,
+    cluster: &Arc<Cluster>,
+    topic: &str,
+    partition: u32,
+    records: &[&Record],
+    sequence: Option<Sequence>,
+    until: Instant,
+) -> Result<i64, Error> {
+    let batch = encode(records, sequence, cluster.node.now())?;
+    let group = cluster.find(topic, partition, "")?;
+    loop {
+        let written = match remote_leader(session, cluster, group) {
+            None => {
+                append(session, cluster, group, batch.clone(), until).await.map(|it| it.base_offset)
+            }
+            Some(leader) => {
+                let forward =
+                    Forward { cluster, leader, topic, group, timeout: until - Instant::now() };
+                match sequence {
+                    Some(_) => forward.batch(batch.clone()).await,
+                    None => forward.records(records).await,
+                }
+            }
+        };
+        match written {
+            Err(error) if may_retry(session, &error, until) => sleep(RETRY_DELAY).await,
+            other => return other.map_err(|error| session.locate(error)),
+        }
+    }
+}
+
+/// One attempt to write to a partition through its leader.
+struct Forward<'a> {
+    cluster: &'a Cluster,
+    leader: BrokerId,
+    topic: &'a str,
+    group: GroupId,
+    timeout: Duration,
+}
+
+impl Forward<'_> {
+    /// Forwards records without a producer sequence. Returns the offset of the first.
+    async fn records(self, records: &[&Record]) -> Result<i64, Error> {
+        let request = ProduceRecordsRequest {
+            topic: self.topic.to_owned(),
+            partition: Some(self.group.partition.0),
+            records: records.iter().map(|record| (*record).clone()).collect(),
+            timeout_ms: self.timeout_ms(),
+            sequence: None,
+        };
+        let response = self.cluster.forward(self.leader, &request, self.timeout + GRACE).await;
+        let results = response.map_err(|err| err.or_else(outcome_unknown))?.results;
+        match results.into_iter().next().and_then(|first| first.result) {
+            Some(Written::Offset(base)) => Ok(base),
+            Some(Written::Error(error)) => Err(error),
+            None => Err(outcome_unknown("the response is empty".to_owned())),
+        }
+    }
+
+    /// Forwards an encoded batch, with the producer id in its header. Returns its base offset.
+    ///
+    /// An older leader would ignore `ProduceRecordsRequest.sequence` and append a retry twice, but
+    /// every version deduplicates by the batch header.
+    async fn batch(self, batch: Bytes) -> Result<i64, Error> {
+        let request = ProduceRequest {
+            correlation_id: 0,
+            topic: self.topic.to_owned(),
+            partition: self.group.partition.0,
+            batch,
+            timeout_ms: self.timeout_ms(),
+            topic_id: self.group.topic.to_string(),
+        };
+        let response = self.cluster.forward(self.leader, &request, self.timeout + GRACE).await;
+        match response.map_err(|err| err.or_else(outcome_unknown))?.result {
+            Some(ProduceResult::Appended(appended)) => Ok(appended.base_offset),
+            Some(ProduceResult::Error(error)) => Err(error),
+            None => Err(outcome_unknown("the response is empty".to_owned())),
+        }
+    }
+
+    fn timeout_ms(&self) -> u32 {
+        u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX).max(1)
+    }
+}
+
+fn outcome_unknown(reason: String) -> Error {
+    Error::new(
+        ErrorCode::RequestTimedOut,
+        format!("cannot write through the partition's leader: {reason}"),
+    )
+}
+
+fn encode(records: &[&Record], sequence: Option<Sequence>, now: Timestamp) -> Result<Bytes, Error> {
+    let rejected = |err: batch::BatchError| Error::new(err.error_code(), err.to_string());
+    let mut builder = Builder::new();
+    for record in records {
+        let value = |header: &RecordHeader| header.value.clone();
+        let values: Vec<_> = record.headers.iter().map(value).collect();
+        let names = record.headers.iter().map(|header| header.name.as_str());
+        let headers: Vec<_> = names.zip(values.iter().map(Option::as_deref)).collect();
+        let new = NewRecord {
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            headers: &headers,
+            timestamp: record.time_ms.map_or(now, Timestamp),
+        };
+        if builder.bytes_with(&new) > limits::BATCH_BYTES_MAX {
+            let max = limits::BATCH_BYTES_MAX;
+            let message = format!(
+                "the records for one partition exceed the batch limit of {max} bytes: send \
+             fewer per call"
+            );
+            return Err(Error::new(ErrorCode::MessageTooLarge, message));
+        }
+        builder.push(&new).map_err(rejected)?;
+    }
+    builder.finish(Codec::None, sequence).map_err(rejected)
+}

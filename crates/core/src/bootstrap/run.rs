@@ -1,0 +1,230 @@
+//! Opens the Raft node and runs the broker's background tasks.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tidelog_log::OpenError;
+use tidelog_raft::{
+    BulkLimits, Compacting, Error as RaftError, Metadata, Node, NodeConfig, Scrubbing, with_sources,
+};
+use tidelog_types::{GroupId, NodeId};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tracing::{error, warn};
+
+use super::error::RunError;
+use super::formation::{self, Bootstrapped, bootstrap};
+use super::identity::Identity;
+use super::registry::{self, Advertised};
+use super::{handshake, join};
+use crate::cluster::view::View;
+use crate::cluster::{Cluster, connectivity};
+use crate::config::{Config, HostPort};
+use crate::controller::{drainer, voters};
+use crate::coordinator;
+use crate::core::{Core, Phase};
+use crate::network::ListenerName;
+use crate::peer::connections::Peers;
+use crate::replicas::{leaders, reassignment, reconcile, repair};
+
+/// The subdirectory of the data directory that holds the metadata view.
+const VIEW_DIR: &str = "view";
+
+impl Core {
+    /// Finds the cluster, opens the Raft node and runs the background tasks until one of them
+    /// fails.
+    #[inline(never)]
+    pub fn run(
+        self: Arc<Self>,
+        advertised: Vec<(ListenerName, HostPort)>,
+    ) -> BoxFuture<'static, Result<(), RunError>> {
+        Box::pin(run(self, advertised))
+    }
+}
+
+async fn run(core: Arc<Core>, advertised: Vec<(ListenerName, HostPort)>) -> Result<(), RunError> {
+    let handshake = Arc::clone(&core.handshake);
+    let waiting = |reason: &str| {
+        core.phase.send_replace(Phase::Waiting(reason.into()));
+    };
+    let Bootstrapped { identity, initialize } =
+        bootstrap(&core.config, &core.env, core.identity.clone(), &handshake, waiting).await?;
+    let internal = advertised.iter().find(|(name, _)| *name == ListenerName::Internal);
+    let internal = internal.map(|(_, address)| address.to_string());
+    let node = NodeConfig { address: internal, ..node_config(&core.config, &identity) };
+    let cluster = open_cluster(&core, &identity, node, initialize).await?;
+    core.phase.send_replace(Phase::Running(Arc::clone(&cluster)));
+
+    let mut tasks = JoinSet::new();
+    let software = core.env.software.clone();
+    let advertised = Advertised { listeners: advertised, software };
+    if !core.config.seeds.is_empty() {
+        let (config, env) = (core.config.clone(), core.env.clone());
+        let announced = join::announce(Arc::clone(&cluster), config, env, advertised.clone());
+        tasks.spawn(announced);
+    }
+    let (config, env) = (core.config.clone(), core.env.clone());
+    tasks.spawn(handshake::catch_up(Arc::clone(&cluster), config, env, Arc::clone(&handshake)));
+    tasks.spawn(fail_if_declared_lost(cluster.node.cast_out()));
+    let node = cluster.node.clone();
+    tasks.spawn(async move { Err(node.panicked().await) });
+    let restarted = Arc::clone(&cluster);
+    tasks.spawn(never_fails(async move { restarted.catch_up_after_start().await }));
+    tasks.spawn(never_fails(reconcile::follow(Arc::clone(&cluster), core.config.clone())));
+    tasks.spawn(never_fails(repair::quarantine_corrupt(Arc::clone(&cluster))));
+    tasks.spawn(never_fails(leaders::report(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(leaders::balance(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(leaders::shed_leadership(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(reassignment::follow(Arc::clone(&cluster))));
+    tasks.spawn(never_fails(connectivity::log_changes(Arc::clone(&cluster))));
+    tasks.spawn(never_fails(voters::follow(Arc::clone(&cluster))));
+    tasks.spawn(never_fails(drainer::follow(Arc::clone(&cluster), core.config.clone())));
+    tasks.spawn(never_fails(coordinator::maintain(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(coordinator::measure(Arc::clone(&core), Arc::clone(&cluster))));
+    let (config, env) = (core.config.clone(), core.env.clone());
+    tasks.spawn(registry::follow(cluster, config, env, identity, advertised, handshake));
+    while let Some(ended) = tasks.join_next().await {
+        match ended {
+            Ok(Ok(())) => {}
+            Ok(Err(reason)) => return Err(RunError::Refused(reason)),
+            Err(err) => {
+                error!(%err, "a task panicked");
+                return Err(RunError::Panicked(err.to_string()));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails when another broker reports that this one was declared lost.
+async fn fail_if_declared_lost(mut notice: watch::Receiver<Option<String>>) -> Result<(), String> {
+    match notice.wait_for(Option::is_some).await.as_deref() {
+        Ok(Some(reason)) => Err(format!(
+            "{reason}. If this was intended, wait until the broker's id is removed, then empty its \
+             data directory and set seeds to rejoin; keep the directory until then"
+        )),
+        // The Raft node has shut down.
+        _ => Ok(()),
+    }
+}
+
+async fn never_fails(task: impl Future<Output = ()>) -> Result<(), String> {
+    task.await;
+    Ok(())
+}
+
+async fn open_cluster(
+    core: &Arc<Core>,
+    identity: &Identity,
+
+    node: NodeConfig,
+    initialize: Option<BTreeSet<NodeId>>,
+) -> Result<Arc<Cluster>, RunError> {
+    let failed = |err: &dyn std::error::Error| RunError::Node(with_sources(err));
+    let (config, env, handshake) = (&core.config, &core.env, &core.handshake);
+    let node = Node::open(node, env.node.clone());
+    let node = node.await.map_err(|err| match err {
+        RaftError::Log { source: OpenError::Corrupt { .. }, .. } => {
+            RunError::Votes(with_sources(&err))
+        }
+        _ => failed(&err),
+    })?;
+    let first = if config.seeds.is_empty() {
+        let initial = config.initial_brokers.iter().map(|one| one.address.to_string());
+        formation::initial_nodes(config).into_iter().zip(initial).collect()
+    } else {
+        join::known(config, env, handshake).await
+    };
+    let initial_nodes: Vec<NodeId> = first.keys().copied().collect();
+    node.set_addresses(first);
+    core.raft.switch(node.service(Arc::clone(handshake) as _));
+    let metadata = open_metadata(&node, &initial_nodes, initialize).await;
+    let metadata = metadata.map_err(|err| failed(&err))?;
+    registry::check_level_not_newer(&metadata.view().borrow(), handshake.levels(), config.broker())
+        .map_err(RunError::Refused)?;
+    handshake.follow(metadata.view());
+    if config.seeds.is_empty() && metadata.raft_status().last.is_none() {
+        // The metadata log is empty, so the broker knows no more than when it joined. Report the
+        // cluster id now: the other brokers may be waiting for it to form a quorum.
+        handshake.join(identity);
+    }
+    let dir = config.data_dir.join(VIEW_DIR);
+    let view = View::open(env.clone(), dir, metadata.view()).await.map_err(|err| failed(&err))?;
+    let peers = Peers::new(Arc::clone(&env.node.connector));
+    let software = env.software.clone();
+    let cluster = Cluster::new(config, software, identity, node, metadata, view, peers);
+    cluster.node.set_configs(Arc::new(reconcile::LatestConfigs(Arc::downgrade(&cluster))));
+    Ok(cluster)
+}
+
+/// The delay between attempts to open or repair the metadata log.
+const REPAIR_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Opens the metadata Raft group. A corrupt log is repaired first, because the broker can do
+/// nothing without metadata.
+///
+/// The repair fetches from the initial brokers or seeds in `first`, and from any broker that
+/// connects to this one. That includes the leader, which may have joined the cluster later.
+async fn open_metadata(
+    node: &Node,
+    first: &[NodeId],
+    initialize: Option<BTreeSet<NodeId>>,
+) -> Result<Metadata, tidelog_raft::Error> {
+    loop {
+        match node.open_metadata(initialize.clone()).await {
+            Err(err @ tidelog_raft::Error::Quarantined { is_repairable: true, .. }) => {
+                error!(err = with_sources(&err), "metadata replica is corrupt and was quarantined");
+            }
+            Err(tidelog_raft::Error::Io(err)) if err.kind() == io::ErrorKind::StorageFull => {
+                warn!(%err, "cannot open the metadata log until disk space is freed");
+                sleep(REPAIR_RETRY_DELAY).await;
+                continue;
+            }
+            opened => return opened,
+        }
+        loop {
+            node.call_back();
+            let others: BTreeSet<NodeId> = first.iter().copied().chain(node.live()).collect();
+            let others: Vec<NodeId> = others.into_iter().collect();
+            let Err(err) = node.refill(GroupId::METADATA, &others).await else { break };
+            warn!(err = with_sources(&err), "failed to repair the metadata replica, retrying");
+            sleep(REPAIR_RETRY_DELAY).await;
+        }
+    }
+}
+
+fn node_config(config: &Config, identity: &Identity) -> NodeConfig {
+    let raft = &config.raft;
+    NodeConfig {
+        tail_cache_bytes: config.storage.tail_cache.bytes(),
+        commands_segment_bytes: config.storage.commands_segment.0,
+        clean_every: config.storage.clean_every.0,
+        spares_max: config.storage.spares_max as usize,
+        scrubbing: Scrubbing {
+            every: config.storage.scrub_every.0,
+            rate_max: config.storage.scrub_rate_max.0,
+        },
+        compacting: Compacting {
+            rate_max: config.storage.compact_rate_max.0,
+            keys_bytes_max: config.storage.compact_keys.bytes(),
+        },
+        learn_rate_max: config.replicas.move_rate_max.0,
+        read_rate_max: config.storage.read_rate_max.0,
+        bulk: BulkLimits {
+            read_percent: config.storage.read_percent,
+            write_bytes: config.limits.bulk_write_bytes.bytes(),
+        },
+        free_min: config.storage.free_min.0,
+        heartbeat: raft.heartbeat.0,
+        election_min: raft.election_min.0,
+        election_max: raft.election_max.0,
+        probe: raft.probe.0,
+        probe_missed: raft.probe_missed.0,
+        sleep_after: Some(raft.sleep_after.0).filter(|after| !after.is_zero()),
+        ..NodeConfig::new(identity.node(), identity.cluster_id.clone(), config.data_dir.clone())
+    }
+}

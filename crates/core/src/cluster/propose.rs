@@ -1,0 +1,161 @@
+//! Proposes metadata changes to the controller, and waits for this broker to catch up with it.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tidelog_proto::v1::{CommandRequest, CommandResponse, Error};
+use tidelog_raft::Progress;
+use tidelog_state::metadata::{Command, Outcome, Refusal, decode_reply};
+use tidelog_types::{ErrorCode, LogIndex};
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::debug;
+
+use super::{CATCH_UP_TIMEOUT, Cluster};
+use crate::peer::controller;
+
+/// The delay before a request to the controller is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The timeout of one attempt, so that a frozen controller cannot use up the whole deadline.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Cluster {
+    /// Proposes a command to the controller and waits until its effect is visible on this broker.
+    pub(crate) async fn propose(
+        &self,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Outcome, Error> {
+        let request = CommandRequest { command: command.encode().into(), forward: false };
+        let response = self.ask_controller(&request, deadline).await?;
+        let reply = decode_reply(&response.reply)
+            .map_err(|err| Error::new(ErrorCode::UnknownServerError, err.to_string()))?;
+        let outcome = reply.map_err(rejected)?;
+        self.reach(LogIndex(response.applied), deadline).await?;
+        Ok(outcome)
+    }
+
+    /// Waits until all metadata changes committed before this call are visible on this broker.
+    ///
+    /// One request to the controller serves all callers that arrived before it was sent, so that
+    /// lookups of nonexistent topics cannot flood the controller.
+    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
+        let called = Instant::now();
+        let timed_out =
+            |_| Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");
+        let mut caught_up = timeout_at(deadline, self.caught_up.lock()).await.map_err(timed_out)?;
+        if caught_up.is_some_and(|began| began >= called) {
+            return Ok(());
+        }
+        let began = Instant::now();
+        self.reach(self.read_index(deadline).await?, deadline).await?;
+        *caught_up = Some(began);
+        Ok(())
+    }
+
+    /// Catches up with the metadata changes made while this broker was down, retrying forever. The
+    /// broker is not ready until this completes.
+    pub(crate) async fn catch_up_after_start(&self) {
+        if self.machine_changes().wait_for(|machine| machine.cluster().is_some()).await.is_err() {
+            return;
+        }
+        // Don't use `catch_up`: without a quorum, other callers would queue behind these retries.
+        let attempt =
+            |deadline| async move { self.reach(self.read_index(deadline).await?, deadline).await };
+        while let Err(error) = attempt(Instant::now() + CATCH_UP_TIMEOUT).await {
+            debug!(error.message, "the broker has not caught up with the metadata yet");
+            sleep(RETRY_DELAY).await;
+        }
+        self.has_caught_up.store(true, Ordering::Release);
+    }
+
+    /// Like [`Cluster::catch_up`], but waits only for the in-memory metadata. The on-disk view can
+    /// be blocked by a full disk.
+    pub(crate) async fn catch_up_in_memory(&self, deadline: Instant) -> Result<(), Error> {
+        let read_index = self.read_index(deadline).await?;
+        let timed_out =
+            || Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");
+        let applied = timeout_at(deadline, self.applied(read_index)).await;
+        applied.unwrap_or(false).then_some(()).ok_or_else(timed_out)
+    }
+
+    /// Returns a read index: a log index, confirmed by a quorum, that covers all changes committed
+    /// before this call.
+    async fn read_index(&self, deadline: Instant) -> Result<LogIndex, Error> {
+        let request = CommandRequest { command: Bytes::new(), forward: false };
+        Ok(LogIndex(self.ask_controller(&request, deadline).await?.applied))
+    }
+
+    /// Waits until the entry at `index` is applied. Returns `false` if the replica has stopped.
+    async fn applied(&self, index: LogIndex) -> bool {
+        // Use Raft's applied index. The published metadata skips no-op entries until the next real
+        // change, so its position differs between brokers.
+        let at = |progress: &Progress| progress.applied.is_some_and(|at| at.index >= index);
+        self.metadata.progress().wait_for(at).await.is_ok()
+    }
+
+    async fn reach(&self, index: LogIndex, deadline: Instant) -> Result<(), Error> {
+        let shown = async {
+            if !self.applied(index).await {
+                return false;
+            }
+            // All changes up to `index` are published by now. Wait for the view to apply them.
+            if let Some(changed) = self.machine().applied() {
+                self.view.reach(changed.index).await;
+            }
+            true
+        };
+        // The change is committed, but describe calls on this broker may not show it yet.
+        let message = "timed out waiting for this broker to apply the latest metadata";
+        let timed_out = || Error::new(ErrorCode::RequestTimedOut, message);
+        timeout_at(deadline, shown).await.unwrap_or(false).then_some(()).ok_or_else(timed_out)
+    }
+
+    pub(crate) async fn ask_controller(
+        &self,
+        request: &CommandRequest,
+        deadline: Instant,
+    ) -> Result<CommandResponse, Error> {
+        loop {
+            let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
+            let problem = match timeout_at(until, self.send_to_controller(request)).await {
+                Ok(Ok(response)) => return Ok(response),
+                // Rejected commands arrive as responses. Any other failure can be retried, because
+                // every command is safe to propose twice.
+                Ok(Err(problem)) => problem,
+                Err(_) => "timed out".to_owned(),
+            };
+            if Instant::now() + RETRY_DELAY >= deadline {
+                let message = format!("request to the metadata leader failed: {problem}");
+                return Err(Error::new(ErrorCode::RequestTimedOut, message));
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn send_to_controller(
+        &self,
+        request: &CommandRequest,
+    ) -> Result<CommandResponse, String> {
+        let leader = self.controller().ok_or("no leader is elected")?;
+        if leader == self.me {
+            return controller::execute(&self.metadata, request)
+                .await
+                .map_err(|err| err.to_string());
+        }
+        let response = self.forward(leader.broker, request, ATTEMPT_TIMEOUT).await;
+        response.map_err(|err| format!("broker {}: {err}", leader.broker))
+    }
+}
+
+/// Converts the metadata's rejection of a command to the error for the client.
+pub(crate) fn rejected(refusal: Refusal) -> Error {
+    Error::new(refusal.code, refusal.message)
+}
+
+/// The error for an outcome that does not match the proposed command, which is a bug.
+pub(crate) fn unexpected(outcome: &Outcome) -> Error {
+    let message = format!("unexpected response from the metadata leader: {outcome:?}");
+    Error::new(ErrorCode::UnknownServerError, message)
+}

@@ -1,0 +1,95 @@
+//! Everything that a Tidelog broker decides, independent of the protocol that a client speaks.
+//!
+//! Programs that embed a broker use `tidelog-broker`. This crate is for its protocol front ends.
+//!
+//! # Actors
+//!
+//! Each broker has one [`Core`]. It hosts replicas of three kinds of Raft group:
+//!
+//! - One **metadata** Raft group holds the brokers, topics and replica assignments. Its leader is
+//!   the controller, as in Kafka's KRaft mode (KIP-500). Unlike in KRaft, every broker can be a
+//!   voter.
+//! - Each **partition** is a Raft group, whose log is the record log. A write needs a majority, so
+//!   there is no in-sync replica set to manage.
+//! - Each **group coordinator** is a Raft group that holds consumer groups and their offsets. The
+//!   coordinator computes assignments, as in KIP-848.
+//!
+//! # Requests
+//!
+//! A front end opens a [`Session`] for its caller, which is the only way to reach any of these. The
+//! session asks the [`auth::Authorizer`], applies the limits, and finds the responsible Raft group.
+//!
+//! - **Writes** go through an [`Appender`]. It reserves memory, validates the batch and queues it
+//!   on the partition's leader. The ack follows when a majority has the batch on disk.
+//! - **Reads** go through a [`Reader`]. Opening one confirms the leadership with a quorum
+//!   (ReadIndex, section 6.4 of the Raft thesis), so a deposed leader cannot hide acknowledged
+//!   records.
+//! - **Other calls** are accepted by any broker, which forwards them once if it is not responsible.
+//!   Kafka would send the client to the right broker instead.
+//!
+//! Every failure is an [`Error`], with one of Kafka's error codes. It is the same type in the core,
+//! between brokers and on the wire, so a code from a newer broker reaches the client unchanged.
+//!
+//! # Modules
+//!
+//! | Module | Holds |
+//! |---|---|
+//! | `session`, [`auth`] | the entry point, and authorization |
+//! | `api` | the calls of a session |
+//! | `peer` | calls between brokers; the only module that uses gRPC |
+//! | `cluster` | this broker's copy of the metadata, and proposals to the controller |
+//! | `bootstrap` | identity, forming or joining a cluster, starting the background tasks |
+//! | `replicas`, `controller`, `coordinator` | the background tasks of each role |
+//! | [`config`], [`limits`], `metrics` | these also generate their pages in `docs/` |
+//!
+//! # Invariants
+//!
+//! - Only Raft decides what is committed, and no read goes beyond the high watermark.
+//! - A call is authorized on the broker where it enters, and is forwarded at most once.
+//! - Only a committed metadata command deletes a replica.
+//! - No call waits for memory. Producers are told to retry, and consumers get smaller responses.
+//! - All I/O, time and randomness come from the [`Environment`], so a simulation is repeatable.
+
+mod api;
+pub mod auth;
+mod bootstrap;
+mod cluster;
+pub mod config;
+mod controller;
+mod coordinator;
+mod core;
+#[cfg(test)]
+mod docs_test;
+mod environment;
+#[cfg(tidelog_faults)]
+pub mod faults;
+mod formats;
+pub mod limits;
+mod metrics;
+mod network;
+mod peer;
+mod replicas;
+mod session;
+
+pub use api::fetch::{Fetched, READ_BYTES_MIN, Reader, Start};
+pub use api::produce::Appender;
+pub use api::{PartitionRef, exhausted, invalid, size, time};
+pub use bootstrap::DataDir;
+pub use bootstrap::error::{RunError, StartError};
+pub use bootstrap::formation::FormationError;
+pub use bootstrap::identity::{Identity, IdentityError};
+pub use cluster::log_names::WithTopicNames;
+pub use cluster::view::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put, SledMaps};
+pub use config::Config;
+pub use environment::{Environment, LogFilter, software};
+pub use formats::{Format, formats};
+pub use limits::budget::{Budget, Reservation};
+pub use metrics::CONTENT_TYPE as METRICS_CONTENT_TYPE;
+pub use metrics::counters::GaugeGuard;
+pub use network::{BoundNetwork, Listener, ListenerName, Network, TcpNetwork};
+pub use session::Session;
+pub use tidelog_proto::v1::Error;
+pub use tidelog_raft::BoxedIo;
+pub use tidelog_state::metadata::Software;
+
+pub use self::core::Core;

@@ -1,0 +1,124 @@
+//! The broker's listeners, and the network that binds them.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::{Mutex, PoisonError};
+use std::{fmt, io};
+
+use futures_util::future::BoxFuture;
+use tidelog_raft::BoxedIo;
+use tokio::net::TcpListener;
+
+use crate::config::HostPort;
+
+/// One of a broker's listeners.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum ListenerName {
+    /// gRPC for clients.
+    Client,
+    /// gRPC between brokers.
+    Internal,
+    /// HTTP for monitoring.
+    Http,
+}
+
+impl ListenerName {
+    /// The name, as in the configuration and in the broker registry.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Internal => "internal",
+            Self::Http => "http",
+        }
+    }
+}
+
+impl fmt::Display for ListenerName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// Creates listeners.
+pub trait Network: Send + Sync + fmt::Debug + 'static {
+    /// Listens at `address`.
+    fn bind<'a>(
+        &'a self,
+        name: ListenerName,
+        address: &'a HostPort,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
+}
+
+/// Accepts connections.
+pub trait Listener: Send + 'static {
+    /// The bound address.
+    ///
+    /// # Errors
+    /// When the operating system cannot report the address.
+    fn address(&self) -> io::Result<SocketAddr>;
+
+    /// Accepts the next connection. Cancel safe.
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>>;
+}
+
+/// TCP, with `TCP_NODELAY` on each connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TcpNetwork;
+
+impl Network for TcpNetwork {
+    fn bind<'a>(
+        &'a self,
+        _name: ListenerName,
+        address: &'a HostPort,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move {
+            let listener = TcpListener::bind((address.host.as_str(), address.port)).await?;
+            Ok(Box::new(listener) as Box<dyn Listener>)
+        })
+    }
+}
+
+impl Listener for TcpListener {
+    fn address(&self) -> io::Result<SocketAddr> {
+        self.local_addr()
+    }
+
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>> {
+        Box::pin(async move {
+            let (stream, _) = TcpListener::accept(self).await?;
+            stream.set_nodelay(true)?;
+            Ok(Box::new(stream) as BoxedIo)
+        })
+    }
+}
+
+/// Listeners that are already bound, for tests that let the system choose ports.
+#[derive(Default)]
+pub struct BoundNetwork(Mutex<HashMap<ListenerName, Box<dyn Listener>>>);
+
+impl BoundNetwork {
+    /// The three listeners of one broker.
+    #[must_use]
+    pub fn new(listeners: HashMap<ListenerName, Box<dyn Listener>>) -> Self {
+        Self(Mutex::new(listeners))
+    }
+}
+
+impl fmt::Debug for BoundNetwork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BoundNetwork").finish_non_exhaustive()
+    }
+}
+
+impl Network for BoundNetwork {
+    fn bind<'a>(
+        &'a self,
+        name: ListenerName,
+        _address: &'a HostPort,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        let listener = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
+        let taken = || io::Error::new(io::ErrorKind::AddrInUse, "listener is already in use");
+        Box::pin(std::future::ready(listener.ok_or_else(taken)))
+    }
+}

@@ -1,0 +1,180 @@
+//! Sends a request to another broker, once. The caller decides whether a retry is safe.
+
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes};
+use prost::Message;
+use tidelog_proto::v1::{self, Error};
+use tidelog_types::{BrokerId, ErrorCode};
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Status};
+
+use super::connections::Peers;
+use crate::cluster::Cluster;
+use crate::limits::MESSAGE_BYTES_MAX;
+use crate::network::ListenerName;
+
+/// A request that one broker can send to another.
+pub(crate) trait Rpc: Message {
+    type Response: Message + Default;
+
+    /// The gRPC method.
+    const PATH: &'static str;
+
+    /// Whether the receiver may hold the request for long before it responds.
+    fn is_long_poll(&self) -> bool {
+        false
+    }
+}
+
+macro_rules! rpcs {
+    ($($request:ident -> $response:ident, $path:literal $(, |$it:pat_param| $long:expr)?;)*) => {$(
+        impl Rpc for v1::$request {
+            type Response = v1::$response;
+            const PATH: &'static str = concat!("/tidelog.v1.", $path);
+            $(fn is_long_poll(&self) -> bool { let $it = self; $long })?
+        }
+    )*};
+}
+
+rpcs! {
+    // On the wire, a stream of one request and one response is the same as a unary call.
+    ProduceRequest -> ProduceResponse, "LogService/Produce";
+    ProduceRecordsRequest -> ProduceRecordsResponse, "LogService/ProduceRecords";
+    FetchRecordsRequest -> FetchRecordsResponse, "LogService/FetchRecords", |it| it.max_wait_ms > 0;
+    ListOffsetsRequest -> ListOffsetsResponse, "LogService/ListOffsets";
+    HeartbeatRequest -> HeartbeatResponse, "GroupService/Heartbeat", |it| it.max_wait_ms > 0;
+    LeaveGroupRequest -> LeaveGroupResponse, "GroupService/LeaveGroup";
+    CommitOffsetsRequest -> CommitOffsetsResponse, "GroupService/CommitOffsets";
+    FetchOffsetsRequest -> FetchOffsetsResponse, "GroupService/FetchOffsets";
+    DeleteOffsetsRequest -> DeleteOffsetsResponse, "GroupService/DeleteOffsets";
+    SeekGroupRequest -> SeekGroupResponse, "GroupService/SeekGroup";
+    ListGroupsRequest -> ListGroupsResponse, "GroupService/ListGroups";
+    DescribeGroupRequest -> DescribeGroupResponse, "GroupService/DescribeGroup";
+    DeleteGroupRequest -> DeleteGroupResponse, "GroupService/DeleteGroup";
+    ClusterHealthRequest -> ClusterHealthResponse, "AdminService/ClusterHealth";
+    DescribeReplicasRequest -> DescribeReplicasResponse, "AdminService/DescribeReplicas";
+    CanStopRequest -> CanStopResponse, "AdminService/CanStop", |_| true;
+    CommandRequest -> CommandResponse, "ControllerService/Command";
+}
+
+/// Why a forwarded request has no response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ForwardError {
+    /// The request never left this broker.
+    #[error("{0}")]
+    NotSent(String),
+    /// The other broker responded with an error.
+    #[error("{0}")]
+    Rejected(Error),
+    /// The call timed out or its connection broke. The request may have taken effect.
+    #[error("{0}")]
+    Lost(String),
+}
+
+impl ForwardError {
+    /// The other broker's error. If there is none, `unreachable` makes one from the reason.
+    pub(crate) fn or_else(self, unreachable: impl FnOnce(String) -> Error) -> Error {
+        match self {
+            Self::Rejected(error) => error,
+            Self::NotSent(reason) => unreachable(reason).with_maybe_written(false),
+            Self::Lost(reason) => unreachable(reason),
+        }
+    }
+}
+
+impl Cluster {
+    /// Sends `request` to the internal listener of broker `to`.
+    pub(crate) async fn forward<R: Rpc>(
+        &self,
+        to: BrokerId,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response, ForwardError> {
+        let unknown = || ForwardError::NotSent(format!("broker {to} has no known address"));
+        let address = self.address(to, ListenerName::Internal).ok_or_else(unknown)?;
+        self.peers.call(&address, request, timeout).await
+    }
+}
+
+impl Peers {
+    /// Sends `request` to the internal listener at `address`.
+    pub(crate) async fn call<R: Rpc>(
+        &self,
+        address: &str,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response, ForwardError> {
+        let channel = self.channel(address, request.is_long_poll());
+        let channel = channel.map_err(|err| ForwardError::NotSent(err.to_string()))?;
+        let response = exchange(channel, R::PATH, request.encode_to_vec().into(), timeout).await?;
+        R::Response::decode(response).map_err(|err| ForwardError::Lost(err.to_string()))
+    }
+}
+
+/// Makes a unary call with encoded messages, so that tonic's client is compiled once for all
+/// methods.
+async fn exchange(
+    channel: Channel,
+    path: &'static str,
+    request: Bytes,
+    timeout: Duration,
+) -> Result<Bytes, ForwardError> {
+    let mut grpc = tonic::client::Grpc::new(channel)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let call = async {
+        grpc.ready().await.map_err(|err| Status::unavailable(err.to_string()))?;
+        grpc.unary(Request::new(request), PathAndQuery::from_static(path), Encoded).await
+    };
+    let timed_out = |_| ForwardError::Lost("timed out waiting for the response".to_owned());
+    let response = tokio::time::timeout(timeout, call).await.map_err(timed_out)?;
+    response.map(tonic::Response::into_inner).map_err(|status| match Error::from_status(&status) {
+        Some(error) => ForwardError::Rejected(error),
+        // The response was too large, and would be again after a retry.
+        None if status.code() == Code::OutOfRange => {
+            ForwardError::Rejected(Error::new(ErrorCode::MessageTooLarge, status.message()))
+        }
+        None => ForwardError::Lost(status.message().to_owned()),
+    })
+}
+
+/// A codec for messages that are already encoded.
+#[derive(Clone, Copy)]
+struct Encoded;
+
+impl Codec for Encoded {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message);
+        Ok(())
+    }
+}
+
+impl Decoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+    }
+}
