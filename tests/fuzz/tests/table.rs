@@ -10,7 +10,7 @@ use tidelog_fuzz::targets;
 /// Files below `crates` that see no bytes of others: what is generated, what tests are made of, and what
 /// people type.
 const ELSEWHERE: [&str; 5] =
-    ["proto/src/gen/", "cli/", "testing/", "log/src/sim/", "broker/src/faults/"];
+    ["proto/src/gen/", "cli/", "testing/", "log/src/sim/", "core/src/faults/"];
 
 /// What sees bytes of a disk all the same.
 const HERE: [&str; 2] = ["cli/src/backup", "cli/src/record/json.rs"];

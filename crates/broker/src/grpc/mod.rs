@@ -39,8 +39,7 @@ use self::lifecycle::Lifecycle;
 use self::produce::ProduceStream;
 use self::services::Services;
 use crate::listener::accept;
-use crate::listener::closable::Closable;
-use crate::listener::guarded::Guarded;
+use crate::listener::connection::Connection;
 
 macro_rules! limited {
     ($server:expr) => {
@@ -137,8 +136,8 @@ async fn serve(
     let core = &core;
     let connections = unfold(listener, |mut listener| async move {
         let (io, permit) = accept(name, &mut *listener, permits).await;
-        let io = Box::new(Closable::new(io, core.closed()));
-        Some((Ok::<_, Infallible>(Guarded::new(io, permit, limits::HANDSHAKE_TIMEOUT)), listener))
+        let connection = Connection::new(io, permit, Box::pin(core.closed()));
+        Some((Ok::<_, Infallible>(connection), listener))
     });
     if let Err(err) =
         server.serve_with_incoming_shutdown(service, connections, core.stopped()).await

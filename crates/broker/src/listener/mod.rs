@@ -1,7 +1,6 @@
 //! Accepts connections, within a limit for each listener.
 
-pub(crate) mod closable;
-pub(crate) mod guarded;
+pub(crate) mod connection;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,7 +11,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("state", &["types"]),
     ("proto", &["types"]),
     ("raft", &["log", "proto", "state", "types"]),
-    ("broker", &["log", "proto", "raft", "state", "types"]),
+    ("core", &["log", "proto", "raft", "state", "types"]),
+// Without `raft`, `state` and `log`, a front end reaches partitions only through a session.
+("broker", &["core", "proto", "types"]),
     ("client", &["proto", "types"]),
     ("testing", &["broker", "types"]),
     ("cli", &["broker", "client", "log", "types"]),
@@ -115,9 +117,25 @@ fn the_checker_has_no_dependency_on_the_product() {
 
 #[test]
 fn openraft_and_sled_are_each_used_by_one_crate() {
-    for (name, home) in [("openraft", "raft"), ("sled", "broker")] {
+    for (name, home) in [("openraft", "raft"), ("sled", "core")] {
         for manifest in Manifest::all().iter().filter(|manifest| manifest.folder != home) {
             assert!(!manifest.dependencies().contains(name), "{} uses {name}", manifest.folder);
         }
     }
+}
+
+#[test]
+fn core_uses_tonic_only_for_calls_between_brokers() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/src");
+    let (mut pending, mut users) = (vec![root.clone()], Vec::new());
+    while let Some(path) = pending.pop() {
+        if path.is_dir() {
+            pending.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else if fs::read_to_string(&path).unwrap().contains("tonic::") {
+            users.push(path);
+        }
+    }
+    assert!(!users.is_empty());
+    users.retain(|path| !path.starts_with(root.join("peer")));
+    assert_eq!(users, Vec::<PathBuf>::new());
 }

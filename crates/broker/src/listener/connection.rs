@@ -1,0 +1,163 @@
+//! A gRPC connection that counts against its listener's limit, times out its handshake, and that
+//! the broker can close from outside the task that serves it.
+//!
+//! HTTP/2's graceful shutdown sends GOAWAY and a PING, then waits for the peer's acknowledgement
+//! and for every stream to end. A peer can delay both indefinitely, and tonic offers no way to give
+//! up on it. Failing the connection's I/O ends its task.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
+use tidelog_core::{BoxedIo, limits};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Sleep, sleep};
+use tonic::transport::server::Connected;
+
+/// The length of the preface that an HTTP/2 client sends first (RFC 9113, 3.4).
+const PREFACE_BYTES: usize = 24;
+
+/// A byte stream whose operations fail instead of waiting once the broker has closed it.
+pub(crate) struct Connection {
+    io: BoxedIo,
+    closed: Fuse<BoxFuture<'static, ()>>,
+    /// The bytes of the preface that are still missing, and their timeout.
+    preface: (usize, Pin<Box<Sleep>>),
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Connection {
+    pub(crate) fn new(
+        io: BoxedIo,
+        permit: OwnedSemaphorePermit,
+        closed: BoxFuture<'static, ()>,
+    ) -> Self {
+        let preface = (PREFACE_BYTES, Box::pin(sleep(limits::HANDSHAKE_TIMEOUT)));
+        Self { io, closed: closed.fuse(), preface, _permit: permit }
+    }
+
+    fn poll_io<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(Pin<&mut BoxedIo>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        let polled = poll(Pin::new(&mut self.io), cx);
+        if polled.is_pending()
+            && (self.closed.is_terminated() || self.closed.poll_unpin(cx).is_ready())
+        {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        polled
+    }
+}
+
+impl Connected for Connection {
+    type ConnectInfo = ();
+
+    fn connect_info(&self) {}
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let polled = self.poll_io(cx, |io, cx| io.poll_read(cx, buffer));
+        let (missing, timeout) = &mut self.preface;
+        *missing = missing.saturating_sub(buffer.filled().len() - before);
+        if *missing > 0 && polled.is_pending() && timeout.poll_unpin(cx).is_ready() {
+            let message = "timed out waiting for the HTTP/2 preface";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, message)));
+        }
+        polled
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_io(cx, |io, cx| io.poll_write(cx, bytes))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_io(cx, |io, cx| io.poll_write_vectored(cx, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_io(cx, |io, cx| io.poll_flush(cx))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_io(cx, |io, cx| io.poll_shutdown(cx))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    const BUFFER_BYTES: usize = 64;
+    const NEVER: Duration = Duration::from_secs(3600);
+
+    fn connect(close_after: Duration) -> (Connection, DuplexStream, Arc<Semaphore>) {
+        let (client, server) = duplex(BUFFER_BYTES);
+        let permits = Arc::new(Semaphore::new(1));
+        let permit = Arc::clone(&permits).try_acquire_owned().unwrap();
+        (Connection::new(Box::new(server), permit, sleep(close_after).boxed()), client, permits)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn closing_fails_a_blocked_write_and_later_reads() {
+        let (mut connection, _client, _) = connect(Duration::from_secs(1));
+        connection.write_all(&[0; BUFFER_BYTES]).await.unwrap();
+        let blocked = connection.write_all(b"more").await.unwrap_err();
+        assert_eq!(blocked.kind(), io::ErrorKind::ConnectionAborted);
+        assert_eq!(
+            connection.read_u8().await.unwrap_err().kind(),
+            io::ErrorKind::ConnectionAborted
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_connection_times_out_and_releases_its_permit() {
+        let (mut connection, mut client, permits) = connect(NEVER);
+        client.write_all(b"PRI").await.unwrap();
+        let mut bytes = [0; BUFFER_BYTES];
+        assert_eq!(connection.read(&mut bytes).await.unwrap(), 3);
+        assert_eq!(permits.available_permits(), 0);
+        assert_eq!(connection.read(&mut bytes).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        drop(connection);
+        assert_eq!(permits.available_permits(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_the_preface_silence_is_allowed() {
+        let (mut connection, mut client, _) = connect(NEVER);
+        client.write_all(&[b'x'; PREFACE_BYTES]).await.unwrap();
+        let mut bytes = [0; PREFACE_BYTES];
+        connection.read_exact(&mut bytes).await.unwrap();
+        let silence = tokio::time::timeout(Duration::from_secs(60), connection.read(&mut bytes));
+        assert!(silence.await.is_err());
+    }
+}
