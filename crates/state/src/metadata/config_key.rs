@@ -1,6 +1,7 @@
 //! The topic configs that exist: their Kafka names, valid values and defaults.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use tidelog_types::FeatureLevel;
 
@@ -81,6 +82,17 @@ enum Rule {
     Ratio { default_permille: u16 },
     /// One of these words. The first is the default.
     Word(&'static [&'static str]),
+}
+
+impl Rule {
+    const fn number(default: i64, range: RangeInclusive<i64>, unit: &'static str) -> Self {
+        Self::Number { default, min: *range.start(), max: *range.end(), unit, minus_one: None }
+    }
+
+    /// A positive number, or -1 for no limit.
+    const fn limit(default: i64, unit: &'static str) -> Self {
+        Self::Number { default, min: 1, max: i64::MAX, unit, minus_one: Some("no limit") }
+    }
 }
 
 impl ConfigKey {
@@ -198,60 +210,18 @@ impl ConfigKey {
         match self {
             Self::CleanupPolicy => Rule::Word(&["delete", "compact", "compact,delete"]),
             Self::CompressionType => Rule::Word(&["producer"]),
-            Self::DeleteRetentionMs => {
-                Rule::Number { default: DAY_MS, min: 0, max: i64::MAX, unit: "ms", minus_one: None }
-            }
+            Self::DeleteRetentionMs => Rule::number(DAY_MS, 0..=i64::MAX, "ms"),
             Self::Durability => Rule::Word(&["fsync", "replicated"]),
-            Self::MaxCompactionLagMs => Rule::Number {
-                default: i64::MAX,
-                min: 1,
-                max: i64::MAX,
-                unit: "ms",
-                minus_one: None,
-            },
-            Self::MaxMessageBytes => Rule::Number {
-                default: MIB + 1024,
-                min: 1024,
-                max: 16 * MIB,
-                unit: "bytes",
-                minus_one: None,
-            },
+            Self::MaxCompactionLagMs => Rule::number(i64::MAX, 1..=i64::MAX, "ms"),
+            Self::MaxMessageBytes => Rule::number(MIB + 1024, 1024..=16 * MIB, "bytes"),
             Self::MessageTimestampType => Rule::Word(&["CreateTime"]),
             Self::MinCleanableDirtyRatio => Rule::Ratio { default_permille: 500 },
-            Self::MinCompactionLagMs => {
-                Rule::Number { default: 0, min: 0, max: i64::MAX, unit: "ms", minus_one: None }
-            }
-            Self::MinInsyncReplicas => {
-                Rule::Number { default: 1, min: 1, max: 15, unit: "replicas", minus_one: None }
-            }
-            Self::RetentionBytes => Rule::Number {
-                default: -1,
-                min: 1,
-                max: i64::MAX,
-                unit: "bytes",
-                minus_one: Some("no limit"),
-            },
-            Self::RetentionMs => Rule::Number {
-                default: 7 * DAY_MS,
-                min: 1,
-                max: i64::MAX,
-                unit: "ms",
-                minus_one: Some("no limit"),
-            },
-            Self::SegmentBytes => Rule::Number {
-                default: 64 * MIB,
-                min: 4096,
-                max: 1024 * MIB,
-                unit: "bytes",
-                minus_one: None,
-            },
-            Self::SegmentMs => Rule::Number {
-                default: 7 * DAY_MS,
-                min: 1,
-                max: i64::MAX,
-                unit: "ms",
-                minus_one: None,
-            },
+            Self::MinCompactionLagMs => Rule::number(0, 0..=i64::MAX, "ms"),
+            Self::MinInsyncReplicas => Rule::number(1, 1..=15, "replicas"),
+            Self::RetentionBytes => Rule::limit(-1, "bytes"),
+            Self::RetentionMs => Rule::limit(7 * DAY_MS, "ms"),
+            Self::SegmentBytes => Rule::number(64 * MIB, 4096..=1024 * MIB, "bytes"),
+            Self::SegmentMs => Rule::number(7 * DAY_MS, 1..=i64::MAX, "ms"),
         }
     }
 }
