@@ -1,4 +1,5 @@
-//! Planted bugs, each of which something must catch: a checker that cannot fail is worth nothing.
+//! Injected bugs (canaries). Each must be caught by an invariant or a test, which shows that the
+//! checks can fail.
 
 use std::process::{Command, ExitCode, Output};
 use std::{env, io, thread};
@@ -7,68 +8,69 @@ use tidelog_types::canary::{Canary, VARIABLE};
 
 use crate::range;
 
-/// Seeds that a bug may take to be caught.
+/// The maximum number of seeds to try for each bug.
 const SEEDS_MAX: u64 = 500;
 
-/// What says that something is wrong, and not what: a bug is caught by none of these.
+/// Invariants that are too unspecific to count as catching a bug.
 const WEAK: [&str; 2] = ["nothing_panics", "clients_come_to_an_end"];
 
-/// A test that catches a bug that the simulation does not see.
+/// A test that catches a bug that the simulation misses.
 #[derive(Clone, Copy, Debug)]
 struct Test {
     package: &'static str,
     name: &'static str,
 }
 
-/// Who catches a bug that the simulation does not: its window is too narrow for whole clusters, or
-/// clients that keep to the rules never get there.
+/// Returns the test for a bug that the simulation misses, either because its timing window is too
+/// narrow or because well-behaved clients never trigger it.
 fn elsewhere(canary: Canary) -> Option<Test> {
     let test = |package, name| Some(Test { package, name });
     match canary {
-        // The engine must refuse one write and take the next before anybody hears of the refusal.
+        // openraft must reject one write and accept the next before the rejection is reported.
         Canary::OrdinalNotChecked => {
             test("tidelog-log", "records_out_of_turn_are_void_and_take_no_offset")
         }
-        // A node that counts for its leader by what it has not synced must stand against that leader,
-        // the third replica must lack the entry, and of two messages the right one must be the first.
+        // A follower must acknowledge an unsynced entry and then campaign against its leader, while
+        // the third replica lacks the entry and two messages arrive in a specific order.
         Canary::VoteOvertakesAppend => {
             test("tidelog-raft", "vote_is_not_even_begun_before_all_that_was_appended_is_on_disk")
         }
-        // One must have acked what another lacks, lose it with its power, and elect that other one while the
-        // third is away.
+        // A replica must acknowledge an entry, lose it in a power failure, and then vote for a
+        // replica that lacks the entry while the third is down.
         Canary::PowerLossForgotten => {
             test("tidelog-raft", "who_has_lost_power_elects_nobody_who_lacks_what_it_acked")
         }
-        // One must miss that another left, which comes back empty, and the two must be left alone with each other.
+        // One replica must miss the removal of another, which returns with an empty log, and the
+        // two must then be isolated together.
         Canary::ForgottenLogVotes => {
             test("tidelog-raft", "who_comes_back_empty_elects_nobody_who_missed_that_it_left")
         }
-        // A member that keeps to the rules stops committing once it has lost its partitions.
+        // A well-behaved member stops committing once it has lost its partitions.
         Canary::MemberEpochIgnored => test("tidelog-state", "groups_keep_their_promises"),
         _ => None,
     }
 }
 
-/// Whether a seed is to catch the bug, and not a test.
+/// Whether the simulation, rather than a test, is expected to catch the bug.
 pub(crate) fn is_simulated(canary: Canary) -> bool {
     elsewhere(canary).is_none()
 }
 
-/// The bug of this name.
+/// Looks up a bug by name.
 pub(crate) fn parse(name: &str) -> Result<Canary, String> {
     Canary::named(name).ok_or_else(|| format!("no bug is called {name:?}"))
 }
 
-/// What caught a bug, and holds without it.
+/// The check that fails with a bug and passes without it.
 #[derive(Clone, Debug)]
 pub(crate) struct Caught {
-    /// The invariant, or the test.
+    /// The name of the invariant or test.
     pub(crate) by: String,
-    /// How many seeds it took; none for a test.
+    /// The number of seeds needed, or `None` for a test.
     pub(crate) seeds: Option<u64>,
 }
 
-/// Runs every bug until something catches it, and that again without the bug. Prints a table.
+/// Calls [`catch`] for every bug and prints a table of the results.
 pub(crate) fn run(seconds: u64, jobs: usize) -> ExitCode {
     eprintln!("{:<22} {:<48} {:>5}", "bug", "caught by", "seeds");
     let caught = Canary::ALL.iter().filter_map(|canary| catch(*canary, seconds, jobs)).count();
@@ -76,7 +78,8 @@ pub(crate) fn run(seconds: u64, jobs: usize) -> ExitCode {
     if caught == Canary::ALL.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs a bug until something catches it, and that again without the bug. Prints its row of the table.
+/// Injects a bug until a check fails, confirms that the check passes without the bug, and prints
+/// the table row.
 pub(crate) fn catch(canary: Canary, seconds: u64, jobs: usize) -> Option<Caught> {
     let name = format!("{canary:?}");
     let caught = match elsewhere(canary) {
@@ -101,7 +104,7 @@ fn caught_by_seed(canary: &str, seconds: u64, jobs: usize) -> Result<Caught, Str
     Ok(Caught { by, seeds: Some(seed) })
 }
 
-/// The first seed with which something is violated that says what is wrong, and that.
+/// Returns the first seed that violates an invariant outside [`WEAK`], and that invariant.
 fn first_caught(canary: &str, seconds: u64, jobs: usize) -> io::Result<Option<(u64, String)>> {
     let mut seeds = 1..=SEEDS_MAX;
     loop {
@@ -122,7 +125,7 @@ fn first_caught(canary: &str, seconds: u64, jobs: usize) -> io::Result<Option<(u
     }
 }
 
-/// The first invariant that a run says was violated, and that says what is wrong.
+/// Returns the first violated invariant in a run's output that is not in [`WEAK`].
 fn violated(ended: &Output) -> Option<String> {
     let text = String::from_utf8_lossy(&ended.stderr);
     let named = text.lines().filter_map(|line| line.split_once(" violated "));
@@ -140,11 +143,11 @@ fn caught_by_test(canary: &str, test: Test) -> Result<Caught, String> {
     }
 }
 
-/// Whether `test` passes; an error when it did not even run.
+/// Returns whether `test` passes, or an error if it did not run.
 fn outcome(test: Test, canary: Option<&str>) -> Result<bool, String> {
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    // In this folder cargo finds the flags that faults are compiled by.
+    // The cargo configuration in this directory enables fault injection.
     command.current_dir(env!("CARGO_MANIFEST_DIR")).args(["test", "-p", test.package, test.name]);
     command.env_remove(VARIABLE).envs(canary.map(|canary| (VARIABLE, canary)));
     let ended = command.output().map_err(|err| err.to_string())?;

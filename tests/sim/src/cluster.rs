@@ -1,4 +1,4 @@
-//! The machines of a run and the hosts on them: brokers that die and come back, and clients.
+//! The simulated hosts: brokers, which can crash and restart, and clients.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -19,13 +19,14 @@ use crate::plan::Plan;
 use crate::surroundings::{self, SimClock};
 use crate::trace::Trace;
 
-/// Where a broker's data lies on its disk.
+/// The data directory on each broker's disk.
 pub(crate) const DATA_DIR: &str = "/data";
 
-/// Replicas of each coordinator, and of each partition where brokers come, go or are moved from.
+/// The replication factor of the coordinators, and of all partitions in runs that change brokers or
+/// move replicas.
 pub(crate) const REPLICAS: u32 = 3;
 
-/// Coordinators of consumer groups: enough to be on several brokers.
+/// The number of consumer group coordinators: enough to span several brokers.
 pub(crate) const COORDINATORS: u32 = 2;
 
 /// The name of the host on which the clients run.
@@ -36,85 +37,80 @@ pub(crate) fn host(id: u32) -> String {
     format!("broker-{id}")
 }
 
-/// Where clients find the brokers: the first, and those that are known to have `joined`.
+/// Returns the bootstrap addresses: the initial brokers and those known to have `joined`.
 pub(crate) fn bootstrap(plan: &Plan, joined: &BTreeSet<u32>) -> Vec<String> {
     plan.first_ids().chain(joined.iter().copied()).map(|id| format!("{}:7071", host(id))).collect()
 }
 
-/// What the operator does while it is on.
+/// Storms: periods in which the operator repeats one administrative action.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Storms {
-    /// Hands leaderships over.
+    /// Leadership transfers.
     pub(crate) transfers: Storm,
-    /// Moves replicas.
+    /// Replica moves.
     pub(crate) moves: Storm,
 }
 
-/// How many storms of a kind are on.
+/// Counts the active storms of one kind.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Storm {
     on: Arc<AtomicU32>,
-    /// Whether any of them has done something.
+    /// Whether any of them has had an effect.
     raged: Arc<AtomicBool>,
 }
 
 impl Storm {
-    /// One more is on.
     pub(crate) fn begin(&self) {
         self.on.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// One is over.
     pub(crate) fn end(&self) {
         self.on.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Whether any is on.
+    /// Whether any storm is active.
     pub(crate) fn is_on(&self) -> bool {
         self.on.load(Ordering::Relaxed) > 0
     }
 
-    /// The cluster has done what was asked of it.
+    /// Records that the cluster carried out a request of the storm.
     pub(crate) fn rages(&self) {
         self.raged.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it did since this was asked last.
+    /// Whether the cluster has carried out a request since the last call.
     pub(crate) fn raged(&self) -> bool {
         self.raged.swap(false, Ordering::Relaxed)
     }
 }
 
-/// A machine that runs a broker, and what outlives the broker's process.
+/// A broker's machine: the state that survives a restart of the process.
 #[derive(Clone, Debug)]
 pub(crate) struct Machine {
     /// The broker's id.
     pub(crate) id: u32,
-    /// Its disk.
     pub(crate) disk: TracedDisk,
-    /// What flushes to the disk.
     pub(crate) flusher: Arc<SimFlusher>,
-    /// Its clock.
     pub(crate) clock: SimClock,
-    /// Its network.
     pub(crate) network: HostNetwork,
-    /// What the operator does, which is everybody's.
+    /// The operator's storms, shared by all machines.
     pub(crate) storms: Storms,
-    /// Whether it stands there: not before its broker is to join, nor once it was taken away.
+    /// Whether the machine exists. False before its broker joins and after it is decommissioned.
     pub(crate) is_there: bool,
-    /// Whether the broker's process runs.
+    /// Whether the broker's process is running.
     pub(crate) runs: bool,
-    /// Whether the disk has failed since the process began: replicas may have stopped.
+    /// Whether the disk has failed since the process started, so replicas may have stopped.
     pub(crate) hurt: bool,
-    /// Whether the process may end by itself: something that lasts has befallen its disk, or it comes or goes.
+    /// Whether the process may exit on its own, because of a disk fault or because the broker joins
+    /// or leaves the cluster.
     pub(crate) may_end: bool,
-    /// Whether the process ended by itself.
+    /// Whether the process exited on its own.
     gave_up: Arc<AtomicBool>,
 }
 
 impl Machine {
-    /// Puts the machines of `plan` into `sim`; each begins with an empty disk, and those of the first
-    /// brokers run.
+    /// Adds the machines of `plan` to `sim`, each with an empty disk. Only the initial brokers
+    /// start running.
     pub(crate) fn all(plan: &Plan, sim: &mut Sim<'_>, storms: &Storms, trace: &Trace) -> Vec<Self> {
         let machines = plan.ids().map(|id| Self::new(plan, id, sim, storms.clone(), trace));
         let mut machines: Vec<_> = machines.collect();
@@ -154,7 +150,7 @@ impl Machine {
                     Ok(broker) => broker.wait().await.map_err(|err| err.to_string()),
                     Err(err) => Err(err.to_string()),
                 };
-                // A process that gave up; whoever planted the reason starts it again.
+                // The process exited. The fault injector restarts it when the fault ends.
                 trace.line(format_args!("broker {name} ended: {ended:?}"));
                 gave_up.store(true, Ordering::Relaxed);
                 std::future::pending().await
@@ -163,7 +159,7 @@ impl Machine {
         machine
     }
 
-    /// Kills the process, if it runs.
+    /// Kills the process if it is running.
     pub(crate) fn kill(&mut self, sim: &mut Sim<'_>) {
         if std::mem::take(&mut self.runs) {
             sim.crash(host(self.id));
@@ -172,7 +168,7 @@ impl Machine {
         }
     }
 
-    /// Cuts the power; what was not synced meets `plan`.
+    /// Cuts the power. `plan` decides what happens to unsynced data.
     pub(crate) fn lose_power(&mut self, sim: &mut Sim<'_>, plan: CrashPlan) {
         if std::mem::take(&mut self.runs) {
             sim.crash(host(self.id));
@@ -181,43 +177,43 @@ impl Machine {
         }
     }
 
-    /// Takes the disk away with everything on it.
+    /// Kills the process and wipes its disk.
     pub(crate) fn lose_disk(&mut self, sim: &mut Sim<'_>) {
         self.kill(sim);
         self.disk.wipe();
     }
 
-    /// Whether the process ended by itself, and nobody has started it again.
+    /// Whether the process exited on its own and has not been restarted.
     pub(crate) fn has_given_up(&self) -> bool {
         self.runs && self.gave_up.load(Ordering::Relaxed)
     }
 
-    /// Whether the process ended by itself without a reason that was planted. Told once.
+    /// Whether the process exited without an injected cause. Returns true only once.
     pub(crate) fn ended_for_nothing(&mut self) -> bool {
         let ended = self.has_given_up() && !self.may_end;
         self.may_end |= ended;
         ended
     }
 
-    /// Kills the process, if it runs, and starts it.
+    /// Kills the process if it is running, then starts it.
     pub(crate) fn restart(&mut self, sim: &mut Sim<'_>) {
         self.kill(sim);
         self.start(sim);
     }
 
-    /// The machine stands there from now on, and its process runs.
+    /// Commissions the machine and starts its process.
     pub(crate) fn set_up(&mut self, sim: &mut Sim<'_>) {
         self.is_there = true;
         self.start(sim);
     }
 
-    /// The machine stands there no more.
+    /// Kills the process and decommissions the machine.
     pub(crate) fn take_away(&mut self, sim: &mut Sim<'_>) {
         self.kill(sim);
         self.is_there = false;
     }
 
-    /// Starts the process, if there is a machine on which it does not run.
+    /// Starts the process, unless it is running or the machine does not exist.
     pub(crate) fn start(&mut self, sim: &mut Sim<'_>) {
         if self.is_there && !std::mem::replace(&mut self.runs, true) {
             sim.bounce(host(self.id));
@@ -225,7 +221,8 @@ impl Machine {
     }
 }
 
-/// The broker `id`: the first ones form the cluster, and others join it.
+/// Returns the configuration of broker `id`. Initial brokers bootstrap the cluster and the others
+/// join it.
 fn config(id: u32, plan: &Plan) -> Config {
     let at = |host: &str, port| HostPort { host: host.to_owned(), port };
     let initial = |id| InitialBroker { id: BrokerId(id), address: at(&host(id), 7171) };
@@ -240,9 +237,9 @@ fn config(id: u32, plan: &Plan) -> Config {
         config.seeds = seeds.into_iter().map(|first| first.address).collect();
     }
     config.groups.coordinators = COORDINATORS;
-    // Some brokers stop in time when their disk fills up, and some run into its end.
+    // Some brokers reject writes before the disk is full, and the others run into ENOSPC.
     config.storage.free_min = ByteSize(if id.is_multiple_of(2) { 256 << 10 } else { 0 });
-    // And some hold readers and writers to rates.
+    // Some brokers throttle reads and writes.
     if id.is_multiple_of(3) {
         config.storage.read_rate_max = ByteSize::mib(4);
         config.limits.partition_rate_max = ByteSize::mib(1);

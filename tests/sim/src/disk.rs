@@ -1,4 +1,4 @@
-//! The simulated disk of one broker, with every operation in the trace, and the power that it needs.
+//! A broker's simulated disk, with tracing and power failures.
 
 use std::fmt::Display;
 use std::io::{self, IoSlice};
@@ -12,18 +12,18 @@ use tidelog_log::sim::{CrashPlan, Fault, Image, SimDisk};
 
 use crate::trace::{Digest, Trace};
 
-/// A disk that tells what is done to it. Clones are the same disk.
+/// A disk that records every operation in the trace. Clones share the same disk.
 #[derive(Clone, Debug)]
 pub(crate) struct TracedDisk {
     node: Arc<str>,
     disk: SimDisk,
     power: Arc<Mutex<Power>>,
-    /// How often the machine was started.
+    /// The number of times the machine has rebooted.
     boots: Arc<AtomicU64>,
-    /// A call failed, or found no room, since that was asked last.
+    /// Whether a call has failed (or, for `was_full`, run out of space) since the last check.
     failed: Arc<AtomicBool>,
     was_full: Arc<AtomicBool>,
-    /// What was durable before a part of it was lost for good.
+    /// The durable contents just before the disk was wiped or corrupted.
     lost: Arc<Mutex<Option<Image>>>,
     trace: Trace,
 }
@@ -31,7 +31,7 @@ pub(crate) struct TracedDisk {
 #[derive(Clone, Copy, Debug)]
 enum Power {
     On,
-    /// It fails after so many more operations that change something.
+    /// The power fails after this many more mutating operations.
     FailsAfter(u64),
     Off,
 }
@@ -45,90 +45,90 @@ impl TracedDisk {
         Self { node, disk, power, boots, failed, was_full, lost, trace }
     }
 
-    /// What would be there after a power loss now.
+    /// Returns a copy of the data that would survive a power failure now.
     pub(crate) fn durable(&self) -> SimDisk {
         SimDisk::of(self.disk.look_at_durable(Image::clone))
     }
 
-    /// Looks at what would be there after a power loss now.
+    /// Calls `look` with the data that would survive a power failure now.
     pub(crate) fn look_at_durable<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
         self.disk.look_at_durable(look)
     }
 
-    /// Whether something was durable at some time, though it may have been lost for good since.
+    /// Whether `look` holds for the durable data, either now or before it was wiped or corrupted.
     pub(crate) fn was_durable(&self, look: impl Fn(&Image) -> bool) -> bool {
         let lost = || self.lost().as_ref().is_some_and(&look);
         self.look_at_durable(&look) || lost()
     }
 
-    /// The process that uses the disk is gone.
+    /// Simulates a crash of the process that uses the disk.
     pub(crate) fn kill(&self) {
         self.live_on();
         self.disk.kill();
     }
 
-    /// How often the machine was started.
+    /// The number of times the machine has rebooted.
     pub(crate) fn boots(&self) -> u64 {
         self.boots.load(Ordering::Relaxed)
     }
 
-    /// Whether a call failed as it was told to since that was asked last.
+    /// Whether an injected error has occurred since the last call.
     pub(crate) fn failed(&self) -> bool {
         self.failed.swap(false, Ordering::Relaxed)
     }
 
-    /// Whether a call found no room since that was asked last.
+    /// Whether an operation has run out of space since the last call.
     pub(crate) fn was_full(&self) -> bool {
         self.was_full.swap(false, Ordering::Relaxed)
     }
 
-    /// The power is gone, and what was not synced meets `plan`.
+    /// Cuts the power. `plan` decides what happens to unsynced data.
     pub(crate) fn lose_power(&self, plan: CrashPlan) {
         self.live_on();
         self.boots.fetch_add(1, Ordering::Relaxed);
         self.disk.crash(plan);
     }
 
-    /// Another disk is in its place, an empty one.
+    /// Replaces the disk with an empty one.
     pub(crate) fn wipe(&self) {
         self.live_on();
         *self.lost() = Some(self.look_at_durable(Image::clone));
         self.disk.wipe();
     }
 
-    /// Flips bits of files, for good.
+    /// Permanently flips the given bits.
     pub(crate) fn flip(&self, bits: &[(PathBuf, u64)]) -> io::Result<()> {
         *self.lost() = Some(self.look_at_durable(Image::clone));
         bits.iter().try_for_each(|(path, bit)| self.disk.flip(path, *bit))
     }
 
-    /// Lets the power fail after `operations` more.
+    /// Schedules a power failure after `operations` more mutating operations.
     pub(crate) fn die_after(&self, operations: u64) {
         *self.power() = Power::FailsAfter(operations);
     }
 
-    /// Whether the power has failed by itself.
+    /// Whether the scheduled power failure has happened.
     pub(crate) fn died(&self) -> bool {
         matches!(*self.power(), Power::Off)
     }
 
-    /// The power does not fail after all, or is back.
+    /// Restores the power and cancels any scheduled failure.
     pub(crate) fn live_on(&self) {
         *self.power() = Power::On;
     }
 
-    /// Makes calls fail.
+    /// Injects I/O errors.
     pub(crate) fn fail(&self, fault: Fault) {
         self.disk.fail(fault);
     }
 
-    /// Leaves `bytes` of space.
+    /// Limits the free space to `bytes`.
     pub(crate) fn fill(&self, bytes: u64) {
         let used: u64 = self.disk.image().listing().iter().map(|(_, bytes)| *bytes as u64).sum();
         self.disk.limit(used + bytes);
     }
 
-    /// Nothing fails any more, and there is space.
+    /// Removes all injected errors and the space limit.
     pub(crate) fn heal(&self) {
         self.disk.heal();
         self.disk.limit(u64::MAX);
@@ -142,7 +142,7 @@ impl TracedDisk {
         self.power.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Carries an operation out that changes something, if the power is on.
+    /// Runs a mutating operation if the power is on.
     fn change<T>(
         &self,
         what: impl Display,
@@ -219,7 +219,7 @@ impl Disk for TracedDisk {
     }
 }
 
-/// A file that tells what is done to it.
+/// A file that records every operation in the trace.
 #[derive(Debug)]
 struct TracedFile {
     file: Arc<dyn File>,

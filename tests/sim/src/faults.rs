@@ -1,4 +1,4 @@
-//! What goes wrong, and how it is made to.
+//! The kinds of faults, and the injector that applies them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,62 +14,64 @@ use crate::observer::Observer;
 use crate::rot;
 use crate::trace::Trace;
 
-/// Bits that flip at a time on a disk that is in use.
+/// The maximum number of bits that one [`Kind::Decay`] fault flips.
 const DECAY_BITS_MAX: u64 = 12;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// The process dies, the machine goes on: nothing that was written is lost.
+    /// The process crashes but the machine stays up, so no written data is lost.
     Kill,
-    /// The machine loses power: what was not synced is lost, torn or kept, each by chance.
+    /// The machine loses power. Each unsynced write is randomly lost, torn or kept.
     PowerLoss,
-    /// The same, in the middle of what the disk is asked to do.
+    /// The machine loses power in the middle of a sequence of disk operations.
     PowerLossAtOperation,
     /// All machines lose power at once.
     PowerLossOfAll,
-    /// Nothing passes between the broker and the others; what was sent arrives when it is over.
+    /// The broker is partitioned from the other brokers. Held messages arrive afterwards.
     Cut,
-    /// Nothing passes between any two brokers.
+    /// Every broker is partitioned from every other broker.
     CutAll,
-    /// What the broker sends to another is lost; the other direction works.
+    /// Messages from the broker to one peer are dropped. The other direction works.
     CutOneWay,
-    /// Nothing passes between the broker and the clients.
+    /// The broker is partitioned from the clients.
     CutFromClients,
-    /// Flushes take long.
+    /// Flushes are slow.
     SlowDisk,
-    /// Some flushes hang, so that one file after the other is stuck; then they go on, or the machine
-    /// loses power.
+    /// Some flushes hang, blocking more and more files. In the end they either resume or the
+    /// machine loses power.
     HungDisk,
-    /// Some calls of the disk fail.
+    /// Some disk operations fail.
     DiskErrors,
-    /// The disk is full, then has space again.
+    /// The disk is temporarily full.
     FullDisk,
-    /// The clock jumps, forwards or back, and stays so.
+    /// The clock jumps forwards or backwards and stays wrong.
     ClockJump,
-    /// Leaderships are handed over again and again.
+    /// The operator repeatedly transfers leadership.
     TransferStorm,
-    /// Replicas of the topic move from broker to broker again and again.
+    /// The operator repeatedly moves replicas between brokers.
     Moves,
-    /// Some messages between brokers come once more, and late.
+    /// Some messages between brokers are delivered a second time, after a delay.
     Repeats,
-    /// The disk is replaced by an empty one: the broker must stay out for good.
+    /// The disk is replaced by an empty one. The broker must never rejoin.
     Wipe,
-    /// The machine loses power, and a bit of a record that was safe on it flips meanwhile: that replica
-    /// must find out, and stay out until it is whole again.
+    /// A bit of a durable record flips while the machine is powered off. The replica must detect
+    /// the corruption and stay quarantined until it is repaired.
     Rot,
-    /// Bits of records, commands and commits flip that were safe, on a disk that is in use: all of them must be found
-    /// and mended, though nobody reads them.
+    /// Bits of durable records, commands and offset commits flip while the broker runs. It must
+    /// find and repair all of them, even if no client reads them.
     Decay,
-    /// A read fails, and fails when it is made again: that counts as damage.
+    /// A read and its retry both fail, which the broker treats as corruption.
     Unreadable,
 }
 
 impl Kind {
-    /// The kinds that last: one at most in a run, for the cluster bears the loss of one copy.
+    /// Faults with permanent effects. A run has at most one, because the cluster tolerates the loss
+    /// of only one copy.
     pub(crate) const LASTING: [Self; 4] = [Self::Wipe, Self::Rot, Self::Decay, Self::Unreadable];
 
-    /// Every other kind, but moves, which need brokers to move to, and repeats, which have dice of their own.
+    /// All other kinds, except `Moves` (which needs extra brokers) and `Repeats` (which is drawn
+    /// from its own random stream).
     pub(crate) const ALL: [Self; 14] = [
         Self::Kill,
         Self::PowerLoss,
@@ -87,7 +89,7 @@ impl Kind {
         Self::TransferStorm,
     ];
 
-    /// Whether it has an effect only if the disk, or the cluster, does something meanwhile.
+    /// Whether the fault has an effect only if the disk or cluster is used while it lasts.
     const fn waits_for_calls(self) -> bool {
         matches!(
             self,
@@ -101,18 +103,18 @@ impl Kind {
         )
     }
 
-    /// Whether it has an effect only on a process that runs.
+    /// Whether the fault affects only a running process.
     const fn needs_process(self) -> bool {
         use Kind::{ClockJump, Cut, CutFromClients, CutOneWay, HungDisk, SlowDisk};
         matches!(self, Cut | CutOneWay | CutFromClients | SlowDisk | HungDisk | ClockJump)
     }
 
-    /// Whether a process may end by itself for it, then or when it starts.
+    /// Whether the fault may make the process exit, immediately or at its next start.
     fn hurts_disk(self) -> bool {
         matches!(self, Self::DiskErrors | Self::FullDisk) || Self::LASTING.contains(&self)
     }
 
-    /// Whether it befalls one broker.
+    /// Whether the fault targets a single broker.
     const fn is_of_one(self) -> bool {
         !matches!(
             self,
@@ -124,25 +126,25 @@ impl Kind {
 /// One fault of a plan.
 #[derive(Clone, Debug)]
 pub(crate) struct Fault {
-    /// When it begins.
+    /// The start time.
     pub(crate) at: Duration,
-    /// How long it lasts.
+    /// The duration.
     pub(crate) lasts: Duration,
-    /// What it is.
     pub(crate) kind: Kind,
-    /// Where.
+    /// The target broker.
     pub(crate) broker: u32,
-    /// Rather where this group is led when it begins, groups counted round and round.
+    /// If set, the fault instead targets the current leader of the Raft group with this index
+    /// (modulo the number of Raft groups).
     pub(crate) aim: Option<u64>,
-    /// The other end of a connection.
+    /// The peer, for faults that affect one connection.
     pub(crate) other: u32,
-    /// What it draws from.
+    /// The seed for the fault's random choices.
     pub(crate) dice: u64,
 }
 
 impl Fault {
-    /// Where acks do not wait for disks, one machine at most may lose power, or have a disk that fails: two
-    /// copies of a record could be gone at once otherwise.
+    /// Confines power and disk faults to broker `powerless`. When acks don't wait for fsync, such
+    /// faults on two machines could lose two copies of a record at once.
     pub(crate) fn spare_power(&mut self, powerless: u32) {
         match self.kind {
             Kind::PowerLossOfAll => self.kind = Kind::Kill,
@@ -173,29 +175,28 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Carries the faults of a plan out, between the steps of a simulation.
+/// Applies a plan's faults between simulation steps.
 pub(crate) struct Injector {
     faults: Vec<Fault>,
     next: usize,
-    /// What ends when: at a time, and in the order in which it began.
+    /// Active faults, ordered by end time and then by start order.
     ends: BTreeMap<(Duration, usize), Fault>,
-    /// How often each kind had an effect.
+    /// How many faults of each kind had an effect.
     pub(crate) fired: BTreeMap<Kind, u32>,
-    /// How many began while another one lasted.
+    /// How many faults started while another was active.
     pub(crate) paired: u32,
-    /// Messages that had been repeated when that was asked last.
+    /// The number of duplicated messages at the last check.
     repeated: u64,
     trace: Trace,
 }
 
 impl Injector {
-    /// Nothing has happened yet.
     pub(crate) fn new(faults: Vec<Fault>, trace: Trace) -> Self {
         let (ends, fired) = (BTreeMap::new(), BTreeMap::new());
         Self { faults, next: 0, ends, fired, paired: 0, repeated: 0, trace }
     }
 
-    /// Begins and ends what is due at `now`.
+    /// Starts and ends the faults that are due at `now`.
     pub(crate) fn step(
         &mut self,
         now: Duration,
@@ -203,7 +204,7 @@ impl Injector {
         machines: &mut [Machine],
         observer: &mut Observer,
     ) {
-        // First: where power is back a moment after the operation, its process must be gone all the same.
+        // Do this first: a process that lost power must die even if its fault ends in this step.
         self.take_down_the_dead(now, sim, machines);
         while let Some(entry) = self.ends.first_entry().filter(|entry| entry.key().0 <= now) {
             let fault = entry.remove();
@@ -214,7 +215,7 @@ impl Injector {
             let mut fault = fault.clone();
             self.next += 1;
             if let Some(BrokerId(leader)) = fault.aim.and_then(|aim| observer.leader(aim)) {
-                // Both ends of a connection are never the same.
+                // Keep the two ends of the connection distinct.
                 fault.other = if fault.other == leader { fault.broker } else { fault.other };
                 fault.broker = leader;
             }
@@ -230,7 +231,7 @@ impl Injector {
         }
     }
 
-    /// Ends everything, and brings every broker back that is down or that gave up.
+    /// Ends all faults and restarts every broker that is down or has exited.
     pub(crate) fn heal(&mut self, now: Duration, sim: &mut Sim<'_>, machines: &mut [Machine]) {
         self.trace.at(now, format_args!("healed"));
         self.next = self.faults.len();
@@ -240,7 +241,7 @@ impl Injector {
         }
         for machine in machines.iter_mut() {
             machine.disk.heal();
-            // A replica that stopped at an error of its disk stays out until its process restarts.
+            // A replica stopped by a disk error stays offline until the process restarts.
             if machine.hurt || machine.has_given_up() {
                 machine.restart(sim);
             }
@@ -248,7 +249,7 @@ impl Injector {
         }
     }
 
-    /// Disks that lost power in the middle of an operation take their process with them.
+    /// Kills the processes whose disks lost power during an operation.
     fn take_down_the_dead(&mut self, now: Duration, sim: &mut Sim<'_>, machines: &mut [Machine]) {
         for machine in machines.iter_mut().filter(|machine| machine.disk.died()) {
             machine.lose_power(sim, CrashPlan::Random(now.as_micros() as u64));
@@ -279,14 +280,14 @@ impl Injector {
     }
 }
 
-/// Each two of `all`, once.
+/// Returns every unordered pair of `all`.
 fn pairs(all: &[String]) -> impl Iterator<Item = (&str, &str)> {
     let from =
         move |n: usize| all[n + 1..].iter().map(move |other| (all[n].as_str(), other.as_str()));
     (0..all.len()).flat_map(from)
 }
 
-/// Whether it could begin: a broker that is down cannot be killed.
+/// Starts a fault. Returns false if it does not apply, such as killing a broker that is down.
 fn begin(
     fault: &Fault,
     sim: &mut Sim<'_>,
@@ -338,7 +339,7 @@ fn begin(
             machine.disk.fill(dice.within(0..20_000));
         }
         Kind::ClockJump => {
-            // Some by more than any clock is believed.
+            // Some jumps exceed the clock skew that brokers tolerate.
             let most = dice.pick(&[5 * 60_000, 5 * 60_000, 3 * 60 * 60_000]);
             machine.clock.jump(dice.within(0..2 * most) as i64 - most as i64);
         }
@@ -369,7 +370,7 @@ fn end(fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
     match fault.kind {
         Kind::Kill | Kind::PowerLoss | Kind::Wipe | Kind::Rot => machine.start(sim),
         Kind::PowerLossAtOperation => {
-            // It may not have come to the operation yet.
+            // The scheduled power failure may not have happened yet.
             machine.disk.live_on();
             machine.start(sim);
         }
@@ -396,7 +397,7 @@ fn end(fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
         }
         Kind::FullDisk => {
             machine.disk.heal();
-            // Who was running goes on by itself; who was to start may not have been able to.
+            // A running broker recovers on its own, but one that was starting may have exited.
             if machine.has_given_up() {
                 machine.restart(sim);
             }

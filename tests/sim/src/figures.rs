@@ -1,18 +1,18 @@
-//! What a test counted, for the report. A line each among whatever else it prints:
-//! `figure records acked: 1200`.
+//! Counters that tests print for the reliability report, one per line: `figure records acked:
+//! 1200`.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// How such a line begins.
+/// The prefix of a counter line.
 const MARK: &str = "figure ";
 
-/// Counts by their names.
+/// Counters by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Figures(BTreeMap<String, u64>);
 
 impl Figures {
-    /// The lines of figures in a text; one that stands there several times is summed up.
+    /// Parses the counter lines in `text`, summing those with the same name.
     pub(crate) fn read(text: &str) -> Self {
         let mut figures = Self::default();
         for line in text.lines() {
@@ -26,22 +26,22 @@ impl Figures {
         figures
     }
 
-    /// Counts so many more.
+    /// Adds `more` to a counter.
     pub(crate) fn count(&mut self, name: impl Into<String>, more: u64) {
         *self.0.entry(name.into()).or_default() += more;
     }
 
-    /// Adds all figures of another run.
+    /// Adds all counters of another run.
     pub(crate) fn add(&mut self, others: Self) {
         others.0.into_iter().for_each(|(name, count)| self.count(name, count));
     }
 
-    /// A figure, if anybody counted it.
+    /// Returns a counter, if it was reported.
     pub(crate) fn get(&self, name: &str) -> Option<u64> {
         self.0.get(name).copied()
     }
 
-    /// The figures whose names begin with `prefix`, by what comes after it.
+    /// Returns the counters whose names start with `prefix`, with the prefix removed.
     pub(crate) fn with(&self, prefix: &str) -> Vec<(&str, u64)> {
         self.0
             .iter()

@@ -1,5 +1,5 @@
-//! Flushes that take simulated time, or hang: what is on its way to the disk when a process dies is
-//! lost.
+//! Flushes that take simulated time or hang. A flush that is pending when the process dies never
+//! runs.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,12 +12,12 @@ use tokio::sync::watch;
 
 use crate::dice::Dice;
 
-/// The flusher of one broker, over all its lives.
+/// A broker's flusher, kept across restarts.
 pub(crate) struct SimFlusher {
     dice: Mutex<Dice>,
     usual_ms_max: u64,
     slow_ms: AtomicU64,
-    /// Of so many flushes in a hundred nothing is heard while the disk hangs; zero when it does not.
+    /// The percentage of flushes that hang. Zero while the disk is healthy.
     hangs_percent: watch::Sender<u64>,
 }
 
@@ -28,20 +28,20 @@ impl fmt::Debug for SimFlusher {
 }
 
 impl SimFlusher {
-    /// Flushes take up to `usual_ms_max`.
+    /// Creates a flusher whose flushes take up to `usual_ms_max`.
     pub(crate) fn new(dice: Dice, usual_ms_max: u64) -> Arc<Self> {
         let (dice, slow_ms) = (Mutex::new(dice), AtomicU64::new(0));
         Arc::new(Self { dice, usual_ms_max, slow_ms, hangs_percent: watch::Sender::new(0) })
     }
 
-    /// From now on each flush takes up to this much longer, each another time, so that of two files the
-    /// one that was submitted later may be the sooner.
+    /// Adds a random delay of up to `by` to each flush, so flushes of different files can complete
+    /// out of order.
     pub(crate) fn slow(&self, by: Duration) {
         self.slow_ms.store(by.as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// From now on `percent` of the flushes hang, until it is zero again. A file whose flush hangs is
-    /// stuck, while others go on.
+    /// Makes `percent` of the flushes hang until this is called with zero. A hung flush blocks only
+    /// its own file.
     pub(crate) fn hang(&self, percent: u64) {
         self.hangs_percent.send_replace(percent);
     }
@@ -64,13 +64,13 @@ impl SimFlusher {
 
 impl Flusher for SimFlusher {
     fn submit(&self, job: Arc<dyn FlushJob>) {
-        // Without a runtime the process is being torn down: its flushes die with it.
+        // No runtime means that the process is being killed, so drop the flush.
         let Ok(runtime) = Handle::try_current() else { return };
         let (delay, hangs) = (self.delay(), self.hangs());
         let mut hanging = self.hangs_percent.subscribe();
         runtime.spawn(async move {
             tokio::time::sleep(delay).await;
-            // The sender lives as long as the machine; without one nothing hangs.
+            // The sender is dropped only together with the machine.
             if hangs && hanging.wait_for(|percent| *percent == 0).await.is_err() {
                 return;
             }

@@ -1,5 +1,5 @@
-//! Consumer groups: members that come and go and commit what they have read, and clients that use the
-//! offsets of a group without members as a register.
+//! Consumer group workloads. In one group, members join, consume, commit and leave. The other group
+//! has no members, and clients use its committed offsets as a register.
 
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use crate::dice::Dice;
 use crate::history::{RegisterCall, Shown};
 use crate::workload::{Failure, LOOK, Stage, TOPIC, now};
 
-/// The group whose offsets are a register.
+/// The group whose offsets are used as a register.
 const REGISTER: &str = "register";
 
 /// The group with members.
 pub(crate) const WORKERS: &str = "workers";
 
-/// Members of that group, that come and go.
+/// The number of members in [`WORKERS`].
 pub(crate) const MEMBERS: u32 = 2;
 
-/// How long one call on a group may take; the next may do better.
+/// The timeout for one group request.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long a member may be silent: shorter than many faults, so that partitions change hands.
+/// The session timeout. It is shorter than many faults, so that they cause rebalances.
 const SESSION: Duration = Duration::from_secs(3);
 
 impl Stage {
@@ -71,7 +71,7 @@ impl Stage {
         self.history.lock().register.push(call);
     }
 
-    /// A member of a group, that leaves, or is dropped, and comes again.
+    /// Runs a group member that repeatedly joins and then either leaves or is dropped.
     pub(crate) async fn work(self, number: u32) -> Result<(), Failure> {
         self.opened().await;
         let name = format!("worker-{number}");
@@ -91,7 +91,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Whether there is something left for the members together.
+    /// Whether the group still has records to consume.
     fn workers_read_on(&self) -> bool {
         self.reads_on(WORKERS, |history, place| history.delivered.contains(&place))
     }
@@ -103,7 +103,7 @@ impl Stage {
         dice: &mut Dice,
     ) -> Result<(), Failure> {
         let until = now() + dice.ms(1_000..20_000);
-        // Nobody leaves behind the end: what is left must find a member.
+        // After the load ends, stay in the group so that the remaining records are consumed.
         while now() < until.min(self.plan.end) || until >= self.plan.end && self.workers_read_on() {
             match timeout(LOOK, consumer.recv()).await {
                 Ok(Ok(Some(record))) => {
@@ -132,7 +132,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Notes what a member is told that its group has committed.
+    /// Records the committed offsets that the coordinator reports to a member.
     async fn note_committed(&self, consumer: &Consumer) {
         let all = (0..self.plan.partitions).map(|partition| place(PartitionId(partition)));
         let Ok(Ok(told)) = timeout(PATIENCE, consumer.committed(all)).await else { return };
@@ -144,7 +144,7 @@ impl Stage {
         }
     }
 
-    /// What the group with members has committed in the end.
+    /// Records the final committed offsets of [`WORKERS`].
     pub(crate) async fn committed_in_the_end(&self, client: &Client) {
         for partition in (0..self.plan.partitions).map(PartitionId) {
             match committed_offset(client, WORKERS, partition).await {
@@ -163,7 +163,7 @@ fn place(partition: PartitionId) -> TopicPartition {
     TopicPartition { topic: TOPIC.parse().expect("a name"), partition }
 }
 
-/// Commits `offset` and gives what holds then.
+/// Commits `offset` and returns the resulting committed offset.
 async fn commit_offset(
     client: &Client,
     partition: PartitionId,
@@ -176,7 +176,7 @@ async fn commit_offset(
     Ok(committed?.offset)
 }
 
-/// What `group` has committed; nothing when there is no such group yet.
+/// Returns the committed offset of `group`, or `None` if it has none or does not exist yet.
 async fn committed_offset(
     client: &Client,
     group: &str,

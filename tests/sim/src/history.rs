@@ -1,4 +1,4 @@
-//! What clients saw: sends, acks and reads, with their times.
+//! The history that clients observed: sends, acks and reads, with their times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,105 +6,105 @@ use std::time::Duration;
 
 use tidelog_client::{Offset, PartitionId};
 
-/// A place in the topic.
+/// The position of a record in the topic.
 pub(crate) type Place = (PartitionId, Offset);
 
-/// A record that was acked.
+/// An acknowledged record.
 #[derive(Clone, Debug)]
 pub(crate) struct Ack {
-    /// Its value, which no other record has.
+    /// The record's value, which is unique.
     pub(crate) value: String,
-    /// Who sent it: no two producers, nor two lives of one, have the same.
+    /// The producer instance that sent it. A recreated producer gets a new id.
     pub(crate) producer: u64,
-    /// Where it lies.
+    /// The acknowledged partition and offset.
     pub(crate) place: Place,
     /// When the send was called.
     pub(crate) invoked: Duration,
-    /// When it had returned.
+    /// When the send returned.
     pub(crate) completed: Duration,
 }
 
-/// What a call showed of a committed offset.
+/// The committed offset that a request returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shown {
-    /// This one.
+    /// This offset is committed.
     Offset(Offset),
-    /// That none was committed.
+    /// No offset is committed.
     Nothing,
-    /// Nothing is known of its outcome.
+    /// The request failed or timed out, so its outcome is unknown.
     Unknown,
 }
 
-/// A call on the committed offset of a group without members.
+/// A read or commit of an offset in the group without members.
 #[derive(Clone, Debug)]
 pub(crate) struct RegisterCall {
     /// The partition.
     pub(crate) partition: PartitionId,
-    /// What it commits, if it does.
+    /// The offset to commit, or `None` for a read.
     pub(crate) commit: Option<u64>,
-    /// When it was called.
+    /// When the request was sent.
     pub(crate) invoked: Duration,
-    /// When it had returned.
+    /// When the request returned.
     pub(crate) completed: Duration,
-    /// What it showed.
+    /// The result.
     pub(crate) shown: Shown,
 }
 
-/// A promise that was broken.
+/// A violation of an invariant.
 #[derive(Clone, Debug)]
 pub(crate) struct Violation {
     /// The name of the invariant.
     pub(crate) invariant: &'static str,
-    /// What was seen.
+    /// A description of what was observed.
     pub(crate) what: String,
 }
 
-/// How brokers came and went, by their ids.
+/// Cluster membership changes, by broker id.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
-    /// Those that joined and do their part.
+    /// Brokers that joined successfully.
     pub(crate) joined: BTreeSet<u32>,
-    /// Drains that were called off.
+    /// The number of cancelled drains.
     pub(crate) called_off: u64,
-    /// Those that were drained until they held nothing.
+    /// Brokers that were fully drained.
     pub(crate) drained: BTreeSet<u32>,
-    /// Those that the cluster does not list any more, and since when it is known.
+    /// Brokers that were removed, and when the removal was first observed.
     pub(crate) removed: BTreeMap<u32, Duration>,
 }
 
-/// Everything that clients saw.
+/// Everything that clients observed.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// Values that were sent, acked or not.
     pub(crate) sent: BTreeSet<String>,
-    /// What was acked, in the order of the acks.
+    /// Acknowledged records, in the order of their acks.
     pub(crate) acks: Vec<Ack>,
-    /// How many of them were looked up on the disks.
+    /// How many acknowledged records were verified on the disks.
     pub(crate) looked_up: u64,
-    /// Of each partition the acked record with the highest offset.
+    /// The acknowledged record with the highest offset in each partition.
     pub(crate) acked_last: BTreeMap<PartitionId, (Place, String)>,
-    /// What readers were given while faults were about, first seen.
+    /// The first value read at each position while the load ran.
     pub(crate) read: BTreeMap<Place, String>,
-    /// Calls on the offsets of a group without members.
+    /// Requests on the offsets of the group without members.
     pub(crate) register: Vec<RegisterCall>,
-    /// What members of the other group were handed.
+    /// Records delivered to members of the consumer group.
     pub(crate) delivered: BTreeSet<Place>,
-    /// The highest offset of each partition that its members were shown as committed.
+    /// The highest committed offset that members saw for each partition.
     pub(crate) shown: BTreeMap<PartitionId, Offset>,
-    /// What that group had committed in the end.
+    /// The consumer group's final committed offsets.
     pub(crate) committed: BTreeMap<PartitionId, Offset>,
-    /// The whole topic as it was read in the end.
+    /// The contents of the topic in the final read.
     pub(crate) end: Option<BTreeMap<Place, String>>,
-    /// Records that were sent to the compacted topic, and those that were left in the end.
+    /// The number of records sent to the compacted topic, and the number left at the end.
     pub(crate) viewed: Option<(u64, u64)>,
-    /// How brokers came and went.
+    /// Cluster membership changes.
     pub(crate) changes: Changes,
-    /// What went wrong already.
+    /// The violations found so far.
     pub(crate) violations: Vec<Violation>,
 }
 
 impl History {
-    /// Notes an ack.
+    /// Records an ack.
     pub(crate) fn ack(&mut self, ack: Ack) {
         let last = self.acked_last.get(&ack.place.0);
         if last.is_none_or(|(place, _)| *place < ack.place) {
@@ -114,51 +114,50 @@ impl History {
     }
 }
 
-/// The history of one run. Clones are the same.
+/// A shared handle to the history of one run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shared(Arc<Mutex<History>>);
 
 impl Shared {
-    /// The history, to look at or to add to.
     pub(crate) fn lock(&self) -> MutexGuard<'_, History> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What was broken so far, unless somebody is at the history now.
+    /// Returns the violations so far, or `None` if the history is locked.
     pub(crate) fn try_violations(&self) -> Option<Vec<Violation>> {
         self.0.try_lock().ok().map(|history| history.violations.clone())
     }
 
-    /// Notes what a check of `invariant` found, if it did.
+    /// Records a violation of `invariant` if `outcome` is an error.
     pub(crate) fn note(&self, invariant: &'static str, outcome: Result<(), String>) {
         if let Err(what) = outcome {
             self.violated(invariant, what);
         }
     }
 
-    /// Notes a broken promise.
+    /// Records a violation.
     pub(crate) fn violated(&self, invariant: &'static str, what: String) {
         self.lock().violations.push(Violation { invariant, what });
     }
 }
 
-/// Histories for the tests of invariants.
+/// Builders of example histories for testing the invariants.
 #[cfg(test)]
 pub(crate) mod examples {
     use super::*;
 
-    /// The place of `offset` in the first partition.
+    /// The position of `offset` in partition 0.
     pub(crate) fn place(offset: u64) -> Place {
         (PartitionId(0), Offset(offset))
     }
 
-    /// `values` as they lie in the first partition, one behind the other.
+    /// A topic with `values` at consecutive offsets of partition 0.
     pub(crate) fn topic(values: &[&str]) -> BTreeMap<Place, String> {
         let records = (0..).zip(values);
         records.map(|(offset, value)| (place(offset), (*value).to_owned())).collect()
     }
 
-    /// An ack for `value` at `offset`, for a send that took from one second to another.
+    /// An ack for `value` at `offset`, sent at second `from` and completed at second `to`.
     pub(crate) fn ack(value: &str, offset: u64, from: u64, to: u64) -> Ack {
         let (invoked, completed) = (Duration::from_secs(from), Duration::from_secs(to));
         Ack { value: value.to_owned(), producer: 1, place: place(offset), invoked, completed }

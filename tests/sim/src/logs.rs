@@ -1,7 +1,7 @@
-//! What hosts and the network log, on its way into the trace: role changes above all.
+//! A tracing subscriber that copies log events, such as Raft role changes, into the trace.
 //!
-//! The simulation opens a span for each host in each step, some 200,000 in a run, which a general subscriber would store
-//! and format. Here a span is no more than the number of its host.
+//! The simulation opens a span per host per step, about 200,000 in a run. A general-purpose
+//! subscriber would store and format them all, so this one represents a span by its host's index.
 
 use std::fmt::{self, Write as _};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,7 @@ use crate::trace::{Detail, Trace};
 /// The target under which the simulated network logs.
 const NETWORK: &str = "turmoil";
 
-/// Writes what is logged from now on into `trace`.
+/// Installs the subscriber, which writes all further log events to `trace`.
 pub(crate) fn write_to(trace: &Trace) {
     let logs = Logs { trace: trace.clone(), hosts: Mutex::default() };
     tracing::subscriber::set_global_default(logs).expect("a process runs one seed");
@@ -30,7 +30,7 @@ struct Logs {
 #[derive(Default)]
 struct Hosts {
     names: Vec<String>,
-    /// Which of them was named last: it is the one that runs.
+    /// The index of the host named by the latest span, which is the running host.
     named: usize,
     is_running: bool,
 }
@@ -40,8 +40,9 @@ impl Logs {
         self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells of a message that the network drops or holds. What is sent and delivered the connections tell, in the line
-    /// that follows; also when, for the network is busy and cannot be asked.
+    /// Traces a message that the network drops or holds. Sent and delivered messages are traced by
+    /// the connections. The line has no timestamp of its own, because the network cannot be queried
+    /// during this callback: see the next line of the trace.
     fn of_network(&self, event: &Event<'_>) {
         let mut is_kept_back = false;
         event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
@@ -112,7 +113,7 @@ impl Visit for Hosts {
     fn record_debug(&mut self, _: &Field, _: &dyn fmt::Debug) {}
 }
 
-/// The message and the fields of an event, each behind a space; without the bytes of a packet.
+/// Formats an event's message and fields, each preceded by a space. Omits packet contents.
 fn fields(event: &Event<'_>) -> String {
     let mut text = String::new();
     event.record(&mut |field: &Field, value: &dyn fmt::Debug| {

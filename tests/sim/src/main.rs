@@ -1,8 +1,23 @@
-//! Whole clusters in one process: real brokers and clients over a simulated network, disk and clock.
+//! Deterministic simulation: real brokers and clients in one process, on a simulated network, disk
+//! and clock.
 //!
-//! `cd tests/sim && cargo run --release -- --seed N` runs one seed; the same seed gives the same bytes
-//! of trace, whatever the machine does meanwhile. `--seeds A..B` runs many, a process each, because
-//! what dependencies draw from the operating system is seeded once per process.
+//! `cd tests/sim && cargo run --release -- --seed N` runs one seed. The same seed always produces
+//! the same trace, byte for byte, so every failure can be replayed. `--seeds A..B` runs many seeds,
+//! each in its own process, because dependencies seed their random state once per process.
+//!
+//! A run has these phases:
+//!
+//! 1. `plan` derives the cluster, the workload and the fault schedule from the seed.
+//! 2. `simulation` advances all hosts in small steps of simulated time. Clients (`workload`,
+//!    `producing`, `reading`, `grouping`, `viewing`, `trimming`, `steward`) record what they
+//!    observe in the `history`. Between steps, `faults` injects faults and `observer` inspects the
+//!    disks.
+//! 3. For the last third of the load all faults are healed, and the cluster must recover.
+//! 4. The `invariants` are checked against the history, the trace and the disks.
+//!
+//! A run with too few acks or faults is *void*: it violated nothing, but is inconclusive.
+//! `canaries` injects known bugs to show that the invariants can fail, and `report` runs all checks
+//! to generate `docs/reliability.md`.
 
 #[cfg(tokio_unstable)]
 mod canaries;

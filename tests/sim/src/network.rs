@@ -1,4 +1,4 @@
-//! The simulated network as brokers and clients see it, with every byte in the trace.
+//! The simulated network for brokers and clients. All traffic is recorded in the trace.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -23,7 +23,6 @@ pub(crate) struct HostNetwork {
 }
 
 impl HostNetwork {
-    /// The network of `host`.
     pub(crate) fn new(host: &str, trace: Trace) -> Self {
         Self { host: host.into(), trace }
     }
@@ -92,7 +91,7 @@ impl Listener for HostListener {
     }
 }
 
-/// A connection that tells what goes over it.
+/// A connection that records its traffic in the trace.
 struct TracedStream {
     stream: TcpStream,
     name: String,

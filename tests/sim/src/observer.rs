@@ -1,4 +1,4 @@
-//! What is seen from outside while a cluster runs: who leads, and what is durable on its disks.
+//! Observes a running cluster from outside: its leaders and the durable state on its disks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,36 +16,35 @@ use crate::plan::Plan;
 use crate::trace::Trace;
 use crate::votes::{self, Votes};
 
-/// How often votes are compared.
+/// How often votes are checked.
 const VOTES_EVERY: Duration = Duration::from_millis(200);
 
-/// How often the ends of logs are read: that reads a segment of each group.
+/// How often log ends are checked. Each check reads a segment of every Raft group.
 const LOGS_EVERY: Duration = Duration::from_secs(2);
 
-/// A broker's line about itself, up to the group.
+/// The start of the message that a new leader logs.
 const LED: &str = "became leader group=";
 
-/// Looks between the steps of a simulation.
+/// Checks invariants between simulation steps.
 pub(crate) struct Observer {
     trace: Trace,
     history: Shared,
     disks: Vec<TracedDisk>,
-    /// Bytes of the trace that were read.
+    /// How many bytes of the trace have been processed.
     read: usize,
     votes: Vec<Votes>,
     votes_at: Duration,
     logs_at: Duration,
-    /// Who was the last to lead each group.
+    /// The latest leader of each Raft group.
     leaders: BTreeMap<String, BrokerId>,
     /// The broker that lost its disk, and the votes that were on it.
     wiped: Option<(u32, Votes)>,
-    /// Replicas with damage on their disks, and how long the trace was when it came.
+    /// The replicas that were corrupted.
     rotten: Rotten,
     plan: Arc<Plan>,
 }
 
 impl Observer {
-    /// Nothing has been seen yet.
     pub(crate) fn new(
         trace: Trace,
         history: Shared,
@@ -70,30 +69,30 @@ impl Observer {
         }
     }
 
-    /// `broker` is about to get another disk, an empty one.
+    /// Saves the votes of `broker` just before its disk is wiped.
     pub(crate) fn wipes(&mut self, broker: u32) {
         self.look_at_votes();
         let votes = std::mem::take(&mut self.votes[broker as usize - 1]);
         self.wiped = Some((broker, votes));
     }
 
-    /// A bit has flipped on the disk of `broker`, in the log of `group`.
+    /// Records that the log of `group` on `broker` was corrupted.
     pub(crate) fn rotted(&mut self, broker: u32, group: String) {
         self.rotten.insert((broker, group), self.trace.look(str::len));
     }
 
-    /// Replicas that must find their damage and step out until it is mended.
+    /// The replicas that must detect corruption and be quarantined.
     pub(crate) const fn rotten(&self) -> &Rotten {
         &self.rotten
     }
 
-    /// Who was the last to lead the `n`th group, counted round and round.
+    /// The latest leader of the `n`th Raft group, modulo the number of Raft groups.
     pub(crate) fn leader(&self, n: u64) -> Option<BrokerId> {
         let n = n.checked_rem(self.leaders.len() as u64)?;
         self.leaders.values().nth(n as usize).copied()
     }
 
-    /// Looks at what has happened up to `now`.
+    /// Checks what has happened up to `now`.
     pub(crate) fn step(&mut self, now: Duration) {
         let elected = self.elected();
         let logs_due = now >= self.logs_at;
@@ -102,7 +101,7 @@ impl Observer {
             self.look_at_votes();
         }
         for (leader, group, term) in elected {
-            // A vote counts that reached the candidate before, or after, its disk was lost.
+            // A vote cast before a disk was wiped still counts, even if it arrived afterwards.
             let mut votes = self.votes.clone();
             if let Some((broker, lost)) = &self.wiped {
                 votes[*broker as usize - 1].clone_from(lost);
@@ -122,7 +121,7 @@ impl Observer {
         }
     }
 
-    /// Who began to lead since the last look.
+    /// Returns the leaders elected since the last call.
     fn elected(&mut self) -> Vec<(BrokerId, String, Term)> {
         let from = self.read;
         let (elected, read) = self.trace.look(|text| {
@@ -153,7 +152,7 @@ impl Observer {
     }
 }
 
-/// The broker, the group and the term of a line of a new leader.
+/// Parses the broker, Raft group and term from a new leader's log line.
 fn parse(line: &str) -> Option<(BrokerId, String, Term)> {
     let broker = line.split("name=\"broker-").nth(1)?.split('"').next()?.parse().ok()?;
     let (group, term) = line.split(LED).nth(1)?.split_once(" epoch=")?;

@@ -1,6 +1,7 @@
-//! The text of the report: `tests/sim/reliability.md.in`, with a figure for each `{name}` in it.
+//! Renders the report from `tests/sim/reliability.md.in`, replacing each `{name}` with a counter.
 //!
-//! The wording stands apart from the code so that it can be bettered without hours of proofs being run again.
+//! The template is separate from the code so that rewording it does not invalidate hours of cached
+//! results.
 
 use std::fs;
 
@@ -11,10 +12,10 @@ use crate::range::Seeds;
 
 const TEMPLATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/reliability.md.in");
 
-/// The page.
+/// Renders the page.
 ///
 /// # Errors
-/// It names a figure that nothing has counted, or its text cannot be read.
+/// Fails if the template cannot be read or names an unknown counter.
 pub(crate) fn fill(
     seeds: Seeds,
     seconds: u64,
@@ -63,7 +64,7 @@ fn fault_row((kind, times): (&str, u64)) -> String {
     format!("| `{kind}` | {} |", grouped(times))
 }
 
-/// With a comma between thousands.
+/// Formats `count` with thousands separators.
 fn grouped(count: u64) -> String {
     match count / 1_000 {
         0 => count.to_string(),

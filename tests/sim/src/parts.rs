@@ -8,23 +8,23 @@ use std::process::Command;
 
 use crate::figures::Figures;
 
-/// The figure of how often parts did not hold before they did.
+/// The counter of failed attempts before a check passed.
 const FAILURES: &str = "proofs that failed before";
 
-/// The parts that held for one state of the code, a file each.
+/// The cached results for one version of the code, one file per check.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Parts {
     folder: PathBuf,
-    /// Files and folders that the proofs are about.
+    /// The files and directories that the checks depend on.
     code: &'static [&'static str],
 }
 
 impl Parts {
-    /// Those of `code` as it was committed last: files and folders that a proof is about. A change of anything
-    /// else leaves it what it is.
+    /// Opens the cache for the committed version of the paths in `code`. Changes to other paths
+    /// don't invalidate it.
     ///
     /// # Errors
-    /// It was changed since, so that nobody could tell what was proven; or git does not answer.
+    /// Fails if those paths have uncommitted changes, or if git fails.
     pub(crate) fn of_commit(code: &'static [&'static str]) -> Result<Self, String> {
         let changed = git(&["status", "--porcelain", "--"], code)?;
         if !changed.is_empty() {
@@ -42,17 +42,17 @@ impl Parts {
         self.folder.join(name.replace(' ', "-") + extension)
     }
 
-    /// Where a part may keep what it has until it is whole.
+    /// The path for a check's partial results.
     pub(crate) fn unfinished(&self, name: &str) -> PathBuf {
         self.file(name, ".unfinished")
     }
 
-    /// Whether the code is what it was when its proofs began: one that changes meanwhile has shown nothing.
+    /// Whether the code is unchanged since the cache was opened. If not, new results are invalid.
     fn is_current(&self) -> bool {
         self.code.is_empty() || Self::of_commit(self.code).as_ref() == Ok(self)
     }
 
-    /// Deletes what was proven of other code.
+    /// Deletes the cached results for other versions of the code.
     pub(crate) fn forget_others(kept: &[&Self]) -> io::Result<()> {
         let Some(all) = kept.first().and_then(|parts| parts.folder.parent()) else { return Ok(()) };
         for entry in fs::read_dir(all)? {
@@ -64,9 +64,9 @@ impl Parts {
         Ok(())
     }
 
-    /// What a part counted: from its file, or from `run`, which gives nothing if it did not hold. That it did not is
-    /// remembered: one that holds when it is run again has shown something all the same. Nothing is run once the code
-    /// was changed.
+    /// Returns a check's counters from the cache, or else calls `run`, which returns `None` on
+    /// failure. Failures are counted, so a check that passes on a retry does not hide them. Runs
+    /// nothing once the code has changed.
     pub(crate) fn take(
         &self,
         name: &str,
@@ -109,7 +109,7 @@ impl Parts {
     }
 }
 
-/// What git says of `code`.
+/// Runs git on the paths in `code` and returns its output.
 fn git(arguments: &[&str], code: &[&str]) -> Result<String, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let told = Command::new("git").current_dir(root).args(arguments).args(code).output();

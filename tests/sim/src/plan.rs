@@ -1,8 +1,8 @@
-//! What a seed stands for: the cluster, the load, and the faults with their times, all drawn before
-//! anything runs, so that a plan can be printed whole.
+//! The plan of a run: the cluster, the workload and the fault schedule. It is derived from the seed
+//! before the run starts, so it can be printed in full.
 //!
-//! Each seed allows some kinds of faults and not others (swarm testing: Groce et al., ISSTA 2012):
-//! with all kinds in every run, the frequent ones hide what the rare ones would show.
+//! Each seed enables only some kinds of faults (swarm testing: Groce et al., ISSTA 2012). If every
+//! run had all kinds, the frequent ones would mask the effects of the rare ones.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -15,26 +15,27 @@ use crate::dice::Dice;
 use crate::faults::{Fault, Kind};
 use crate::roster::Roster;
 
-/// When faults begin: the cluster has formed and the topic is there, or the seed is void.
+/// When faults start. The cluster and the topic should exist by then.
 const FAULTS_FROM: Duration = Duration::from_secs(5);
 
-/// The part of a run that is left for healing.
+/// The last `1 / HEALED_SHARE` of a run is free of faults.
 const HEALED_SHARE: u32 = 3;
 
-/// Of so many seeds in a hundred one copy of something is damaged, or gone for good.
+/// The percentage of seeds in which one copy of some data is corrupted or permanently lost.
 const LASTING_PERCENT: u64 = 33;
 
-/// In so many seeds in a hundred replicas move; with them there are five brokers.
+/// The percentage of seeds that move replicas. These use five brokers.
 const MOVES_PERCENT: u64 = 25;
 
-/// In so many seeds in a hundred acks do not wait for disks, if nobody comes, goes or moves.
+/// The percentage of seeds in which acks don't wait for fsync, among those without membership
+/// changes or replica moves.
 const REPLICATED_PERCENT: u64 = 20;
 
-/// In so many seeds in a hundred messages between brokers are repeated now and then, at most so often.
+/// The percentage of seeds that duplicate messages between brokers, and the limit on such faults.
 const REPEATS_PERCENT: u64 = 40;
 const REPEATS_MAX: u64 = 6;
 
-/// When lulls begin, over and over, and how long each lasts.
+/// The interval between producer pauses (lulls), and the length of each.
 const LULL_EVERY: Duration = Duration::from_secs(10);
 const LULL: Duration = Duration::from_secs(2);
 
@@ -43,32 +44,33 @@ const LULL: Duration = Duration::from_secs(2);
 pub(crate) struct Plan {
     /// The seed.
     pub(crate) seed: u64,
-    /// Brokers that form the cluster.
+    /// The number of initial brokers.
     pub(crate) brokers: u32,
     /// Whether replicas move.
     pub(crate) moves: bool,
-    /// Who joins and who leaves, if anybody does.
+    /// The brokers that join and leave, if any.
     pub(crate) roster: Option<Roster>,
     /// Partitions of the topic.
     pub(crate) partitions: u32,
-    /// Replicas of each partition of all topics: three, or one on each of five brokers that stay.
+    /// The replication factor of all topics: three, or five in some runs with five fixed brokers.
     pub(crate) replicas: u32,
-    /// Acks do not wait for disks; then this broker's machine alone ever loses power, or its disk.
+    /// If set, acks don't wait for fsync, and only this broker may lose power or its disk.
     pub(crate) powerless: Option<u32>,
     /// Size of a segment.
     pub(crate) segment_bytes: u64,
-    /// The same in the logs of the metadata and of the coordinators, where each begins with a snapshot.
+    /// The segment size of the metadata and coordinator logs, where each segment starts with a
+    /// snapshot.
     pub(crate) commands_segment_bytes: u64,
-    /// Producers, each a client of its own.
+    /// The number of producers, each with its own client.
     pub(crate) producers: u32,
-    /// Records that all of them together send in a second, at most, over all of their time: after an outage they send
-    /// faster until they have caught up. Most seeds send few: more of the same costs time that other seeds make better use of.
+    /// The maximum average rate of all producers together. After an outage they send faster until
+    /// they catch up. Most seeds use a low rate, because CPU time is better spent on more seeds.
     pub(crate) records_per_second: u64,
-    /// Bytes that a record's value has at most.
+    /// The maximum size of a record's value.
     pub(crate) value_bytes_max: u64,
-    /// Records that a producer sends at once, at most.
+    /// The maximum number of records that a producer sends in one round.
     pub(crate) round_max: u64,
-    /// Size at which a producer closes a batch: small ones go several at a time.
+    /// The producer's batch size. Small sizes put several batches in flight.
     pub(crate) batch_bytes: usize,
     /// How long a producer waits for more records.
     pub(crate) linger: Duration,
@@ -78,28 +80,28 @@ pub(crate) struct Plan {
     pub(crate) views: bool,
     /// Whether a topic is trimmed.
     pub(crate) trims: bool,
-    /// Pause of a producer between two rounds, at most.
+    /// The maximum pause between a producer's rounds.
     pub(crate) pause_ms_max: u64,
-    /// Pause between two probes of another broker.
+    /// The interval between liveness probes of a peer.
     pub(crate) probe: Duration,
-    /// How soon an idle group sleeps; zero: never.
+    /// How long a Raft group is idle before it quiesces. Zero disables quiescing.
     pub(crate) sleep_after: Duration,
-    /// Whether all producers rest now and then, so that partitions fall asleep.
+    /// Whether all producers pause periodically, so that partitions quiesce.
     pub(crate) lulls: bool,
-    /// The longest that a message is on its way.
+    /// The maximum network latency.
     pub(crate) latency_ms_max: u64,
-    /// The longest that a healthy disk takes for a flush.
+    /// The maximum flush latency of a healthy disk.
     pub(crate) flush_ms_max: u64,
-    /// When everything is healed.
+    /// When all faults end.
     pub(crate) heal: Duration,
     /// When the load ends.
     pub(crate) end: Duration,
-    /// What goes wrong, in the order of time.
+    /// The faults, ordered by start time.
     pub(crate) faults: Vec<Fault>,
 }
 
 impl Plan {
-    /// The plan of `seed` for `length` of load; without faults when `calm`.
+    /// Derives the plan for `seed` with a load of duration `length`. `calm` disables faults.
     pub(crate) fn new(seed: u64, length: Duration, calm: bool) -> Self {
         let mut dice = Dice::new(seed, "plan");
         let (mut sleep, mut commands) = (Dice::new(seed, "sleep"), Dice::new(seed, "commands"));
@@ -157,28 +159,28 @@ impl Plan {
         plan
     }
 
-    /// How long producers rest from `now` on.
+    /// The remaining length of the producers' pause at `now`, or zero outside a pause.
     pub(crate) fn lull(&self, now: Duration) -> Duration {
         let into = Duration::from_millis((now.as_millis() % LULL_EVERY.as_millis()) as u64);
         if self.lulls && now >= LULL_EVERY { LULL.saturating_sub(into) } else { Duration::ZERO }
     }
 
-    /// Brokers that there ever are, those that join included.
+    /// The total number of brokers, including those that join later.
     pub(crate) fn machines(&self) -> u32 {
         self.brokers + self.roster.as_ref().map_or(0, |roster| roster.joins.len() as u32)
     }
 
-    /// Ids of all brokers that there ever are.
+    /// The ids of all brokers, including those that join later.
     pub(crate) fn ids(&self) -> RangeInclusive<u32> {
         1..=self.machines()
     }
 
-    /// Ids of those that form the cluster.
+    /// The ids of the initial brokers.
     pub(crate) const fn first_ids(&self) -> RangeInclusive<u32> {
         1..=self.brokers
     }
 
-    /// How many vote in the group of this name, at least.
+    /// The minimum number of voters in the named Raft group.
     pub(crate) fn voters_min(&self, group: &str) -> usize {
         let voters = match group {
             _ if self.moves || self.roster.is_some() => REPLICAS,
@@ -189,7 +191,7 @@ impl Plan {
         voters as usize
     }
 
-    /// Whether a broker loses its disk for good.
+    /// Whether any broker permanently loses its disk.
     pub(crate) fn wipes(&self) -> bool {
         self.faults.iter().any(|fault| fault.kind == Kind::Wipe)
     }
@@ -209,7 +211,7 @@ impl Plan {
         while at < self.heal {
             faults.push(self.fault(at, &kinds, dice));
             if in_pairs {
-                // While the first lasts, or just after it, and often at the same place.
+                // Add a second fault during or just after the first, often on the same broker.
                 let first = faults.last().map(|fault: &Fault| (fault.broker, fault.aim));
                 let mut second = self.fault(at + dice.ms(0..1_000), &kinds, dice);
                 if let Some((broker, aim)) = first.filter(|_| dice.percent(50)) {
@@ -221,13 +223,13 @@ impl Plan {
         }
         if dice.percent(LASTING_PERCENT) {
             let at = FAULTS_FROM + dice.ms(0..(self.heal - FAULTS_FROM).as_millis() as u64);
-            // A replica that has moved away need not find its rot.
+            // Skip corruption if replicas move: a replica may be deleted before it detects it.
             let stay = !self.moves && self.roster.is_none();
             let kinds: &[Kind] =
                 if stay { &Kind::LASTING } else { &[Kind::Wipe, Kind::Unreadable] };
             let mut fault = self.fault(at, kinds, dice);
             if let Some(roster) = &self.roster {
-                // It is the broker with the lost disk that is replaced.
+                // The broker that loses its disk must be one that leaves the cluster.
                 (fault.broker, fault.aim) = (roster.leaves[0], None);
             }
             faults.push(fault);

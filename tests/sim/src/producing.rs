@@ -1,4 +1,4 @@
-//! Producers: idempotent, with several batches on their way, and retries over whatever is cut.
+//! The producer workload: idempotent producers with several batches in flight and retries.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use crate::history::Ack;
 use crate::invariants::acks_are_durable_at_a_majority as durable;
 use crate::workload::{DELIVERY, Failure, Stage, TOPIC, now};
 
-/// One ack in so many is looked up on the disks.
+/// On average, one in this many acks is verified on the disks.
 const ACKS_PER_LOOK_UP: u64 = 8;
 
 impl Stage {
-    /// A producer, that is made anew when it is of no more use.
+    /// Runs a producer, and recreates it after a fatal error.
     pub(crate) async fn produce(self, number: u32) -> Result<(), Failure> {
         self.opened().await;
         let name = format!("producer-{number}");
@@ -44,7 +44,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Sends some records at once; whether the producer can go on.
+    /// Sends a round of records concurrently. Returns false after a fatal error.
     async fn round(
         &self,
         producer: &Producer,
@@ -70,7 +70,7 @@ impl Stage {
                     Ok(delivery) => delivery.await,
                     Err(err) => Err(err),
                 };
-                // At once: a moment later the disks may have caught up.
+                // Check immediately: a moment later, lagging disks may have caught up.
                 if let (Ok(at), true) = (&outcome, looks) {
                     self.look_up(&value, at);
                 }
@@ -78,7 +78,7 @@ impl Stage {
             });
         }
         let mut goes_on = true;
-        // In the order of the sends, which is the order in which acks are noted.
+        // Record acks in send order, which `producers_keep_their_order` relies on.
         while let Some((value, invoked, completed, outcome)) = deliveries.next().await {
             match outcome {
                 Ok(at) => {
@@ -96,15 +96,15 @@ impl Stage {
         goes_on
     }
 
-    /// Whether an acked record is on the disks of a majority now.
+    /// Checks that an acknowledged record is durable on a majority of the disks.
     fn look_up(&self, value: &str, at: &RecordMetadata) {
         self.history.lock().looked_up += 1;
         let found = durable::check(&self.disks_left(), at.partition, self.plan.replicas, value);
         self.history.note("acks_are_durable_at_a_majority", found);
     }
 
-    /// A producer retries by itself: only time may end that, and a partition never forgets it. Once all is well again
-    /// time is no reason either.
+    /// Checks a failed send. The producer retries on its own, so a timeout is the only legitimate
+    /// failure, and only until the cluster has recovered.
     fn failed(&self, number: u32, value: &str, invoked: Duration, err: &ProduceError) {
         self.trace.line(format_args!("producer-{number} not acked: {err}"));
         if self.is_well(invoked) || !matches!(err.failure(), ProduceFailure::TimedOut { .. }) {

@@ -1,4 +1,5 @@
-//! Many seeds: a process each, because what dependencies draw from the system is seeded once.
+//! Runs a range of seeds. Each gets its own process, because dependencies seed their random state
+//! once per process.
 
 use std::collections::BTreeMap;
 use std::num::ParseIntError;
@@ -20,12 +21,12 @@ pub(crate) struct Seeds {
 }
 
 impl Seeds {
-    /// How many.
+    /// The number of seeds.
     pub(crate) const fn count(self) -> u64 {
         self.end - self.first
     }
 
-    /// The same seeds, at most `count` at a time.
+    /// Splits the range into chunks of at most `count` seeds.
     pub(crate) fn in_parts(self, count: u64) -> impl Iterator<Item = Self> {
         let firsts = (self.first..self.end).step_by(count as usize);
         firsts.map(move |first| Self { first, end: self.end.min(first + count) })
@@ -49,7 +50,7 @@ impl FromStr for Seeds {
     }
 }
 
-/// How a seed ended.
+/// The result of one seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Held,
@@ -57,20 +58,20 @@ enum End {
     Violated,
 }
 
-/// Void seeds that a range may have, in percent: beyond, it proves less than it says.
+/// The maximum percentage of void (inconclusive) seeds in a passing range.
 const VOID_PERCENT_MAX: u64 = 1;
 
-/// Whether so many seeds prove as much as they say, of which some are void.
+/// Whether `void` seeds out of `all` are within [`VOID_PERCENT_MAX`].
 pub(crate) const fn proves(void: u64, all: u64) -> bool {
     void * 100 <= all * VOID_PERCENT_MAX
 }
 
-/// What a range of seeds showed.
+/// The results of a range of seeds.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     seconds: u64,
     ends: BTreeMap<u64, End>,
-    /// Of all seeds together.
+    /// The counters, summed over all seeds.
     figures: Figures,
 }
 
@@ -79,18 +80,18 @@ impl Outcome {
         self.ends.iter().filter(|(_, end)| **end == wanted).map(|(seed, _)| *seed).collect()
     }
 
-    /// Whether nothing was violated, and the range proves as much as it says.
+    /// Whether no invariant was violated and few enough seeds were void.
     pub(crate) fn holds(&self) -> bool {
         let (void, all) = (self.of(End::Void).len(), self.ends.len());
         self.violates_nothing() && proves(void as u64, all as u64)
     }
 
-    /// Whether nothing was violated.
+    /// Whether no invariant was violated.
     pub(crate) fn violates_nothing(&self) -> bool {
         self.of(End::Violated).is_empty()
     }
 
-    /// Prints the sum in one line.
+    /// Prints a one-line summary and returns the exit code.
     pub(crate) fn tell(&self) -> ExitCode {
         let (held, void) = (self.of(End::Held), self.of(End::Void));
         let violated = self.of(End::Violated);
@@ -105,7 +106,7 @@ impl Outcome {
         if self.holds() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
-    /// What the seeds counted, and how they ended.
+    /// The summed counters, plus the number of seeds that passed or were void.
     pub(crate) fn figures(&self) -> Figures {
         let mut figures = self.figures.clone();
         figures.count("seeds", self.ends.len() as u64);
@@ -115,7 +116,7 @@ impl Outcome {
     }
 }
 
-/// Runs every seed and tells how each ended.
+/// Runs every seed and collects the results.
 pub(crate) fn run(seeds: Seeds, seconds: u64, jobs: usize) -> Outcome {
     let next = AtomicU64::new(seeds.first);
     let outcome = Outcome { seconds, ends: BTreeMap::new(), figures: Figures::default() };
@@ -139,7 +140,7 @@ pub(crate) fn run(seeds: Seeds, seconds: u64, jobs: usize) -> Outcome {
     outcome.into_inner().expect("the threads have ended")
 }
 
-/// Runs one seed in its own process and repeats what it said, in one piece.
+/// Runs one seed in its own process and prints its output without interleaving.
 fn run_one(seed: u64, seconds: u64) -> (End, Figures) {
     match start(seed, seconds, None) {
         Ok(ended) => {
@@ -161,22 +162,22 @@ fn run_one(seed: u64, seconds: u64) -> (End, Figures) {
     }
 }
 
-/// Seconds that a seed may take: one that hangs is to end, not all that come after it. It takes one or two, but far more
-/// beside whatever else keeps the machine busy.
+/// The wall-clock timeout for one seed, so that a hung seed does not block the rest. A seed
+/// normally takes a second or two, but far longer on a busy machine.
 const SECONDS_MAX: &str = "3600";
 
-/// Runs one seed in its own process, with a planted bug or without.
+/// Runs one seed in its own process, optionally with an injected bug.
 pub(crate) fn start(seed: u64, seconds: u64, canary: Option<&str>) -> io::Result<Output> {
-    // Time is simulated, so that it may wait for whatever else is tested.
+    // Time is simulated, so a low priority cannot affect the result.
     let mut command = Command::new("nice");
     command.args(["-n", "19", "timeout"]);
-    // Its name may be that of a newer build by now.
+    // Use /proc, because a newer build may have replaced the executable on disk.
     command.args(["--signal=KILL", SECONDS_MAX, &format!("/proc/{}/exe", process::id())]);
     command.args(["--brief", "--seed", &seed.to_string(), "--seconds", &seconds.to_string()]);
     command.args(canary.map(|canary| format!("--canary={canary}")));
-    // The allocator gives memory back by the clock, which is the simulated one: so it does nothing else.
+    // Disable purging: the allocator's timer follows the simulated clock and would fire constantly.
     command.env("MIMALLOC_PURGE_DELAY", "-1");
-    // A process that lives for a second needs no huge pages, and clearing them takes a third of that.
+    // Disable huge pages: zeroing them takes a third of this short process's run time.
     command.env("MIMALLOC_ALLOW_THP", "0").output()
 }
 

@@ -1,4 +1,4 @@
-//! Readers: one follows the topic, one comes and asks for what has just been acked.
+//! Reader workloads: one tails the topic, and one fetches records that were just acknowledged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,12 +14,11 @@ use crate::invariants::readers_skip_nothing::Next;
 use crate::invariants::{one_value_per_offset, reads_are_fresh};
 use crate::workload::{DELIVERY, Failure, LOOK, OPERATOR_PATIENCE, Stage, TOPIC, now};
 
-/// How long a reader that wants one record waits for it. A cluster in trouble may take longer; then
-/// the next one asks.
+/// The timeout for fetching a single record. It may expire while faults are active.
 const GLANCE: Duration = Duration::from_secs(10);
 
 impl Stage {
-    /// A reader that follows the topic, and begins anew when it is told that it cannot go on.
+    /// Tails the topic, and restarts from the beginning after an error.
     pub(crate) async fn read(self) -> Result<(), Failure> {
         self.opened().await;
         let client = self.client("reader").await;
@@ -49,13 +48,13 @@ impl Stage {
         Ok(())
     }
 
-    /// Whether whoever must see `next` goes on.
+    /// Whether the tailing reader should continue, given its position `next`.
     fn follows(&self, next: &Next) -> bool {
         self.reads_on("the reader", |_, place| next.has_passed(place))
     }
 
-    /// A reader that comes back again and again, and asks for the end of a partition: what had been
-    /// acked before must be there, whoever answers.
+    /// Repeatedly fetches the last acknowledged record of a random partition with a new reader. The
+    /// record must be there, whichever broker responds.
     pub(crate) async fn glance(self) -> Result<(), Failure> {
         self.opened().await;
         let client = self.client("glancer").await;
@@ -87,7 +86,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Asks where a partition begins and ends, and compares that with what was told before.
+    /// Fetches a partition's earliest and latest offsets and checks that neither has decreased.
     pub(crate) async fn ask_for_ends(&self, client: &Client, at: TopicPartition, ends: &mut Ends) {
         let asked = [(at.clone(), OffsetAt::Earliest), (at, OffsetAt::Latest)];
         let told = timeout(OPERATOR_PATIENCE, client.admin().list_offsets(asked)).await;
@@ -98,7 +97,7 @@ impl Stage {
         }
     }
 
-    /// The record at `place`; `None` when the partition ends before it.
+    /// Reads the record at `place`. Returns `None` if the partition ends before it.
     async fn look_for(&self, client: &Client, place: Place) -> Result<Option<String>, Failure> {
         let (partition, offset) = place;
         let reader = client.reader().partition(TOPIC, partition, Position::Offset(offset));
@@ -116,8 +115,8 @@ impl Stage {
         }
     }
 
-    /// Nothing is ever trimmed here, so no offset that was read or acked is out of range; and a client
-    /// checks what it is sent.
+    /// Reports read errors that violate an invariant: gaps, corruption, and out-of-range offsets
+    /// (this topic is never trimmed).
     pub(crate) fn refused(&self, reader: &str, err: &ReadError) {
         self.trace.line(format_args!("{reader} {err}"));
         let broken = match err {

@@ -1,7 +1,9 @@
-//! The worst day, once everything was judged: all brokers but one are gone, and that one goes on alone.
+//! Unsafe recovery, after the main checks: all brokers but one are lost, and the survivor continues
+//! alone.
 //!
-//! All replicas hold the same by then, so nothing may be missing: whoever goes on has everything that was
-//! acked. In half of the cases the others come back with their disks, together a majority of what was.
+//! All replicas are identical by then, so the survivor must have every acknowledged record. In half
+//! of the cases the lost brokers return with their disks, and form a majority of the old
+//! membership.
 
 use std::time::Duration;
 
@@ -16,41 +18,41 @@ use crate::plan::Plan;
 use crate::simulation::go_on;
 use crate::workload::{DELIVERY, Failure, LOOK, Stage, now};
 
-/// How soon the one that is left knows that the others are gone, and leads what it goes on with.
+/// The time limit for the survivor to detect the loss, and then to become leader.
 const RECOVERS_WITHIN: Duration = Duration::from_secs(20);
 
-/// How long those that come back have to be told, and to do harm.
+/// How long returning brokers run before the check: enough to be rejected, or to do damage.
 const BACK_FOR: Duration = Duration::from_secs(10);
 
-/// How long they are among themselves before: longer than an election takes.
+/// How long returning brokers are isolated from the survivor. Longer than an election takes.
 const CUT_OFF_FOR: Duration = Duration::from_secs(6);
 
-/// Beyond this time the day has not come to an end.
+/// The time limit for the clients of each phase.
 const ENDS_WITHIN: Duration = Duration::from_secs(90);
 
-/// Who is left, and whether the others come back.
+/// A scenario in which the cluster permanently loses its majority.
 #[derive(Clone, Debug)]
 pub(crate) struct WorstDay {
     /// The three brokers of the cluster.
     brokers: Vec<u32>,
-    /// The broker that is left.
+    /// The surviving broker.
     pub(crate) left: u32,
     /// Whether the others come back with their disks.
     pub(crate) others_return: bool,
-    /// Whether they reach nobody else at first, and may elect one of theirs.
+    /// Whether they are first isolated from the survivor, so they can elect their own leader.
     pub(crate) cut_off: bool,
 }
 
 impl WorstDay {
-    /// The worst day of a plan, if it has one.
+    /// Returns the scenario for `plan`, if it has one.
     pub(crate) fn of(plan: &Plan) -> Option<Self> {
         let mut dice = Dice::new(plan.seed, "worst day");
         let brokers: Vec<u32> = match &plan.roster {
             None => plan.first_ids().collect(),
             Some(roster) => roster.left(plan.brokers).collect(),
         };
-        // A broker that lost its disk stays out, unless another one has replaced it; with more than three
-        // brokers some partitions have nothing on one.
+        // The survivor must hold every partition. That rules out clusters of more than three
+        // brokers, and those with a wiped broker that was not replaced.
         let are_whole = plan.roster.is_some() || !plan.wipes();
         let has_one = dice.percent(30) && brokers.len() == 3 && are_whole;
         has_one.then(|| Self {
@@ -61,7 +63,7 @@ impl WorstDay {
         })
     }
 
-    /// Takes the others away, has the one that is left go on, and reads everything once more.
+    /// Kills the other brokers, recovers the survivor, and reads the topic again.
     pub(crate) fn run(
         &self,
         sim: &mut Sim<'_>,
@@ -101,7 +103,7 @@ impl WorstDay {
     }
 }
 
-/// Goes on until all clients have ended.
+/// Runs the simulation until all clients have finished.
 pub(crate) fn until_all_ended(sim: &mut Sim<'_>) -> Result<(), String> {
     let deadline = sim.elapsed() + ENDS_WITHIN;
     while !sim.step().map_err(|err| err.to_string())? {
@@ -113,7 +115,7 @@ pub(crate) fn until_all_ended(sim: &mut Sim<'_>) -> Result<(), String> {
 }
 
 impl Stage {
-    /// Has `left` go on without `lost`, writes to every partition, and reads everything.
+    /// Recovers `left` without the `lost` brokers, writes to every partition, and reads the topic.
     async fn rescue(self, left: BrokerId, lost: Vec<BrokerId>) -> Result<(), Failure> {
         let client = self.client("rescuer").await;
         let address = format!("{}:7071", host(left.0));
@@ -139,7 +141,7 @@ impl Stage {
         lost: &[BrokerId],
     ) -> Result<UnsafeRecovery, String> {
         let deadline = now() + RECOVERS_WITHIN;
-        // Until it has missed them.
+        // Retry until the survivor considers the others down.
         while let Err(err) = admin.plan_unsafe_recovery_at(address, left, lost, &[]).await {
             if now() >= deadline {
                 return Err(err.to_string());
@@ -151,7 +153,7 @@ impl Stage {
         told.map_err(|err| err.to_string())
     }
 
-    /// Those that were lost, or removed, are back.
+    /// Writes and reads again after lost or removed brokers have returned.
     pub(crate) async fn look_again(self) -> Result<(), Failure> {
         sleep(BACK_FOR).await;
         let client = self.client("auditor").await;

@@ -1,4 +1,4 @@
-//! Every proof there is, and what each counted: `docs/reliability.md`.
+//! Runs all reliability checks and writes their counters to `docs/reliability.md`.
 
 use std::env;
 use std::fs;
@@ -15,15 +15,15 @@ use crate::page;
 use crate::parts::Parts;
 use crate::range::{self, Seeds};
 
-/// Tests that print figures.
+/// A test command that prints counters.
 struct Tests {
     what: &'static str,
-    /// The subcommand of cargo, and what it is told.
+    /// The arguments to cargo.
     arguments: &'static [&'static str],
     variables: &'static [(&'static str, &'static str)],
 }
 
-/// Those of real processes, which wait for disks and elections half of the time.
+/// Tests with real processes, which spend half of their time waiting for disks and elections.
 const WAITING: [Tests; 2] = [
     Tests {
         what: "brokers that end at failpoints",
@@ -47,7 +47,7 @@ const WAITING: [Tests; 2] = [
     },
 ];
 
-/// Those that wait for nothing.
+/// CPU-bound tests.
 const BUSY: [Tests; 2] = [
     Tests {
         what: "crash states and flipped bits of a log",
@@ -56,13 +56,13 @@ const BUSY: [Tests; 2] = [
     },
     Tests {
         what: "inputs that nobody meant",
-        // Not as released: so arithmetic that overflows panics.
+        // Use a debug build, so that arithmetic overflow panics.
         arguments: &["run", "-p", "tidelog-fuzz"],
         variables: &[],
     },
 ];
 
-/// What the simulated cluster is made of, as pathspecs of git.
+/// The sources that the simulation depends on, as git pathspecs.
 const SIMULATED: &[&str] = &[
     "Cargo.*",
     "crates",
@@ -71,23 +71,23 @@ const SIMULATED: &[&str] = &[
     ":!crates/cli",
     ":!*/tests/*",
     ":!*.md",
-    // These only tell of it.
+    // These files only produce the report.
     ":!tests/sim/reliability.md.in",
     ":!tests/sim/src/page.rs",
     ":!tests/sim/src/report.rs",
 ];
 
-/// What real processes are made of, and all tests.
+/// The sources that the other tests depend on.
 const REAL: &[&str] =
     &["Cargo.*", "crates", "proto", "tests/checker", "tests/e2e", "tests/fuzz", ":!*.md"];
 
-/// Simulated seconds of a seed that counts.
+/// The minimum simulated duration of a seed in a report.
 const SECONDS_MIN: u64 = 60;
 
-/// Seeds that are run before what they showed is kept.
+/// The number of seeds per cached result.
 const SEEDS_AT_ONCE: u64 = 250;
 
-/// Runs everything that has not held yet for this code. The report is written only when all of it holds.
+/// Runs every check that has not yet passed for this code, and writes the report if all pass.
 pub(crate) fn run(seeds: Seeds, seconds: u64, jobs: usize) -> ExitCode {
     match report(seeds, seconds, jobs) {
         Ok(path) => {
@@ -109,7 +109,7 @@ fn report(seeds: Seeds, seconds: u64, jobs: usize) -> Result<PathBuf, String> {
     Ok(path)
 }
 
-/// What was proven, and what did not hold.
+/// The counters of the checks that passed, and the names of those that failed.
 #[derive(Debug, Default)]
 struct Proven {
     figures: Figures,
@@ -117,7 +117,7 @@ struct Proven {
 }
 
 impl Proven {
-    /// Notes what a proof counted, which is nothing if it did not hold: the others may show more.
+    /// Records a check's counters, or its failure if `None`. The remaining checks still run.
     fn note(&mut self, what: String, counted: Option<Figures>) {
         match counted {
             Some(counted) => self.figures.add(counted),
@@ -133,7 +133,8 @@ impl Proven {
     }
 }
 
-/// Runs all proofs, side by side: the time in which real processes wait is used by the others.
+/// Runs all checks in parallel, so that CPU-bound checks use the time that the others spend
+/// waiting.
 fn prove(
     simulated: &Parts,
     real: &Parts,
@@ -167,7 +168,7 @@ fn prove(
     Ok(figures)
 }
 
-/// Plants every bug, each of which must be caught.
+/// Injects each bug and checks that it is caught.
 fn plant(simulated: &Parts, real: &Parts, seconds: u64, jobs: usize) -> Proven {
     let mut proven = Proven::default();
     for canary in Canary::ALL {
@@ -210,7 +211,7 @@ fn simulate(simulated: &Parts, seconds: u64, seeds: Seeds, jobs: usize) -> Prove
     proven
 }
 
-/// What tests counted, if they pass. What they print is passed on, for they take long.
+/// Runs `tests` and returns their counters if they pass. Forwards their output to show progress.
 fn test(tests: &Tests, parts: &Parts) -> Option<Figures> {
     let mut command = cargo();
     command.args(tests.arguments);
@@ -225,7 +226,7 @@ fn test(tests: &Tests, parts: &Parts) -> Option<Figures> {
                 return None;
             }
             eprintln!("{}: held", tests.what);
-            // Only the longest of them keeps one.
+            // Only the failpoint test writes this file, so it may not exist.
             drop(fs::remove_file(tally));
             Some(figures)
         }
@@ -240,7 +241,7 @@ fn test(tests: &Tests, parts: &Parts) -> Option<Figures> {
     }
 }
 
-/// Runs a command and passes its lines on.
+/// Runs a command, forwarding and collecting its output.
 fn listen(command: &mut Command) -> io::Result<(ExitStatus, String)> {
     let mut child = command.spawn()?;
     let mut said = String::new();
@@ -252,7 +253,7 @@ fn listen(command: &mut Command) -> io::Result<(ExitStatus, String)> {
     Ok((child.wait()?, said))
 }
 
-/// Cargo in this folder, where it finds the flags that faults are compiled by.
+/// A cargo command in this directory, whose cargo configuration enables fault injection.
 fn cargo() -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(env!("CARGO_MANIFEST_DIR"));

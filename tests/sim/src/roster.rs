@@ -1,7 +1,8 @@
-//! Brokers that come and go: in some seeds machines join the running cluster, and some of the first
-//! brokers are drained, removed, and taken away, while the faults go on.
+//! Cluster membership changes. In some seeds, new brokers join and some initial brokers are
+//! drained, removed and decommissioned while faults continue.
 //!
-//! The plan is here, and what happens to the machines; what the operator does stands in `steward`.
+//! This module plans the changes and controls the machines. `steward` sends the operator's
+//! requests.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,46 +17,46 @@ use crate::recovering::until_all_ended;
 use crate::simulation::go_on;
 use crate::workload::Stage;
 
-/// In so many seeds in a hundred brokers come and go.
+/// The percentage of seeds with membership changes.
 const PERCENT: u64 = 20;
 
-/// So often, in a hundred cases, something befalls a broker that comes or goes on its way.
+/// The probability, in percent, of an extra fault on a broker while it joins or leaves.
 const BEFALLS_PERCENT: u64 = 60;
 
-/// What does: they are cut off, or end and come back.
+/// The kinds of those extra faults.
 const BEFALLS: [Kind; 4] = [Kind::Kill, Kind::PowerLoss, Kind::PowerLossAtOperation, Kind::Cut];
 
-/// How soon a process of a removed broker ends by itself.
+/// The time limit for a removed broker's process to exit on its own.
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
 
-/// What becomes of the machine of a removed broker.
+/// What happens to the machine of a removed broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum After {
-    /// It is switched off for good.
+    /// It is switched off permanently.
     Off,
-    /// It is left alone: its process must end by itself.
+    /// It keeps running, and the process must exit on its own.
     LeftOn,
-    /// It is switched off, and on again in the end: its process must end by itself then.
+    /// It is switched off and restarted at the end, when the process must exit on its own.
     ComesBack,
 }
 
-/// Who comes and who goes.
+/// The schedule of brokers that join and leave.
 #[derive(Clone, Debug)]
 pub(crate) struct Roster {
-    /// When brokers join, by their ids, which follow those of the first.
+    /// The join time of each new broker. Their ids follow those of the initial brokers.
     pub(crate) joins: BTreeMap<u32, Duration>,
-    /// First brokers that leave, one after the other.
+    /// The initial brokers that leave, in order.
     pub(crate) leaves: Vec<u32>,
-    /// When the operator begins with that.
+    /// When the operator starts draining them.
     pub(crate) leaves_from: Duration,
-    /// How often it may call a drain off, and begin again.
+    /// How many times the operator may cancel and restart a drain.
     pub(crate) calls_off_max: u64,
-    /// What becomes of those that left.
+    /// What happens to the machines of the removed brokers.
     pub(crate) after: After,
 }
 
 impl Roster {
-    /// The roster of a seed, if it has one, whose first `brokers` meet faults from one time to another.
+    /// Derives the schedule for `seed`, if it has one. Faults are active between `from` and `heal`.
     pub(crate) fn draw(seed: u64, brokers: u32, from: Duration, heal: Duration) -> Option<Self> {
         let mut dice = Dice::new(seed, "roster");
         if !dice.percent(PERCENT) || heal <= from {
@@ -77,8 +78,8 @@ impl Roster {
         })
     }
 
-    /// The first that leaves loses its disk: its process ends for that, and must be started again to be
-    /// told that it was removed.
+    /// Adjusts the schedule for a wipe of the first leaving broker. Its process exits after the
+    /// wipe, so it must be restarted to learn that it was removed.
     pub(crate) fn loses_disk(&mut self) {
         if self.after == After::LeftOn {
             self.after = After::ComesBack;
@@ -90,14 +91,14 @@ impl Roster {
         self.joins.contains_key(&id) || self.leaves.contains(&id)
     }
 
-    /// The ids that are left in the end, of the first `brokers` and those that join.
+    /// The ids of the brokers that remain at the end, given the number of initial `brokers`.
     pub(crate) fn left(&self, brokers: u32) -> impl Iterator<Item = u32> {
         let all = (1..=brokers).chain(self.joins.keys().copied());
         all.filter(|id| !self.leaves.contains(id))
     }
 
-    /// What befalls those that come and go, besides whatever else happens: as they join, and as replicas
-    /// go from some to others.
+    /// Returns extra faults for joining and leaving brokers, timed to hit the join and the replica
+    /// moves.
     pub(crate) fn faults(&self, seed: u64) -> Vec<Fault> {
         let mut dice = Dice::new(seed, "roster faults");
         let joins = self.joins.iter().map(|(id, at)| (*id, *at));
@@ -122,7 +123,7 @@ impl Roster {
         faults
     }
 
-    /// Starts whose time has come, and takes away who was removed.
+    /// Starts the brokers that are due to join and decommissions those that were removed.
     pub(crate) fn step(
         &self,
         now: Duration,
@@ -132,7 +133,7 @@ impl Roster {
     ) {
         for (id, at) in &self.joins {
             let machine = &mut machines[*id as usize - 1];
-            // Who joins is never taken away.
+            // A joining broker is never decommissioned, so this happens only once.
             if *at <= now && !machine.is_there {
                 stage.trace.at(now, format_args!("broker {id} is set up, to join"));
                 machine.set_up(sim);
@@ -150,8 +151,8 @@ impl Roster {
         }
     }
 
-    /// Everything was judged. Who was removed and has a machine must not run on it; then everything is
-    /// read once more.
+    /// After the main checks, verifies that removed brokers exit if they are running, then reads
+    /// the topic again.
     pub(crate) fn turn_away(
         &self,
         sim: &mut Sim<'_>,

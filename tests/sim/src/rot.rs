@@ -1,4 +1,4 @@
-//! Bits that flip on a disk, in places where it must be noticed.
+//! Injects bit flips at positions where the broker must detect them.
 
 use std::path::{Path, PathBuf};
 
@@ -12,10 +12,10 @@ use crate::dice::Dice;
 use crate::disk::TracedDisk;
 use crate::votes;
 
-/// What an envelope has at least; behind its parts the body lies, and then padding.
+/// The minimum size of an entry's envelope, which is followed by the body and padding.
 const ENVELOPE_BYTES: u64 = 80;
 
-/// Where an entry lies.
+/// The location of a log entry on disk.
 struct Target {
     group: GroupId,
     path: PathBuf,
@@ -24,16 +24,17 @@ struct Target {
 }
 
 impl Target {
-    /// A bit of it.
+    /// Picks a random bit of the entry.
     fn bit(&self, dice: &mut Dice) -> (PathBuf, u64) {
         let byte = self.position + dice.within(0..self.bytes);
         (self.path.clone(), byte * 8 + dice.within(0..8))
     }
 }
 
-/// Flips a bit of an entry of the topic on `disk`, whose machine is off, and gives the entry's group.
+/// Flips a bit in a topic entry on the `disk` of a stopped machine, and returns the entry's Raft
+/// group.
 ///
-/// Only behind the newest start point: what lies before is not read at a start.
+/// Only entries after the newest checkpoint qualify, because startup does not read earlier ones.
 pub(crate) fn flip(disk: &TracedDisk, dice: &mut Dice) -> Option<String> {
     let mut targets = targets(disk, from_start)?;
     targets.retain(|target| votes::is_of_topic(&target.group));
@@ -42,7 +43,8 @@ pub(crate) fn flip(disk: &TracedDisk, dice: &mut Dice) -> Option<String> {
     Some(target.group.to_string())
 }
 
-/// Flips up to `most` bits of entries on `disk`, which is in use, in whatever logs there are; whether it did.
+/// Flips up to `most` bits in any logs on a running broker's `disk`. Returns whether it flipped
+/// any.
 pub(crate) fn decay(disk: &TracedDisk, most: u64, dice: &mut Dice) -> bool {
     let targets = targets(disk, all).unwrap_or_default();
     let picked =
@@ -55,7 +57,8 @@ fn pick<'a>(targets: &'a [Target], dice: &mut Dice) -> Option<&'a Target> {
     targets.get(dice.within(0..targets.len().max(1) as u64) as usize)
 }
 
-/// The entries below the durable mark of each log: what rots above it counts as a copy that was never written.
+/// Lists the entries below each log's durable mark. The broker treats corruption above the mark as
+/// an incomplete write.
 fn targets(disk: &TracedDisk, of: fn(&SimDisk, &Path) -> Vec<PathBuf>) -> Option<Vec<Target>> {
     let marks = votes::marks(disk).ok()?;
     let disk = disk.durable();
@@ -83,7 +86,7 @@ fn all(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
     files.iter().filter(|file| file.ends_with(".log")).map(|file| dir.join(file)).collect()
 }
 
-/// The segments from the newest start point on.
+/// The segments from the newest checkpoint onwards.
 fn from_start(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
     let files = disk.list(dir).unwrap_or_default();
     let start = files.iter().filter_map(|file| file.strip_suffix(".start")).max();

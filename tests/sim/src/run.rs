@@ -1,4 +1,4 @@
-//! The command line: one seed and its trace, or a range of seeds, one process each.
+//! The command line.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -25,27 +25,27 @@ use crate::report;
 use crate::simulation::{self, Verdict};
 use crate::trace::{Detail, Trace};
 
-/// Run a simulated cluster, everything of which follows from a seed
+/// Run a deterministic cluster simulation from a seed
 #[derive(Debug, Parser)]
 struct Arguments {
     #[command(flatten)]
     what: What,
-    /// Simulated seconds of load; the last third of them without faults
+    /// Simulated seconds of load; the last third has no faults
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u64,
-    /// No faults
+    /// Disable faults
     #[arg(long)]
     calm: bool,
-    /// Print the plan only when something is violated, and trace neither messages nor disks
+    /// Print the plan only on a violation, and omit network and disk operations from the trace
     #[arg(long, conflicts_with = "seeds")]
     brief: bool,
-    /// Plant this bug
+    /// Inject this bug
     #[arg(long, value_name = "BUG", value_parser = canaries::parse, conflicts_with = "canaries")]
     canary: Option<Canary>,
-    /// Where to write what happened, line by line
+    /// Write the trace to this file
     #[arg(long, value_name = "FILE", conflicts_with = "seeds")]
     trace: Option<PathBuf>,
-    /// How many seeds are run at a time [default: as many as there are cores]
+    /// Number of seeds to run in parallel [default: the number of cores]
     #[arg(long, value_name = "N", conflicts_with = "seed")]
     jobs: Option<NonZeroUsize>,
 }
@@ -60,19 +60,19 @@ struct What {
     /// Run the seeds from A up to, but not including, B
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
-    /// Plant one bug after the other and tell which seed catches it
+    /// Inject each known bug in turn and report which seed catches it
     #[arg(long)]
     canaries: bool,
-    /// Run the seeds from A up to, but not including, B, and every other proof there is, and write what
-    /// was seen to docs/reliability.md; what has held for this code before is not run again
+    /// Run the seeds from A up to, but not including, B and all other reliability checks, then
+    /// write docs/reliability.md; checks that already passed for this code are skipped
     #[arg(long, value_name = "A..B")]
     report: Option<Seeds>,
 }
 
-/// The exit code of a seed that proves nothing.
+/// The exit code of a void (inconclusive) seed.
 pub(crate) const VOID: u8 = 3;
 
-/// Runs what the arguments say.
+/// Parses the arguments and runs the selected mode.
 pub(crate) fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let cores = || thread::available_parallelism().map_or(1, NonZeroUsize::get);
@@ -88,8 +88,8 @@ pub(crate) fn main() -> ExitCode {
 
 fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
     arguments.canary.into_iter().for_each(plant);
-    // Hashers, generators of dependencies and the engine's election timeouts: all of them draw their
-    // seeds from the system, which from here on answers from this seed.
+    // Hashers, the random generators of dependencies and openraft's election timeouts all get their
+    // entropy from the operating system. Replace that source with the seed.
     mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
     let trace = Trace::new(if arguments.brief { Detail::Events } else { Detail::Operations });
     logs::write_to(&trace);
@@ -110,7 +110,7 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
     }
     let what = format!("trace of {} lines, crc32c {crc:08x}", text.lines().count());
     let Verdict { violations, report } = verdict;
-    // To whoever adds up; what is said to people goes to stderr.
+    // Counters go to stdout for the parent process. Messages for people go to stderr.
     if let Err(err) = write!(io::stdout(), "{}", report.figures()) {
         eprintln!("the figures cannot be written: {err}");
         return ExitCode::FAILURE;
@@ -130,7 +130,7 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
     }
 }
 
-/// Prints what was violated: the first case of each invariant, and how many more there were.
+/// Prints the first violation of each invariant and the number of further ones.
 fn tell(seed: u64, violations: &[Violation]) {
     let mut more: BTreeMap<&str, usize> = BTreeMap::new();
     for Violation { invariant, .. } in violations {
@@ -147,8 +147,8 @@ fn tell(seed: u64, violations: &[Violation]) {
     }
 }
 
-/// Lets a panic in a host end the process with all that is known: it is a bug like any other, and
-/// unwinding through a simulation panics again.
+/// Installs a panic hook that reports the run's state and exits. A panic is a violation, and
+/// unwinding through the simulation would panic again.
 fn end_at_a_panic(
     seed: u64,
     plan: &Plan,
@@ -160,7 +160,7 @@ fn end_at_a_panic(
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         usual(info);
-        // Whoever panicked may hold the locks.
+        // The panicking code may hold the locks, so don't block on them.
         let written = trace_to.as_ref().zip(trace.try_text()).map(|(to, text)| fs::write(to, text));
         if let Some(Err(err)) = written {
             eprintln!("the trace cannot be written: {err}");

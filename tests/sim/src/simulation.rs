@@ -1,4 +1,4 @@
-//! One run: load under faults, then everything healed, and the verdict.
+//! One run: load with faults, then recovery, then the final checks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,50 +20,50 @@ use crate::recovering::WorstDay;
 use crate::trace::Trace;
 use crate::workload::Stage;
 
-/// How far each machine goes before the next has its turn, and messages between them arrive. Within it timers
-/// keep their order to the millisecond; twice as many turns would take a sixth more time and show no more.
+/// The simulation step: how far each host advances before the next one runs and messages are
+/// delivered. Timers within a step still fire in order, to the millisecond. Halving the step would
+/// cost a sixth more time and find nothing more.
 const TICK: Duration = Duration::from_millis(2);
 
-/// Beyond the end of the load a run hangs.
+/// A run that continues this long after the load ends is considered hung.
 const OVERTIME_MAX: Duration = Duration::from_secs(180);
 
-/// How long replicas may take to agree once nothing is written any more.
+/// The time limit for replicas to converge after the last write.
 const AGREE_WITHIN: Duration = Duration::from_secs(60);
 
-/// How often they are compared.
+/// How often replicas are compared.
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
 
-/// A seed that acked less proves nothing.
+/// A run with fewer acks is void.
 const ACKED_MIN: usize = 1_000;
 
-/// A seed with fewer faults proves nothing.
+/// A run with fewer faults is void.
 const FAULTS_MIN: u32 = 3;
 
-/// What a run did.
+/// The statistics of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     acked: usize,
     read: usize,
-    /// Records that readers and members were given while faults were about, those that members of a group were handed, and calls on
-    /// the offsets of the other one.
+    /// Records that readers and group members received while the load ran.
     followed: usize,
     delivered: usize,
     register_calls: usize,
-    /// Acks that were looked up on the disks.
+    /// Acks that were verified on the disks.
     looked_up: u64,
     fired: BTreeMap<Kind, u32>,
     paired: u32,
-    /// How brokers came and went, and how many should.
+    /// The membership changes that happened. The next two fields count those that were planned.
     changes: Changes,
     to_join: usize,
     to_leave: usize,
-    /// How often a majority was lost for good.
+    /// The number of unsafe recoveries from a lost majority.
     worst_days: u64,
     simulated: Duration,
 }
 
 impl Report {
-    /// Why the run proves nothing, if it does not.
+    /// Returns why the run is void (inconclusive), if it is.
     pub(crate) fn void(&self) -> Option<String> {
         let fired: u32 = self.fired.values().sum();
         let why = |few: bool, what: &str| few.then(|| format!("too few {what}"));
@@ -72,7 +72,7 @@ impl Report {
 }
 
 impl Report {
-    /// The same, to be added up over many runs.
+    /// Converts the statistics to counters that can be summed over runs.
     pub(crate) fn figures(&self) -> Figures {
         let mut figures = Figures::default();
         figures.count("records acked", self.acked as u64);
@@ -117,16 +117,14 @@ impl fmt::Display for Report {
     }
 }
 
-/// What a run showed.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Verdict {
-    /// What was broken.
     pub(crate) violations: Vec<Violation>,
-    /// What was done.
     pub(crate) report: Report,
 }
 
-/// Runs `plan`; what clients see goes into `history`.
+/// Runs `plan`, recording what clients observe in `history`.
 pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
     trace.at(Duration::ZERO, format_args!("plan {plan}"));
     let mut sim = turmoil::Builder::new()
@@ -189,8 +187,8 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
     Verdict { violations: invariants::check(&history, trace), report }
 }
 
-/// Adds the clients, all on one machine: a simulation looks at each of its machines in every
-/// millisecond, so that one for each client would take as long as all that they do.
+/// Adds all clients on a single host. The simulation polls every host in every step, so a host per
+/// client would cost as much as the clients' own work.
 fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
     let stage = stage.clone();
     sim.client(CLIENTS, async move {
@@ -256,7 +254,7 @@ fn run_load(
     }
 }
 
-/// Goes on for some time, whoever ends meanwhile.
+/// Runs the simulation for `time`, even if all clients have finished.
 pub(crate) fn go_on(sim: &mut Sim<'_>, time: Duration) -> Result<(), String> {
     let until = sim.elapsed() + time;
     while sim.elapsed() < until {
@@ -265,7 +263,7 @@ pub(crate) fn go_on(sim: &mut Sim<'_>, time: Duration) -> Result<(), String> {
     Ok(())
 }
 
-/// Goes on until the replicas agree.
+/// Runs the simulation until the replicas agree.
 fn settle(sim: &mut Sim<'_>, stage: &Stage) -> Result<(), String> {
     let deadline = sim.elapsed() + AGREE_WITHIN;
     let disks = stage.disks_left();

@@ -1,8 +1,9 @@
-//! The operator of a cluster whose brokers come and go: it drains those that are to leave, calls that
-//! off and begins again, removes them once they are empty, and looks in the end whether nothing names
-//! them any more.
+//! The operator for membership changes. It drains the leaving brokers, sometimes cancels and
+//! restarts a drain, removes each broker once it is empty, and finally checks that nothing refers
+//! to it.
 //!
-//! It goes by what the cluster says alone, as a command line would that was interrupted and called again.
+//! It acts only on the state that the cluster reports, like a command that was interrupted and
+//! rerun.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,19 +20,19 @@ use crate::trimming::LEDGER;
 use crate::viewing::VIEW;
 use crate::workload::{Failure, OPERATOR_PATIENCE, Stage, TOPIC, now};
 
-/// How soon after healing whoever is to leave has left, one after the other.
+/// The time limit, after faults end, for all leaving brokers to be removed.
 const LEAVES_WITHIN: Duration = Duration::from_secs(30);
 
-/// How soon after that those that are left have all there is, and nothing names who has left.
+/// The further time limit for full replication, with no references to removed brokers.
 const SETTLES_WITHIN: Duration = Duration::from_secs(20);
 
-/// One look in so many at a broker that is being drained has the drain called off, while it may be.
+/// One in this many polls cancels the drain, while cancellations are allowed.
 const LOOKS_PER_CALL_OFF: u64 = 2;
 
-/// One look in so many has the broker removed, whatever it holds: that must be refused.
+/// One in this many polls tries to remove the broker prematurely, which must be rejected.
 const LOOKS_PER_HASTE: u64 = 2;
 
-/// What is done about a broker that is to leave.
+/// The operator's next action for a leaving broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Wait,
@@ -42,7 +43,7 @@ enum Step {
 }
 
 impl Step {
-    /// The step that follows from what is `known` of the broker.
+    /// Chooses an action from the broker's reported state.
     fn next(known: &BrokerFacts, may_call_off: bool, dice: &mut Dice) -> Self {
         if known.draining && known.replicas == 0 {
             return Self::Remove;
@@ -59,7 +60,7 @@ impl Step {
 }
 
 impl Stage {
-    /// Has the brokers of a roster leave.
+    /// Drains and removes the leaving brokers of `roster`.
     pub(crate) async fn change_brokers(self, roster: Roster) -> Result<(), Failure> {
         self.opened().await;
         let client = self.client("steward").await;
@@ -80,7 +81,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Has one broker leave, a step at each look.
+    /// Drains and removes one broker, taking one action per poll.
     async fn leaves(
         &self,
         admin: &Admin,
@@ -123,7 +124,7 @@ impl Stage {
         changes.removed.insert(id, now());
     }
 
-    /// Takes a step, and tells what came of it.
+    /// Performs `step` and describes the result.
     async fn take(
         &self,
         step: Step,
@@ -149,8 +150,8 @@ impl Stage {
         }
     }
 
-    /// Has the broker drained. It is refused while too few others take replicas: in the end what a storm
-    /// has left is called off.
+    /// Starts a drain. The cluster rejects it if too few brokers could take the replicas, so after
+    /// faults end this cancels any drain that a storm left behind.
     async fn drain_one(&self, admin: &Admin, cluster: &ClusterFacts, broker: BrokerId) -> String {
         let told = timeout(OPERATOR_PATIENCE, admin.drain_broker(broker)).await;
         let other = cluster.brokers.iter().find(|known| known.draining);
@@ -164,7 +165,7 @@ impl Stage {
         }
     }
 
-    /// Waits until nothing names who has left, and those that are left have all there is.
+    /// Waits until all partitions are fully replicated and nothing refers to a removed broker.
     async fn is_settled(&self, admin: &Admin, roster: &Roster) -> Result<(), String> {
         let left: BTreeSet<u32> = roster.left(self.plan.brokers).collect();
         let deadline = now() + SETTLES_WITHIN;
@@ -187,11 +188,11 @@ impl Stage {
         }
     }
 
-    /// What the cluster says of itself.
+    /// Collects the state that the cluster reports.
     async fn seen(&self, admin: &Admin, roster: &Roster) -> Result<Seen, String> {
         let said = |err: tidelog_client::Error| err.to_string();
         for id in &roster.leaves {
-            // Once more is answered as the first time, unless it votes on the metadata.
+            // Removal is idempotent, but fails if the broker is still a metadata voter.
             admin.remove_broker(BrokerId(*id)).await.map_err(said)?;
         }
         let cluster = admin.cluster().await.map_err(said)?;
@@ -224,7 +225,7 @@ impl Stage {
         })
     }
 
-    /// Whom the partitions of a topic name, by the metadata and by their groups.
+    /// Lists the brokers of each partition, from both the metadata and the Raft membership.
     async fn seen_partitions(
         &self,
         admin: &Admin,

@@ -1,4 +1,4 @@
-//! What a simulated broker or client is given in place of a machine.
+//! The simulated environment of brokers and clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use crate::cluster::Machine;
 use crate::dice::{GAMMA, mix};
 use crate::network::HostNetwork;
 
-/// When simulated time begins: 2026-01-01T00:00:00Z. Any time after records existed would do.
+/// The start of simulated time: 2026-01-01T00:00:00Z. The exact date does not matter.
 const EPOCH_MS: i64 = 1_767_225_600_000;
 
 /// The wall clock of one host, which may be wrong.
@@ -21,7 +21,7 @@ pub(crate) struct SimClock {
 }
 
 impl SimClock {
-    /// The clock jumps by so many milliseconds.
+    /// Shifts the clock by `ms` milliseconds.
     pub(crate) fn jump(&self, ms: i64) {
         self.wrong_by_ms.fetch_add(ms, Ordering::Relaxed);
     }
@@ -44,14 +44,14 @@ impl tidelog_client::Clock for SimClock {
     }
 }
 
-/// Numbers that follow from `seed` alone.
+/// Returns a deterministic random number generator for `seed`.
 fn numbers(seed: u64) -> impl Fn() -> u64 + Send + Sync + 'static {
     let state = AtomicU64::new(mix(seed));
     move || mix(state.fetch_add(GAMMA, Ordering::Relaxed).wrapping_add(GAMMA))
 }
 
-/// The world of a broker in one of its lives. Cold reads run on the caller: a simulated disk's reads
-/// take no time.
+/// The environment of one broker process. Cold reads run inline, because simulated reads take no
+/// time.
 pub(crate) fn of_broker(seed: u64, machine: &Machine) -> tidelog_broker::Environment {
     tidelog_broker::Environment {
         node: tidelog_raft::Environment {
@@ -72,7 +72,7 @@ pub(crate) fn of_broker(seed: u64, machine: &Machine) -> tidelog_broker::Environ
     }
 }
 
-/// The world of a client.
+/// The environment of a client.
 pub(crate) fn of_client(seed: u64, network: HostNetwork) -> tidelog_client::Environment {
     tidelog_client::Environment {
         connector: Arc::new(network),

@@ -1,4 +1,4 @@
-//! What happened, line by line: the proof that a seed repeats itself.
+//! A line-by-line record of a run. Comparing traces verifies that a seed is deterministic.
 
 use std::fmt::{self, Write as _};
 use std::io::IoSlice;
@@ -12,61 +12,59 @@ pub(crate) struct Trace {
     detail: Detail,
 }
 
-/// How much a trace holds. The run is the same either way.
+/// The level of detail of a trace. It does not affect the run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Detail {
-    /// Faults, calls of clients and what brokers log: all that invariants read.
+    /// Faults, client calls and broker logs: everything that the invariants need.
     Events,
-    /// Also every message, and every operation of a disk.
+    /// Also every network message and disk operation.
     #[default]
     Operations,
 }
 
 impl Trace {
-    /// An empty one.
     pub(crate) fn new(detail: Detail) -> Self {
         Self { text: Arc::default(), detail }
     }
 
-    /// How much it holds.
     pub(crate) const fn detail(&self) -> Detail {
         self.detail
     }
 
     fn text(&self) -> MutexGuard<'_, String> {
-        // Lines are whole or absent: a panic between two of them spoils nothing.
+        // Ignore poisoning: a panic between two lines leaves the text valid.
         self.text.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A copy of all lines, unless somebody adds one now.
+    /// Returns a copy of the trace, or `None` if it is locked.
     pub(crate) fn try_text(&self) -> Option<String> {
         self.text.try_lock().ok().map(|text| text.clone())
     }
 
-    /// Adds a line, behind the simulated time.
+    /// Adds a line, prefixed with the simulated time.
     pub(crate) fn line(&self, what: fmt::Arguments<'_>) {
         self.at(turmoil::sim_elapsed().unwrap_or_default(), what);
     }
 
-    /// Adds a line about a message or an operation of a disk, if it holds such.
+    /// Adds a line about a network or disk operation, if the level of detail includes those.
     pub(crate) fn operation(&self, what: fmt::Arguments<'_>) {
         if self.detail == Detail::Operations {
             self.line(what);
         }
     }
 
-    /// Adds a line of outside the simulation, behind its time.
+    /// Adds a line with an explicit time, for callers outside a simulated host.
     pub(crate) fn at(&self, time: Duration, what: fmt::Arguments<'_>) {
         writeln!(self.text(), "{:>10} {what}", time.as_micros()).expect("a string takes any text");
     }
 
-    /// Looks at all lines so far.
+    /// Calls `look` with the trace so far.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&str) -> T) -> T {
         look(&self.text())
     }
 }
 
-/// Bytes as a trace shows them: their length and CRC, which are worked out only then.
+/// Displays bytes as their length and CRC. The CRC is computed only when it is displayed.
 pub(crate) struct Digest<'a>(pub(crate) &'a [IoSlice<'a>]);
 
 impl fmt::Display for Digest<'_> {

@@ -1,4 +1,4 @@
-//! A topic that loses its oldest records: a client writes to it, trims it, and asks where it begins and ends.
+//! The trim workload: a client writes to a topic, trims it, and checks its start and end offsets.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use crate::invariants::ends_never_go_back::Ends;
 use crate::invariants::trims_spare_the_rest::{self as spared, Acked};
 use crate::workload::{DELIVERY, Failure, OPERATOR_PATIENCE, Stage, now};
 
-/// The topic, of one partition.
+/// The trimmed topic, which has one partition.
 pub(crate) const LEDGER: &str = "ledger";
 
-/// How long a reader of all may take once everything is healed.
+/// The timeout for the final read.
 const READ_WITHIN: Duration = Duration::from_secs(20);
 
 /// What the client knows of the topic.
@@ -26,7 +26,7 @@ const READ_WITHIN: Duration = Duration::from_secs(20);
 struct Known {
     ends: Ends,
     acked: Acked,
-    /// Trimmed at least to here, and maybe to there: the answer to a trim may be lost.
+    /// The log starts between `start` and `trimmed`. They differ if a trim's response was lost.
     start: Offset,
     trimmed: Offset,
 }
@@ -36,7 +36,7 @@ fn ledger() -> TopicPartition {
 }
 
 impl Stage {
-    /// Writes, trims and asks, and reads what is left in the end.
+    /// Writes and trims until the load ends, then checks the remaining records.
     pub(crate) async fn keep_ledger(self) -> Result<(), Failure> {
         self.opened().await;
         let client = self.client("trimmer").await;
@@ -71,7 +71,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Writes some records and notes those that were acked; whether all were.
+    /// Writes `count` records and stores the acknowledged ones. Returns whether all were
+    /// acknowledged.
     async fn write(
         &self,
         producer: &Producer,
@@ -114,7 +115,7 @@ impl Stage {
     }
 }
 
-/// All that is left, from the start to the end that it has now.
+/// Reads the topic from its start to its current end.
 async fn read_ledger(client: &Client) -> Result<Acked, Failure> {
     let reader = client.reader().topic(LEDGER, Position::Earliest).until(Until::End);
     let mut reader = reader.build().await?;

@@ -1,5 +1,5 @@
-//! A compacted topic: a client that writes the same keys again and again, and one that reads all of it
-//! from the start, over and over.
+//! The compaction workload: one client keeps overwriting keys, and another repeatedly reads the
+//! whole topic.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,21 +14,21 @@ use crate::dice::Dice;
 use crate::invariants::views_hold_the_newest::{self as newest, Known, Seen};
 use crate::workload::{DELIVERY, Failure, LOOK, Stage, now};
 
-/// The compacted topic, of one partition.
+/// The compacted topic, which has one partition.
 pub(crate) const VIEW: &str = "views";
 
-/// Keys that are written at a time.
+/// The number of keys in use at any time.
 const KEYS: u64 = 12;
 
-/// After so many records a key is left behind for good: its newest record comes to lie where compaction
-/// reaches, and must stay there.
+/// One key is retired after every this many records. Its latest record then ages into the compacted
+/// part of the log, where it must survive.
 const RECORDS_PER_KEY: u64 = 25;
 
-/// How long a reader of all may take once everything is healed.
+/// The timeout for reading the whole topic.
 const READ_WITHIN: Duration = Duration::from_secs(20);
 
 impl Stage {
-    /// Writes keys, each at most once at a time, so that it is known which value is its newest.
+    /// Writes keys with at most one write per key in flight, so each key's latest value is known.
     pub(crate) async fn write_views(self) -> Result<(), Failure> {
         self.opened().await;
         let client = self.client("view-writer").await;
@@ -78,7 +78,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Writes some keys at once: each with its value, and whether it was acked.
+    /// Writes several keys concurrently. Returns each key, its value, and whether it was
+    /// acknowledged.
     async fn view_round(
         &self,
         producer: &Producer,
@@ -121,7 +122,7 @@ impl Stage {
         round
     }
 
-    /// Reads all of the view again and again, whatever happens to the cluster.
+    /// Repeatedly reads the whole compacted topic until the load ends.
     pub(crate) async fn read_views(self) -> Result<(), Failure> {
         self.opened().await;
         let client = self.client("view-reader").await;
@@ -144,7 +145,7 @@ impl Stage {
     }
 }
 
-/// All of the view, from the start to the end that it has now.
+/// Reads the compacted topic from its start to its current end.
 async fn read_view(client: &Client) -> Result<Seen, Failure> {
     let reader = client.reader().topic(VIEW, Position::Earliest).until(Until::End);
     let mut reader = reader.build().await?;

@@ -1,4 +1,4 @@
-//! The votes and the ends of logs as they would be read back from a disk after a power loss now.
+//! Reads the votes and log ends that would survive a power failure now.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,23 +14,23 @@ use crate::disk::TracedDisk;
 /// The durable votes of a disk.
 pub(crate) type Votes = BTreeMap<GroupId, Vote>;
 
-/// How the directory of a log ends that another one replaces.
+/// The directory suffix of a log that is being replaced.
 const REPLACED: &str = ".old";
 
-/// Where a node keeps them.
+/// The file in which a node persists its votes.
 const FILE: &str = "votes.log";
 
-/// The durable votes on `disk`; none when there is no file yet.
+/// Returns the durable votes on `disk`. The map is empty if the file does not exist yet.
 pub(crate) fn durable(disk: &TracedDisk) -> Result<Votes, String> {
     Ok(records(disk)?.into_iter().filter_map(|(group, it)| Some((group, it.vote?))).collect())
 }
 
-/// Below which index each group's log on `disk` is known to be safe.
+/// Returns each Raft group's durable mark: the index below which its log is known to be synced.
 pub(crate) fn marks(disk: &TracedDisk) -> Result<Vec<(GroupId, LogIndex)>, String> {
     Ok(records(disk)?.into_iter().map(|(group, record)| (group, record.mark)).collect())
 }
 
-/// Whether the group is a partition of a topic that users see.
+/// Whether the Raft group is a partition of a user topic.
 pub(crate) fn is_of_topic(group: &GroupId) -> bool {
     *group != GroupId::METADATA && group.topic != TopicId::CONSUMER_GROUPS
 }
@@ -39,7 +39,7 @@ fn records(disk: &TracedDisk) -> Result<Vec<(GroupId, GroupRecord)>, String> {
     let path = Path::new(DATA_DIR).join(FILE);
     let bytes = disk.look_at_durable(|image| image.bytes(&path).map(<[u8]>::to_vec));
     let Some(bytes) = bytes else { return Ok(Vec::new()) };
-    // A disk with nothing else on it: copying the whole one at each look would be slow.
+    // Copy only this file, because copying the whole disk for every check would be slow.
     let copy = copy_of(&bytes).map_err(|err| err.to_string())?;
     dump::votes(&copy, Path::new(FILE)).map_err(|err| err.to_string())
 }
@@ -51,7 +51,7 @@ fn copy_of(bytes: &[u8]) -> std::io::Result<SimDisk> {
     Ok(disk)
 }
 
-/// The term of the last durable entry of each group on `disk`; damage behind it is passed over.
+/// Returns the term of each Raft group's last durable entry, ignoring a corrupt tail.
 pub(crate) fn last_terms(disk: &TracedDisk) -> BTreeMap<String, Term> {
     let disk = disk.durable();
     let data = Path::new(DATA_DIR);
@@ -59,7 +59,7 @@ pub(crate) fn last_terms(disk: &TracedDisk) -> BTreeMap<String, Term> {
         let files = disk.list(&data.join(&group)).ok()?;
         let mut logs: Vec<_> = files.iter().filter(|file| file.ends_with(".log")).collect();
         logs.sort();
-        // The newest may have been made and hold nothing yet.
+        // The newest segment may still be empty.
         let segments = logs.into_iter().rev();
         let last = segments.filter_map(|file| {
             let segment = dump::segment(&disk, &data.join(&group).join(file)).ok()?;

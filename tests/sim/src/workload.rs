@@ -1,5 +1,5 @@
-//! What clients share, and what the operator does: it makes the topic, moves leaderships, and looks at
-//! everything in the end. Producers and readers stand beside.
+//! The state that all clients share, and the operator, which creates the topic, transfers
+//! leadership, moves replicas and runs the final checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,40 +25,40 @@ use crate::plan::Plan;
 use crate::surroundings;
 use crate::trace::Trace;
 
-/// The topic.
+/// The main topic.
 pub(crate) const TOPIC: &str = "orders";
 
-/// How often a client that waits looks again.
+/// The poll interval of waiting clients.
 pub(crate) const LOOK: Duration = Duration::from_millis(50);
 
-/// How long a record may be on its way before its producer gives up on it.
+/// The producers' delivery timeout.
 pub(crate) const DELIVERY: Duration = Duration::from_secs(30);
 
-/// How long brokers are given once everything is healed.
+/// The time that brokers get to start after faults end.
 const STARTS_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long after the last fault a client that has lived through all of them may have trouble still.
+/// The grace period after faults end, during which requests may still fail.
 const RECOVERED_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a write to any partition takes from then on at most (P12).
+/// The maximum write latency once the brokers have started (P12).
 const WRITES_WITHIN: Duration = Duration::from_secs(2);
 
-/// How soon after that all replicas are where they should be.
+/// The further time limit for replica moves to finish.
 const SETTLES_WITHIN: Duration = Duration::from_secs(20);
 
-/// How long the operator waits for an answer.
+/// The timeout for the operator's requests.
 pub(crate) const OPERATOR_PATIENCE: Duration = Duration::from_secs(2);
 
-/// How soon after the load whoever has read all the time has read everything: a member that was dropped is missed for as
-/// long as its session lasts.
+/// The time limit for readers to catch up after the load ends. It allows for the session of a
+/// dropped member to expire.
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(20);
 
-/// How long the last read may take.
+/// The timeout for the final read.
 const READ_WITHIN: Duration = Duration::from_secs(30);
 
 pub(crate) type Failure = Box<dyn std::error::Error>;
 
-/// What all clients share. Clones are the same.
+/// A handle to the state that all clients share.
 #[derive(Clone, Debug)]
 pub(crate) struct Stage {
     pub(crate) plan: Arc<Plan>,
@@ -66,9 +66,9 @@ pub(crate) struct Stage {
     pub(crate) disks: Arc<Vec<TracedDisk>>,
     pub(crate) storms: Storms,
     pub(crate) trace: Trace,
-    /// The topic is there.
+    /// Whether the topic has been created.
     pub(crate) open: Arc<AtomicBool>,
-    /// Producers, and members of the group, that have ended their work.
+    /// The number of producers and group members that have finished.
     pub(crate) done: Arc<std::sync::atomic::AtomicU32>,
 }
 
@@ -93,21 +93,20 @@ impl Stage {
         }
     }
 
-    /// The disks that matter, with their brokers: what is left on that of a broker that was removed is
-    /// nobody's.
+    /// Returns the disks of all brokers that have not been removed, with their broker ids.
     pub(crate) fn disks_left(&self) -> Vec<(u32, &TracedDisk)> {
         let removed = &self.history.lock().changes.removed;
         let ids = (1..).zip(self.disks.iter());
         ids.filter(|(id, _)| !removed.contains_key(id)).collect()
     }
 
-    /// Whether nothing may be in the way of a call any more that began at `invoked`, whatever its client has lived through.
+    /// Whether a request sent at `invoked` must succeed, because the grace period is over.
     pub(crate) fn is_well(&self, invoked: Duration) -> bool {
         invoked > self.plan.heal + RECOVERED_AFTER
     }
 
-    /// Whether `reader` has something to read still: always, as long as there is load, and then what was acked by its end,
-    /// for it has lived through all faults. It says at which `places` it was given something.
+    /// Whether `reader` should continue: while the load runs, and then until `has_read` holds for
+    /// the last acknowledged record of each partition. Reports a violation if that takes too long.
     pub(crate) fn reads_on(
         &self,
         reader: &str,
@@ -136,8 +135,8 @@ impl Stage {
         }
     }
 
-    /// The operator: makes the topic, moves leaderships and replicas while a storm is on, and reads all
-    /// in the end.
+    /// Runs the operator. It creates the topic, transfers leadership and moves replicas during
+    /// storms, and reads the whole topic at the end.
     pub(crate) async fn operate(self) -> Result<(), Failure> {
         let client = self.client("operator").await;
         self.create_topic(&client).await?;
@@ -156,11 +155,11 @@ impl Stage {
             }
             sleep(dice.ms(50..400)).await;
         }
-        // What has just been healed is given some time: brokers start.
+        // Give the restarted brokers time to start.
         sleep(STARTS_WITHIN).await;
         self.write_everywhere(&client, WRITES_WITHIN).await?;
         self.change_metadata(&client.admin()).await?;
-        // Where brokers leave, whoever has them leave looks at more than this.
+        // With membership changes, `steward` runs a stricter check instead.
         if self.plan.moves && self.plan.roster.is_none() {
             self.drains_end(&client.admin()).await;
             self.replicas_settle(&client.admin()).await;
@@ -176,7 +175,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Reads the whole topic, against which everything is held that was seen before.
+    /// Reads the whole topic. The invariants compare all earlier observations with this read.
     pub(crate) async fn read_in_the_end(&self, client: &Client) {
         let read = timeout(READ_WITHIN, self.read_all(client)).await;
         match read {
@@ -196,14 +195,14 @@ impl Stage {
         Ok(())
     }
 
-    /// Creates a topic, however often `who` has to ask for it.
+    /// Creates a topic, retrying until it succeeds. `who` names the client in the trace.
     pub(crate) async fn create(&self, client: &Client, who: &str, new: NewTopic) {
         let new = new.replication_factor(self.plan.replicas);
         loop {
             let created = client.admin().create_topics([new.clone()]).await;
             match created.map(|all| all.into_iter().next()) {
                 Ok(Some((_, Ok(_)))) => return,
-                // An earlier try whose answer was lost.
+                // An earlier attempt succeeded, but its response was lost.
                 Ok(Some((_, Err(err)))) if err.to_string().contains("exists") => return,
                 other => self.trace.line(format_args!("{who} not created: {other:?}")),
             }
@@ -245,7 +244,7 @@ impl Stage {
         self.trace.line(format_args!("operator {said}: {moved:?}"));
     }
 
-    /// Has a broker drained, or one that is being drained no more.
+    /// Cancels the active drain, or starts draining a random broker if there is none.
     async fn drain(&self, client: &Client, dice: &mut Dice) {
         let admin = client.admin();
         let known = timeout(OPERATOR_PATIENCE, admin.cluster()).await;
@@ -301,7 +300,8 @@ impl Stage {
         let takers = cluster.brokers.iter().filter(|known| known.alive && !known.draining);
         let takers: Vec<_> = takers.map(|known| known.id).collect();
         let mut moves = Vec::new();
-        // One that is gone may have been a voter before the move and count as such still, though it has to learn now.
+        // A lost broker may still be listed as a voter from before the move, although it would have
+        // to catch up as a learner.
         let waits = |it: &&PartitionFacts| !it.is_settled() && it.replicas.iter().any(is_gone);
         for facts in topic.partitions.iter().filter(waits) {
             let mut replicas = facts.replicas.clone();
@@ -318,7 +318,7 @@ impl Stage {
         }
     }
 
-    /// All replicas are where they should be, unless one should be on a broker that is gone for good.
+    /// Waits for all replica moves to finish, except those that involve a permanently lost broker.
     async fn replicas_settle(&self, admin: &Admin) {
         let topic: TopicName = TOPIC.parse().expect("a name");
         let deadline = now() + SETTLES_WITHIN;
@@ -344,7 +344,7 @@ impl Stage {
         }
     }
 
-    /// Whether each partition that is not settled has, or is to have, a replica on a broker that is gone for good.
+    /// Whether every unfinished move involves a permanently lost broker.
     async fn waits_for_the_lost<E>(
         &self,
         admin: &Admin,
@@ -363,14 +363,14 @@ impl Stage {
         self.plan.wipes() && open.all(waits)
     }
 
-    /// P12: every partition takes a write in time.
+    /// P12: checks that every partition accepts a write in time.
     pub(crate) async fn write_everywhere(
         &self,
         client: &Client,
         within: Duration,
     ) -> Result<(), Failure> {
         let producer = client.producer().delivery_timeout(DELIVERY).build().await?;
-        // Not one of those that produced under load: their numbers are small.
+        // Use a large id, which cannot collide with those of the workload's producers.
         let id = u64::MAX - now().as_millis() as u64;
         for partition in 0..self.plan.partitions {
             let value = format!("healed-{partition}-{}", now().as_millis());
@@ -392,7 +392,8 @@ impl Stage {
         Ok(())
     }
 
-    /// So do the metadata, without which partitions can go on for long.
+    /// Checks that the metadata accepts a write too. Partitions can keep working without it, which
+    /// would hide a failure.
     async fn change_metadata(&self, admin: &Admin) -> Result<(), Failure> {
         let for_ever = ("retention.ms".to_owned(), Some("-1".to_owned()));
         if let Err(err) = admin.alter_configs(&TOPIC.parse()?, [for_ever]).await {

@@ -1,15 +1,15 @@
-//! The same seed twice gives the same bytes of trace; another seed gives others.
+//! The same seed produces an identical trace, and a different seed produces a different one.
 
 use std::path::Path;
 use std::process::Command;
 
-/// Lines that a trace has at least: fewer, and it does not show what happened.
+/// The minimum trace length. A shorter trace would make the comparison meaningless.
 const LINES_MIN: usize = 10_000;
 
-/// Seeds that are run twice; with 4 messages are dropped, with the last two brokers join, are drained and removed.
+/// The seeds to run twice. Seed 4 drops messages, and the last two add and remove brokers.
 const SEEDS: [u64; 6] = [1, 2, 3, 4, 8, 45];
 
-/// The exit code of a seed that held, but proves too little.
+/// The exit code of a seed that violated nothing but was inconclusive.
 const VOID: i32 = 3;
 
 fn trace(seed: u64, name: &Path) -> Vec<u8> {
@@ -20,7 +20,7 @@ fn trace_with(flags: &[&str], seed: u64, name: &Path) -> Vec<u8> {
     let mut run = Command::new(env!("CARGO_BIN_EXE_tidelog-sim"));
     run.args(["--seed", &seed.to_string(), "--seconds", "20", "--trace"]).arg(name).args(flags);
     let ended = run.output().unwrap();
-    // So short a run may prove nothing; it must not break anything either.
+    // A run this short may be void, but it must not violate an invariant.
     let held = matches!(ended.status.code(), Some(0 | VOID));
     assert!(held, "seed {seed}: {}", String::from_utf8_lossy(&ended.stderr));
     std::fs::read(name).unwrap()
@@ -40,7 +40,7 @@ fn same_seed_gives_the_same_trace() {
     }
 }
 
-/// Ranges run their seeds so; what one of them violates must come again when it is run alone.
+/// Ranges run their seeds with `--brief`, so a violation must reproduce without that flag.
 #[test]
 fn brief_run_is_the_same_but_for_messages_and_disks() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! The simulation from outside, and what needs the same build: the faults of `docs/faults.md`.
+//! Tests of the simulator binary, and of the faults in `docs/faults.md`, which need the same build
+//! flags.
 
 #![cfg(tokio_unstable)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]

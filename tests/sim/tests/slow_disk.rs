@@ -1,5 +1,5 @@
-//! An ack waits for the fsync of a quorum, and for nobody else's: brokers on real disks, of which
-//! some are slow.
+//! An ack waits for fsync on a quorum and no longer. Runs brokers on real disks with injected
+//! delays.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,14 +16,14 @@ const BROKERS: u32 = 3;
 const TOPIC: &str = "orders";
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What makes a disk slow in these tests.
+/// The fsync delay of a slow disk.
 const SLOW: Duration = Duration::from_millis(500);
 
-/// What a disk takes that hangs.
+/// The fsync delay of a hung disk.
 const HANGS: Duration = Duration::from_secs(15);
 
-/// What every disk takes where two medians are compared: well above what this machine's disk takes
-/// when other tests keep it busy, so that they do not move the medians.
+/// The baseline fsync delay when comparing medians. It is well above the real disk's latency, so
+/// that load from other tests does not shift the medians.
 const USUAL: Duration = Duration::from_millis(20);
 
 /// A cluster in this process, on real disks whose syncs can be slowed down.
@@ -78,7 +78,7 @@ impl Cluster {
         [leader].into_iter().chain(followers).collect()
     }
 
-    /// Sends one record and tells how long its ack took.
+    /// Sends one record and returns its ack latency.
     async fn ack(&self) -> Duration {
         let sent = Instant::now();
         self.producer.send(Record::to(TOPIC).value("order")).await.unwrap();
@@ -153,7 +153,7 @@ async fn one_slow_follower_moves_the_median_ack_by_less_than_a_fifth() {
     let cluster = Cluster::start().await;
     let slow = *cluster.replicas().await.last().unwrap();
     let (mut usual, mut one_slow) = (Vec::new(), Vec::new());
-    // In turns, so that whatever else the machine does meets both alike.
+    // Alternate, so that background load affects both samples equally.
     for _ in 0..6 {
         cluster.delay_all(USUAL);
         for _ in 0..25 {

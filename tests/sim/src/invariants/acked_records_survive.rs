@@ -1,4 +1,4 @@
-//! P1: what was acked is in every later complete read, where the ack said.
+//! P1: every acknowledged record appears at its acknowledged offset in every later full read.
 
 use std::collections::BTreeMap;
 

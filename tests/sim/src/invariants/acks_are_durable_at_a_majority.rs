@@ -1,10 +1,10 @@
 //! P1: when an ack arrives, the record is on the stable storage of a majority of its replicas.
 //!
-//! A copy that was there and was lost for good since counts: of the answer that depends on it, and the
-//! loss of its disk, either may be the first. One on a broker that was removed does not: the groups did
-//! without it before.
+//! A copy that was durable and later destroyed by a fault still counts, because the ack may arrive
+//! after the disk is lost. A copy on a removed broker does not count, because that broker had
+//! already left its Raft groups.
 //!
-//! Looked up in the files as bytes, so that nothing of the code under test takes part.
+//! The check searches the raw file bytes, so it does not depend on the code under test.
 
 use std::path::Path;
 
@@ -15,12 +15,12 @@ use tidelog_log::sim::Image;
 use crate::cluster::DATA_DIR;
 use crate::disk::TracedDisk;
 
-/// Segments, the newest first, that are searched before the older ones of any disk are: what has just
-/// been acked lies at the end, wherever it lies at all.
+/// How many of the newest segments to search on every disk before searching all of them. A record
+/// that was just acknowledged is normally near the end of the log.
 const NEWEST: usize = 3;
 
-/// Counts the `disks`, given with their brokers, that would hold `value` after a power loss now: there must be a majority of
-/// so many `replicas`.
+/// Checks that `value` would survive a power failure now on a majority of the `replicas`. Each of
+/// the `disks` is paired with its broker id.
 pub(crate) fn check(
     disks: &[(u32, &TracedDisk)],
     partition: PartitionId,

@@ -1,4 +1,4 @@
-//! P8: what a group was once shown as committed holds in the end, or a later offset does.
+//! P8: a group's final committed offset is at least as high as any that its members saw.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! P8: the high watermark and the log start of a partition only rise, whoever is asked.
+//! P8: a partition's high watermark and log start offset never decrease, whichever broker responds.
 
 use tidelog_client::Offset;
 
-/// The highest ends of a log that anybody was told.
+/// The highest log start offset and high watermark reported so far.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ends {
     start: Offset,
@@ -10,7 +10,7 @@ pub(crate) struct Ends {
 }
 
 impl Ends {
-    /// Compares with what a later question was answered.
+    /// Checks a new response against the earlier ones.
     pub(crate) fn check(&mut self, start: Offset, end: Offset) -> Result<(), String> {
         let before = *self;
         if start < before.start || end < before.end || start > end {

@@ -1,5 +1,6 @@
-//! P8: the committed offset of a partition is a linearizable register that only rises: whoever asks
-//! sees at least what any call had shown that was over before, and nothing that nobody has committed.
+//! P8: a committed offset is a linearizable register that never decreases. A request returns at
+//! least the value of every request that completed before it, and only values that a client
+//! committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ fn check_one(calls: &[&RegisterCall]) -> Result<(), String> {
         Shown::Unknown => None,
     };
     for call in calls {
-        // What is shown counts from one, so that nothing is less than offset 0.
+        // `seen` adds one to offsets, so that "no offset" sorts below offset 0.
         let Some(shown) = seen(call) else { continue };
         let before = calls.iter().filter(|other| other.completed < call.invoked);
         let highest = before.max_by_key(|other| seen(other));

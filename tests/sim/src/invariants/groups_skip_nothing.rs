@@ -1,4 +1,4 @@
-//! P9: every record below a committed offset was handed to some member of the group.
+//! P9: every record below a committed offset was delivered to a member of the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,12 +1,12 @@
-//! When a node takes itself for a leader, the votes for it are durable on a majority of the disks of
-//! its group: a vote that can be forgotten can be given twice.
+//! When a node becomes leader, a majority of its Raft group has persisted a vote for it. A node
+//! that forgot its vote in a crash could vote twice in one term.
 
 use tidelog_types::{BrokerId, GroupId, Term};
 
 use crate::votes::Votes;
 
-/// Looks for the votes that made a leader lead a group in a term, of which it takes `enough`; each disk's votes stand in
-/// `disks`.
+/// Checks that at least `enough` of the `disks` hold a vote for `leader` in `term`, or a vote in a
+/// later term.
 pub(crate) fn check(
     (leader, group, term): (BrokerId, &str, Term),
     disks: &[Votes],

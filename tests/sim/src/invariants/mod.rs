@@ -1,10 +1,12 @@
-//! What must hold, one file each. A file's name is the invariant's.
+//! The invariants, each in a file named after it. Labels such as P1 refer to Tidelog's documented
+//! guarantees.
 //!
-//! Those that are one call and its outcome stand where the call is: `sends_fail_by_time_alone`,
-//! `nothing_corrupt_is_served`, `everything_is_readable`, `healed_partitions_take_writes`,
-//! `healed_groups_answer`, `readers_recover`, `brokers_end_by_faults_alone`, `the_last_one_goes_on`, `the_lost_stay_out`, `views_are_readable`,
-//! `views_are_in_order`, `changes_of_brokers_come_to_an_end`, `the_removed_are_turned_away`,
-//! `clients_come_to_an_end`, `nothing_panics`.
+//! Invariants about the outcome of a single call are checked at the call site instead:
+//! `sends_fail_by_time_alone`, `nothing_corrupt_is_served`, `everything_is_readable`,
+//! `healed_partitions_take_writes`, `healed_groups_answer`, `readers_recover`,
+//! `brokers_end_by_faults_alone`, `the_last_one_goes_on`, `the_lost_stay_out`,
+//! `views_are_readable`, `views_are_in_order`, `changes_of_brokers_come_to_an_end`,
+//! `the_removed_are_turned_away`, `clients_come_to_an_end`, `nothing_panics`.
 
 pub(crate) mod acked_records_survive;
 pub(crate) mod acks_are_durable_at_a_majority;
@@ -35,7 +37,7 @@ pub(crate) mod wiped_brokers_stay_out;
 use crate::history::{History, Violation};
 use crate::trace::Trace;
 
-/// Checks what a whole history shows.
+/// Checks the invariants that need the complete history, and returns all violations of the run.
 pub(crate) fn check(history: &History, trace: &Trace) -> Vec<Violation> {
     let mut found = history.violations.clone();
     let mut note = |invariant, outcome: Result<(), String>| {

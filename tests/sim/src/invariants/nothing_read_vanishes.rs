@@ -1,4 +1,4 @@
-//! P2 and P5: what a reader was once given is there in the end, and the same.
+//! P2 and P5: every record that a reader received is still there, unchanged, in the final read.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! In one term one node leads a group at most: read from what brokers log of themselves.
+//! A Raft group has at most one leader per term. Checked against the brokers' log output.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,10 @@
-//! P2: whoever reads an offset, and whenever, gets the same record.
+//! P2: every read of an offset returns the same record.
 
 use std::collections::BTreeMap;
 
 use crate::history::Place;
 
-/// Compares what has just been read at `place` with what was read there first, and keeps it when it is
-/// the first.
+/// Compares `value` with the first value read at `place`, or stores it if it is the first.
 pub(crate) fn check(
     read: &mut BTreeMap<Place, String>,
     place: Place,

@@ -1,4 +1,4 @@
-//! P3: when one send had completed before another began, it has the lower offset.
+//! P3: if one send completes before another starts, the first gets the lower offset.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub(crate) fn check(acks: &[Ack]) -> Result<(), String> {
     }
     for acks in partitions.values_mut() {
         acks.sort_by_key(|ack| ack.place.1);
-        // From the back: nothing behind may have completed before this one began.
+        // Scan backwards: no send with a higher offset may have completed before this one started.
         let mut soonest: Option<&Ack> = None;
         for ack in acks.iter().rev() {
             if let Some(later) = soonest.filter(|later| later.completed < ack.invoked) {
@@ -36,11 +36,11 @@ mod tests {
 
     #[test]
     fn later_send_with_a_lower_offset_is_found() {
-        // At the same time either may be the first.
+        // Concurrent sends may be in either order.
         assert_eq!(check(&[ack("a", 1, 1, 5), ack("b", 0, 4, 6)]), Ok(()));
         assert_eq!(check(&[ack("a", 0, 1, 2), ack("b", 1, 3, 4)]), Ok(()));
         assert!(check(&[ack("a", 1, 1, 2), ack("b", 0, 3, 4)]).is_err());
-        // Not only between neighbours.
+        // Violations between non-adjacent offsets are found too.
         assert!(check(&[ack("a", 2, 1, 2), ack("c", 1, 1, 9), ack("b", 0, 3, 4)]).is_err());
     }
 }

@@ -1,11 +1,11 @@
-//! P4 and P7: what one producer sends to one partition lies there in the order of the sends.
+//! P4 and P7: a producer's records appear in each partition in the order they were sent.
 
 use std::collections::BTreeMap;
 
 use crate::history::Ack;
 
 pub(crate) fn check(acks: &[Ack]) -> Result<(), String> {
-    // Acks are noted in the order of the sends, producer by producer.
+    // Each producer records its acks in send order.
     let mut last: BTreeMap<_, &Ack> = BTreeMap::new();
     for ack in acks {
         let before = last.insert((ack.producer, ack.place.0), ack);

@@ -1,4 +1,4 @@
-//! P6: a reader sees the offsets of a partition one after the other, without a skip or a repeat.
+//! P6: a reader sees consecutive offsets in each partition, without gaps or duplicates.
 
 use std::collections::BTreeMap;
 
@@ -6,17 +6,17 @@ use tidelog_client::{Offset, PartitionId};
 
 use crate::history::Place;
 
-/// What one reader, that began with the first offset, must see next.
+/// The next expected offset per partition, for a reader that started at offset 0.
 #[derive(Debug, Default)]
 pub(crate) struct Next(BTreeMap<PartitionId, Offset>);
 
 impl Next {
-    /// Whether the reader was given the record at `place`.
+    /// Whether the reader has received the record at this position.
     pub(crate) fn has_passed(&self, (partition, offset): Place) -> bool {
         self.0.get(&partition).is_some_and(|next| *next > offset)
     }
 
-    /// The reader has been given the record at `place`.
+    /// Checks that `place` is the expected position and advances past it.
     pub(crate) fn check(&mut self, place: Place) -> Result<(), String> {
         let (partition, offset) = place;
         let next = Offset(offset.0 + 1);

@@ -1,8 +1,8 @@
-//! P1 and H4: what had been acked before a read began is there, whoever answers it.
+//! P1 and H4: a read sees every record acknowledged before it started, whichever broker serves it.
 
 use crate::history::Place;
 
-/// Compares what a read of `place` found with the value that had been acked there before.
+/// Compares the value read at `place` with the value acknowledged there.
 pub(crate) fn check(place: Place, acked: &str, found: Option<&str>) -> Result<(), String> {
     if found == Some(acked) {
         return Ok(());

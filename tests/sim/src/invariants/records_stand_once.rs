@@ -1,4 +1,4 @@
-//! P7: a record that a producer sent once, and resent however often, stands in the log once.
+//! P7: a record appears in the log only once, however often the producer retried it.
 
 use std::collections::BTreeMap;
 

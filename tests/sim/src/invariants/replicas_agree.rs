@@ -1,5 +1,5 @@
-//! Once healed and at rest, the replicas of a group hold the same entries, byte for byte by their
-//! chain values, and no damage.
+//! Once faults and writes have stopped, the replicas of a Raft group hold identical, uncorrupted
+//! entries. Entries are compared by their chained checksums.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,12 +10,12 @@ use tidelog_log::{dump, sim::SimDisk};
 use crate::cluster::DATA_DIR;
 use crate::disk::TracedDisk;
 
-/// The entries of one replica: index, term, chain value.
+/// The entries of one replica: index, term and chained checksum.
 type Entries = Vec<(u64, u64, u32)>;
 
-/// Whether all replicas of all groups hold the same durable entries, those whose disks have rotted
-/// included: they are to be filled up again. Each of the `disks` comes with its broker; there must be
-/// `copies_min` of each partition.
+/// Checks that all replicas of each Raft group hold the same durable entries, including corrupted
+/// replicas, which must have been repaired. Each partition needs at least `copies_min` replicas.
+/// Each of the `disks` is paired with its broker id.
 pub(crate) fn check(
     disks: &[(u32, &TracedDisk)],
     copies_min: impl Fn(&str) -> usize,
@@ -24,7 +24,7 @@ pub(crate) fn check(
     for (broker, disk) in disks {
         let disk = disk.durable();
         let mut groups_here = disk.list(Path::new(DATA_DIR)).unwrap_or_default();
-        // What a replica was replaced by, or is to be, belongs to no log: `<group>.old` and `<group>.new`.
+        // Skip `<group>.old` and `<group>.new`, which are used while a replica is being replaced.
         groups_here.retain(|name| !name.contains('.'));
         for group in groups_here {
             let dir = Path::new(DATA_DIR).join(&group);
@@ -35,7 +35,7 @@ pub(crate) fn check(
         }
     }
     groups.iter().try_for_each(|(group, replicas)| {
-        // Who votes on the metadata depends on how many brokers there are.
+        // The number of metadata voters depends on the number of brokers.
         if group != "metadata" && replicas.len() < copies_min(group) {
             return Err(format!("{group} has {} replicas", replicas.len()));
         }
@@ -57,7 +57,7 @@ fn entries(disk: &SimDisk, dir: &Path, files: &[String]) -> Result<Entries, Stri
 }
 
 fn agree(group: &str, replicas: &[(u32, Entries)]) -> Result<(), String> {
-    // Logs begin where each replica's retention let them.
+    // Each replica applies retention on its own, so the logs may start at different indexes.
     let from =
         replicas.iter().filter_map(|(_, entries)| entries.first()).map(|entry| entry.0).max();
     let tail = |entries: &Entries| {
@@ -90,7 +90,7 @@ mod tests {
         let check =
             |other: &[(u64, u64, u32)]| agree("g", &[(1, whole.clone()), (2, other.into())]);
         assert_eq!(check(&whole), Ok(()));
-        // A log may begin later, never end sooner.
+        // A log may start later than the others, but must not end earlier.
         assert_eq!(check(&whole[1..]), Ok(()));
         assert!(check(&whole[..2]).is_err());
         assert!(check(&[(0, 1, 10), (1, 1, 21), (2, 2, 30)]).is_err());

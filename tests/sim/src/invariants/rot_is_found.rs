@@ -1,14 +1,14 @@
-//! P10: a replica whose disk has rotted where it was safe says so and steps out.
+//! P10: a replica whose durable data is corrupted reports it and is quarantined.
 
 use std::collections::BTreeMap;
 
-/// Damaged replicas, by broker and group: how long the trace was when each was damaged.
+/// Maps each corrupted replica (broker and Raft group) to the trace length when it was corrupted.
 pub(crate) type Rotten = BTreeMap<(u32, String), usize>;
 
-/// What a broker logs when it takes a replica out.
+/// The message that a broker logs when it quarantines a replica.
 const OUT: &str = "a replica steps out";
 
-/// Looks in what brokers log for each of the damaged replicas.
+/// Checks that each corrupted replica logged its quarantine.
 pub(crate) fn check(rotten: &Rotten, trace: &str) -> Result<(), String> {
     let found = |(broker, group): &(u32, String), since: usize| {
         let host = format!("name=\"broker-{broker}\"");
@@ -23,8 +23,8 @@ pub(crate) fn check(rotten: &Rotten, trace: &str) -> Result<(), String> {
     }
 }
 
-/// Whether a line is about this group, and not about one whose number only begins like it: the reason names the
-/// group, or a file in its directory.
+/// Whether `line` names this Raft group or a file in its directory. `abc-10` must not match
+/// `abc-1`.
 fn names(line: &str, group: &str) -> bool {
     let mut behind = line.split(group).skip(1);
     behind.any(|rest| !rest.starts_with(|next: char| next.is_ascii_digit()))

@@ -1,39 +1,39 @@
-//! Once brokers have come and gone, the cluster consists of those that are left: no partition names a
-//! broker that was removed, nor does any group count on one, and each has all of its replicas.
+//! After membership changes, the cluster consists of exactly the remaining brokers. No partition or
+//! Raft group refers to a removed broker, and every partition is fully replicated.
 
 use std::collections::BTreeSet;
 
 use crate::cluster::REPLICAS;
 
-/// What a cluster says of itself.
+/// The state that the cluster reports.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
-    /// The brokers that it lists.
+    /// The registered brokers.
     pub(crate) brokers: BTreeSet<u32>,
-    /// Replicas on all of them, those of consumer groups included.
+    /// The total number of replicas, including those of the group coordinators.
     pub(crate) replicas: usize,
-    /// How many there should be.
+    /// The expected number of replicas.
     pub(crate) replicas_wanted: usize,
-    /// The partitions that users see.
+    /// The partitions of user topics.
     pub(crate) partitions: Vec<SeenPartition>,
-    /// What cannot do without one of the brokers, the metadata included: a voter of it is missing.
+    /// Reasons why a broker cannot be stopped safely. Any entry means that a partition or the
+    /// metadata Raft group is missing a voter.
     pub(crate) needed: Vec<String>,
     /// All brokers are alive, all partitions have leaders, and all replicas are up to date.
     pub(crate) is_well: bool,
 }
 
-/// What is said of a partition.
+/// The reported state of a partition.
 #[derive(Clone, Debug)]
 pub(crate) struct SeenPartition {
-    /// Its name.
     pub(crate) name: String,
-    /// Everybody whom it names: by the metadata, or in its group.
+    /// Every broker listed for the partition, in the metadata or in its Raft membership.
     pub(crate) named: BTreeSet<u32>,
-    /// Its replicas that are alive and vote.
+    /// The number of live voters.
     pub(crate) vote: usize,
 }
 
-/// Holds what was seen against the brokers that are `left`.
+/// Checks the reported state against the brokers that should be `left`.
 pub(crate) fn check(left: &BTreeSet<u32>, seen: &Seen) -> Result<(), String> {
     let Seen { brokers, replicas, replicas_wanted, partitions, needed, is_well } = seen;
     if brokers != left {

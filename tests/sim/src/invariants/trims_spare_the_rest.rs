@@ -1,14 +1,14 @@
-//! A trim takes what lies before its offset, and nothing else.
+//! A trim deletes exactly the records below its offset.
 
 use std::collections::BTreeMap;
 
 use tidelog_client::Offset;
 
-/// What was acked, by offset.
+/// Acknowledged values by offset.
 pub(crate) type Acked = BTreeMap<Offset, String>;
 
-/// Compares all that is read in the end with what was acked, of which everything before `trimmed` may be gone and
-/// everything before `start` is.
+/// Compares the final read with the acks. Records below `start` must be gone, and records below
+/// `trimmed` may be.
 pub(crate) fn check(
     acked: &Acked,
     (start, trimmed): (Offset, Offset),

@@ -1,15 +1,15 @@
-//! Compaction: of each key the newest acked record is read, and nothing that was never sent.
+//! Compaction keeps the latest acknowledged record of each key and invents no records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What may be the newest value of each key: the last that was acked, and those of which nobody knows
-/// whether they were written; `None` is a tombstone.
+/// The possible latest values of each key: the last acknowledged one, and any whose outcome is
+/// unknown. `None` is a tombstone.
 pub(crate) type Known = BTreeMap<String, BTreeSet<Option<String>>>;
 
-/// What a reader met, in the order in which it did: offset, key and value.
+/// The offset, key and value of each record read, in order.
 pub(crate) type Seen = Vec<(u64, String, Option<String>)>;
 
-/// Notes a write. One whose outcome is not known may still come, at any time.
+/// Records a write. A write with an unknown outcome may still take effect at any later time.
 pub(crate) fn note(known: &mut Known, key: String, value: Option<String>, is_acked: bool) {
     let values = known.entry(key).or_default();
     if is_acked {
@@ -21,10 +21,10 @@ pub(crate) fn note(known: &mut Known, key: String, value: Option<String>, is_ack
     }
 }
 
-/// Before a value of which it is not known whether it was written.
+/// The prefix that marks a value whose outcome is unknown.
 const UNKNOWN: char = '?';
 
-/// Checks what was read in the end against what is known, and against all that was ever sent.
+/// Checks the final read against the possible latest values and the set of sent values.
 pub(crate) fn check(known: &Known, sent: &BTreeSet<String>, seen: &Seen) -> Result<(), String> {
     check_order(seen)?;
     let mut newest: BTreeMap<&str, Option<&str>> = BTreeMap::new();
@@ -42,7 +42,7 @@ pub(crate) fn check(known: &Known, sent: &BTreeSet<String>, seen: &Seen) -> Resu
             }
             known => known == found,
         };
-        // Nothing was ever acked: then it may not be there at all.
+        // A key with no acknowledged write may be absent.
         let all_unknown =
             values.iter().all(|value| value.as_deref().is_some_and(|v| v.starts_with(UNKNOWN)));
         let may_be_absent = all_unknown && found.is_none();
@@ -53,7 +53,7 @@ pub(crate) fn check(known: &Known, sent: &BTreeSet<String>, seen: &Seen) -> Resu
     Ok(())
 }
 
-/// Offsets ascend, whatever was taken out between them.
+/// Checks that offsets increase. Compaction may leave gaps.
 pub(crate) fn check_order(seen: &Seen) -> Result<(), String> {
     match seen.windows(2).find(|pair| pair[0].0 >= pair[1].0) {
         Some(pair) => Err(format!("{:?} comes before {:?}", pair[0], pair[1])),

@@ -1,6 +1,6 @@
-//! No disk holds an entry of a later term than its vote: a node that forgot the term could vote in
-//! it once more, against what it has taken from its leader. Term 0 has no votes: in it every member
-//! writes the first membership by itself.
+//! No disk holds an entry from a later term than its persisted vote. Otherwise the node could
+//! forget the term in a crash and vote in it again, against the leader whose entries it accepted.
+//! Term 0 has no votes: each member writes the initial membership on its own.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use tidelog_types::Term;
 
 use crate::votes::Votes;
 
-/// Compares the term of each group's last durable entry on `disk` with the vote.
+/// Compares the term of each Raft group's last durable entry on `disk` with its vote.
 pub(crate) fn check(
     disk: u32,
     votes: &Votes,

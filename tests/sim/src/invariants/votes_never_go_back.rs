@@ -1,11 +1,11 @@
-//! Of one disk, the vote of a group that has become durable is never followed by an earlier one, nor
-//! by one for another node in the same term, unless a quorum chose that one.
+//! A durable vote is never replaced by one for an earlier term, or by one for another node in the
+//! same term unless a quorum elected that node.
 
 use tidelog_types::GroupId;
 
 use crate::votes::Votes;
 
-/// Compares what is durable of the votes on `disk` with what was before.
+/// Compares the durable votes on `disk` with the previous observation.
 pub(crate) fn check(disk: u32, before: &Votes, now: &Votes) -> Result<(), String> {
     let went_back = |group: &GroupId| {
         let (old, new) = (before.get(group)?, now.get(group));

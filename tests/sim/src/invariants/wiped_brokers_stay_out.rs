@@ -1,9 +1,9 @@
-//! A broker that lost its disk never votes again under its old identity: it has forgotten what it
-//! promised.
+//! A broker that lost its disk never votes again under its old identity, because it has forgotten
+//! its earlier votes and acknowledgements.
 
 use crate::votes::Votes;
 
-/// Looks for votes on the disk of a broker, whose earlier disk is gone when it is `wiped`.
+/// Checks that a `wiped` broker has no votes on its new disk.
 pub(crate) fn check(wiped: bool, votes: &Votes) -> Result<(), String> {
     if wiped && !votes.is_empty() {
         return Err(format!("a broker without its disk has voted: {votes:?}"));
