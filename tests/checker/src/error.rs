@@ -1,40 +1,41 @@
-//! Why a history could not be judged. A broken promise is no error but a verdict.
+//! Errors that prevent a history from being checked. Rule violations are reported in the verdict
+//! instead.
 
 use std::io;
 
-/// What is wrong with a history.
+/// Why a history cannot be checked.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// It could not be read to its end.
+    /// Reading the input failed.
     #[error("{source_name}: cannot be read")]
     Read {
         /// Name of the file.
         source_name: String,
-        /// Why not.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A line is no event.
+    /// A line cannot be parsed as an event.
     #[error("{source_name}:{line}: not an event")]
     NotAnEvent {
         /// Name of the file.
         source_name: String,
-        /// Number of the line, from 1.
+        /// The line number, starting at 1.
         line: u32,
-        /// Why not.
+        /// The parse error.
         source: serde_json::Error,
     },
-    /// A line is an event that cannot have happened.
+    /// A line describes an impossible event.
     #[error("{source_name}:{line}: {what}")]
     Impossible {
         /// Name of the file.
         source_name: String,
-        /// Number of the line, from 1.
+        /// The line number, starting at 1.
         line: u32,
-        /// What is wrong with it.
+        /// Why the event is impossible.
         what: &'static str,
     },
-    /// There is nothing to judge, and that proves nothing.
+    /// The history is empty, so a pass would be meaningless.
     #[error("the history has no events")]
     Empty,
 }

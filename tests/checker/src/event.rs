@@ -1,19 +1,19 @@
-//! The lines of a history, as they are written and read.
+//! The events of a history and their JSON representation.
 
 use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-/// When a call was made and when its answer was there: ticks of one monotonic clock that all recorders
-/// share, such as microseconds of `CLOCK_MONOTONIC` on one machine. Written as `[invoke, complete]`.
+/// The start and end of a call, serialized as `[invoke, complete]`. Times are ticks of a monotonic
+/// clock that all recorders share, such as microseconds of `CLOCK_MONOTONIC` on one machine.
 ///
 /// Invariant of a well-formed history: `invoke <= complete`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(u64, u64)", into = "(u64, u64)")]
 pub struct Span {
-    /// Before the call was sent.
+    /// A time before the request was sent.
     pub invoke: u64,
-    /// After its answer was read, or when it was given up.
+    /// A time after the response was read or the call was abandoned.
     pub complete: u64,
 }
 
@@ -29,40 +29,40 @@ impl From<Span> for (u64, u64) {
     }
 }
 
-/// One line of a history: an object with one field, the name of the event.
+/// One line of a history: a JSON object whose only key is the name of the event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event<'a> {
     /// A record was acked.
     #[serde(borrow)]
     Produced(Produced<'a>),
-    /// A member's first heartbeat was answered.
+    /// A member received the response to its first heartbeat.
     #[serde(borrow)]
     Joined(Membership<'a>),
-    /// Somebody learned that a membership is over: left, expired, or replaced by another member of the
-    /// same instance.
+    /// A client learned that a member left, expired, or was replaced by another member with the
+    /// same instance id.
     #[serde(borrow)]
     Ended(Membership<'a>),
-    /// A member was told what it holds.
+    /// A member received its assignment.
     #[serde(borrow)]
     Assigned(Assigned<'a>),
-    /// A member acknowledged that it gave partitions up.
+    /// A member acknowledged the revocation of partitions.
     #[serde(borrow)]
     Released(Released<'a>),
-    /// A record was handed to the user of a member.
+    /// A member delivered a record to the application.
     #[serde(borrow)]
     Delivered(Delivered<'a>),
-    /// A member went to another place of a partition, by the will of its user or because the record at
-    /// its place was gone, and its user knows.
+    /// A member changed its position in a partition, either because the application asked for it or
+    /// because the next record was deleted and the application was notified.
     #[serde(borrow)]
     Repositioned(Repositioned<'a>),
-    /// A member sent an offset.
+    /// A member sent an offset commit.
     #[serde(borrow)]
     Commit(Commit<'a>),
     /// A committed offset was read.
     #[serde(borrow)]
     Committed(Committed<'a>),
-    /// A committed offset was set by the group's administrator.
+    /// An administrator reset a committed offset.
     #[serde(borrow)]
     Seek(Seek<'a>),
 }
@@ -71,16 +71,16 @@ pub enum Event<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Produced<'a> {
-    /// When.
+    /// The start and end of the call.
     pub at: Span,
     /// The topic.
     #[serde(borrow)]
     pub topic: Cow<'a, str>,
     /// The partition.
     pub partition: u32,
-    /// Where the record lies.
+    /// The record's offset.
     pub offset: u64,
-    /// What the record is: a number of its own in the run.
+    /// The record's id, which is unique within the run.
     pub id: u64,
 }
 
@@ -88,7 +88,7 @@ pub struct Produced<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Membership<'a> {
-    /// When.
+    /// The start and end of the call.
     pub at: Span,
     /// The group.
     #[serde(borrow)]
@@ -102,7 +102,7 @@ pub struct Membership<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Assigned<'a> {
-    /// From the heartbeat to its answer.
+    /// From the heartbeat request to its response.
     pub at: Span,
     /// The group.
     #[serde(borrow)]
@@ -112,12 +112,12 @@ pub struct Assigned<'a> {
     pub member: Cow<'a, str>,
     /// The member's epoch.
     pub epoch: u32,
-    /// Everything that it is to hold.
+    /// The member's complete assignment.
     #[serde(borrow)]
     pub partitions: Vec<Grant<'a>>,
 }
 
-/// A partition that a member holds.
+/// A partition assigned to a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Grant<'a> {
@@ -126,9 +126,9 @@ pub struct Grant<'a> {
     pub topic: Cow<'a, str>,
     /// The partition.
     pub partition: u32,
-    /// Epoch under which it was granted.
+    /// The epoch in which the partition was assigned.
     pub granted: u32,
-    /// The committed offset that was told with it; null when there was none.
+    /// The committed offset sent with the assignment, or null if there was none.
     pub committed: Option<u64>,
 }
 
@@ -136,7 +136,7 @@ pub struct Grant<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Released<'a> {
-    /// From the acknowledging heartbeat to its answer.
+    /// From the acknowledging heartbeat to its response.
     pub at: Span,
     /// The group.
     #[serde(borrow)]
@@ -144,12 +144,12 @@ pub struct Released<'a> {
     /// The member.
     #[serde(borrow)]
     pub member: Cow<'a, str>,
-    /// What it gave up.
+    /// The revoked partitions.
     #[serde(borrow)]
     pub partitions: Vec<GivenUp<'a>>,
 }
 
-/// A partition that was given up.
+/// A partition that a member has released.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GivenUp<'a> {
@@ -158,7 +158,7 @@ pub struct GivenUp<'a> {
     pub topic: Cow<'a, str>,
     /// The partition.
     pub partition: u32,
-    /// Epoch under which it had been granted.
+    /// The epoch in which the partition had been assigned.
     pub granted: u32,
 }
 
@@ -179,12 +179,12 @@ pub struct Delivered<'a> {
     pub topic: Cow<'a, str>,
     /// The partition.
     pub partition: u32,
-    /// Where the record lies.
+    /// The record's offset.
     pub offset: u64,
-    /// What it is, as in [`Produced::id`].
+    /// The record's id, as in [`Produced::id`].
     pub id: u64,
-    /// The grant under which it was fetched, where the recorder knows it; otherwise the newest that the
-    /// member was told of.
+    /// The assignment epoch under which the record was fetched. If absent, the checker uses the
+    /// member's latest assignment of the partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub granted: Option<u32>,
 }
@@ -193,7 +193,7 @@ pub struct Delivered<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Repositioned<'a> {
-    /// When.
+    /// The start and end of the call.
     pub at: Span,
     /// The group.
     #[serde(borrow)]
@@ -206,19 +206,19 @@ pub struct Repositioned<'a> {
     pub topic: Cow<'a, str>,
     /// The partition.
     pub partition: u32,
-    /// The next record that it is to get.
+    /// The offset of the next record to deliver.
     pub offset: u64,
 }
 
-/// What became of a call that changes an offset. `T` is what an accepted one was answered with.
+/// The outcome of a call that changes an offset. `T` is the response to an accepted call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome<T> {
-    /// It took effect between invocation and completion.
+    /// The call took effect between its invocation and completion.
     Accepted(T),
-    /// It never takes effect.
+    /// The call was rejected and will never take effect.
     Refused,
-    /// No answer: it may have taken effect, or may yet, or not at all.
+    /// There was no response. The call may have taken effect, may do so later, or may never.
     Unknown,
 }
 
@@ -226,7 +226,7 @@ pub enum Outcome<T> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Commit<'a> {
-    /// When.
+    /// The start and end of the call.
     pub at: Span,
     /// The group.
     #[serde(borrow)]
@@ -241,9 +241,9 @@ pub struct Commit<'a> {
     pub topic: Cow<'a, str>,
     /// The partition.
     pub partition: u32,
-    /// The first offset that is not done.
+    /// The offset to commit: that of the next record to process.
     pub offset: u64,
-    /// Accepted: the offset that holds now, which may be a higher one.
+    /// If accepted, contains the resulting committed offset, which may be higher than `offset`.
     pub outcome: Outcome<u64>,
 }
 
@@ -251,7 +251,7 @@ pub struct Commit<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Committed<'a> {
-    /// When.
+    /// The start and end of the call.
     pub at: Span,
     /// The group.
     #[serde(borrow)]
@@ -269,7 +269,7 @@ pub struct Committed<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Seek<'a> {
-    /// When.
+    /// The start and end of the call.
     pub at: Span,
     /// The group.
     #[serde(borrow)]
@@ -279,8 +279,8 @@ pub struct Seek<'a> {
     pub topic: Cow<'a, str>,
     /// The partition.
     pub partition: u32,
-    /// The first offset that is not done.
+    /// The new committed offset: that of the next record to process.
     pub offset: u64,
-    /// Accepted: the offset that held before; null when there was none.
+    /// If accepted, contains the previous committed offset, or null if there was none.
     pub outcome: Outcome<Option<u64>>,
 }

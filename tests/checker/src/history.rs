@@ -1,4 +1,4 @@
-//! A history in memory: events with their names turned into numbers.
+//! An in-memory history, with names interned as numbers.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -8,14 +8,14 @@ use std::io::BufRead;
 use crate::Error;
 use crate::event::{Event, Outcome, Span};
 
-/// A topic's partition, as a number.
+/// An interned (topic, partition) pair.
 pub(crate) type Log = u32;
-/// A group's place in a topic's partition, as a number.
+/// An interned (group, topic, partition) triple. Each slot has one committed offset.
 pub(crate) type Slot = u32;
-/// A member of a group, as a number.
+/// An interned group member.
 pub(crate) type Member = u32;
 
-/// Where an event stands.
+/// The file and line of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     source: u32,
@@ -30,7 +30,7 @@ pub(crate) struct Entry {
     pub(crate) fact: Fact,
 }
 
-/// What an event says; the fields are those of [`Event`].
+/// The contents of an event. The fields match those of [`Event`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fact {
     Produced { log: Log, offset: u64, id: u64 },
@@ -45,14 +45,14 @@ pub(crate) enum Fact {
     Seek { slot: Slot, offset: u64, outcome: Outcome<Option<u64>> },
 }
 
-/// The partitions of an event, kept by the history.
+/// An event's partitions, as a range of the history's `grants`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grants {
     first: u32,
     end: u32,
 }
 
-/// A partition told to a member, or given up by it.
+/// A partition assigned to or released by a member.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Granted {
     pub(crate) slot: Slot,
@@ -60,10 +60,10 @@ pub(crate) struct Granted {
     pub(crate) committed: Option<u64>,
 }
 
-/// Everything that was recorded.
+/// All recorded events.
 ///
-/// The events of one member stand in the order in which it saw them; nothing else is told by the order
-/// of lines, what came before what between members is told by time alone.
+/// Each member's events appear in the order in which it observed them. Events of different members
+/// are ordered only by their timestamps.
 #[derive(Debug, Default)]
 pub struct History {
     entries: Vec<Entry>,
@@ -76,10 +76,10 @@ pub struct History {
 }
 
 impl History {
-    /// Adds the lines of one recorder. `source_name` is for messages.
+    /// Adds the lines of one recorder. `source_name` identifies them in messages.
     ///
     /// # Errors
-    /// A line is malformed: the history then is of no use.
+    /// Fails if a line is malformed. The history must then be discarded.
     pub fn read(&mut self, source_name: &str, mut lines: impl BufRead) -> Result<(), Error> {
         let source = self.sources.len() as u32;
         self.sources.push(source_name.to_owned());
@@ -109,7 +109,7 @@ impl History {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Whether the history has no events.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -139,7 +139,7 @@ impl History {
         self.members.list.len()
     }
 
-    /// The file and line of an event, for people.
+    /// Formats an event's location as `file:line`.
     pub(crate) fn place(&self, place: Place) -> String {
         format!("{}:{}", self.sources[place.source as usize], place.line)
     }
@@ -149,7 +149,7 @@ impl History {
         format!("{}/{partition}", self.names.get(topic))
     }
 
-    /// Such as `billing orders/3`.
+    /// Formats a slot, for example as `billing orders/3`.
     pub(crate) fn slot_name(&self, slot: Slot) -> String {
         let (group, log) = *self.slots.get(slot);
         format!("{} {}", self.names.get(group), self.log_name(log))
@@ -253,7 +253,7 @@ impl History {
     }
 }
 
-/// Numbers things from zero, in the order in which they come first.
+/// An interner that numbers values from zero in order of first appearance.
 #[derive(Debug)]
 struct Names<T> {
     numbers: HashMap<T, u32>,

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// Offsets, kept as runs: start to exclusive end. No two runs touch.
+/// A set of offsets, stored as a map from the start of each run to its exclusive end. Runs never
+/// overlap or touch.
 #[derive(Debug, Default)]
 pub(crate) struct Intervals {
     runs: BTreeMap<u64, u64>,
@@ -14,7 +15,7 @@ impl Intervals {
         if start >= end {
             return;
         }
-        // Everything that overlaps or touches becomes one run.
+        // Merge all overlapping and adjacent runs.
         while let Some((&first, &last)) = self.runs.range(..=end).next_back()
             && last >= start
         {
@@ -28,7 +29,7 @@ impl Intervals {
         self.runs.insert(start, end);
     }
 
-    /// The end of the run that holds `from`, which is `from` itself when that is missing.
+    /// Returns the end of the run that contains `from`, or `from` if it is not in the set.
     pub(crate) fn end_of_run(&self, from: u64) -> u64 {
         let run = self.runs.range(..=from).next_back();
         run.map_or(from, |(_, end)| from.max(*end))

@@ -1,36 +1,43 @@
-//! Judges what consumer groups did, by the promises P2, P6, P8 and P9 of Tidelog.
+//! Checks recorded consumer group histories against Tidelog's guarantees P2, P6, P8 and P9.
 //!
-//! It depends on no crate of the product and knows nothing but what recorders wrote down: JSON lines,
-//! one event each, an object with one field that names the event.
+//! Test clients (*recorders*) log every call with its start and end time. [`History`] loads these
+//! logs, [`check`] applies each [`Rule`], and the [`Verdict`] lists the violations. The checker
+//! depends on no Tidelog crate, so it cannot share a bug with the code that it checks.
 //!
-//! | event | fields beside `at` |
+//! A history consists of JSON lines. Each line is an object whose only key names the event:
+//!
+//! | event | fields besides `at` |
 //! |---|---|
 //! | `produced` | `topic`, `partition`, `offset`, `id`: a record was acked |
-//! | `joined` | `group`, `member`: the first heartbeat was answered |
-//! | `ended` | `group`, `member`: it left, or somebody learned that it was expired or replaced |
-//! | `assigned` | `group`, `member`, `epoch`, `partitions`: what a heartbeat told; each partition with `topic`, `partition`, `granted`, `committed` (number or null) |
-//! | `released` | `group`, `member`, `partitions`: given up and acknowledged; each with `topic`, `partition`, `granted` |
-//! | `delivered` | `group`, `member`, `topic`, `partition`, `offset`, `id`, and `granted` where known: handed to the user |
-//! | `repositioned` | `group`, `member`, `topic`, `partition`, `offset`: the user moved the member, or was told that the record is gone |
-//! | `commit` | `group`, `member`, `epoch`, `topic`, `partition`, `offset`, `outcome`: `{"accepted": holds}`, `"refused"` or `"unknown"` |
+//! | `joined` | `group`, `member`: the first heartbeat got a response |
+//! | `ended` | `group`, `member`: the member left, or a client learned that it expired or was replaced |
+//! | `assigned` | `group`, `member`, `epoch`, `partitions`: the assignment in a heartbeat response; each partition has `topic`, `partition`, `granted`, `committed` (number or null) |
+//! | `released` | `group`, `member`, `partitions`: an acknowledged revocation; each partition has `topic`, `partition`, `granted` |
+//! | `delivered` | `group`, `member`, `topic`, `partition`, `offset`, `id`, and `granted` if known: a record was delivered to the application |
+//! | `repositioned` | `group`, `member`, `topic`, `partition`, `offset`: the application changed the position, or was notified that the record was deleted |
+//! | `commit` | `group`, `member`, `epoch`, `topic`, `partition`, `offset`, `outcome`: `{"accepted": resulting offset}`, `"refused"` or `"unknown"` |
 //! | `committed` | `group`, `topic`, `partition`, `offset` (number or null): a read of the committed offset |
-//! | `seek` | `group`, `topic`, `partition`, `offset`, `outcome`: `{"accepted": before}` (number or null) or `"refused"` |
+//! | `seek` | `group`, `topic`, `partition`, `offset`, `outcome`: `{"accepted": previous offset}` (number or null) or `"refused"` |
 //!
-//! `at` is `[invoke, complete]`, ticks of one monotonic clock for all recorders. A record's `id` is a
-//! number of its own in the run. So:
+//! `at` is `[invoke, complete]`, in ticks of a monotonic clock that all recorders share. A record's
+//! `id` is unique within the run. A *grant* is one assignment of a partition to a member, and
+//! `granted` is the epoch in which it was made. For example:
 //!
 //! ```json
 //! {"delivered":{"at":[20,21],"group":"billing","member":"a","topic":"orders","partition":3,"offset":7,"id":41}}
 //! {"commit":{"at":[22,25],"group":"billing","member":"a","epoch":2,"topic":"orders","partition":3,"offset":8,"outcome":{"accepted":8}}}
 //! ```
 //!
-//! What a recorder owes: the events of a member stand in the order in which it saw them, in one file;
-//! everything else is told by time alone. The record begins before the groups do and does not delete
-//! offsets, each seek is recorded until its answer is there, and the seeks of one partition do not
-//! overlap. Events that are left out make a judgement milder, never harsher, but for these: every
-//! `commit` (a value that nobody committed is a violation), every `seek`, and every `delivered`. If
-//! partitions are added, the start offset that the coordinator stores for each is recorded as a `commit`
-//! with an unknown outcome.
+//! Recorders must follow these rules:
+//!
+//! - Write each member's events to one file, in the order in which the member observed them. All
+//!   other ordering comes from the timestamps.
+//! - Start recording before the groups exist, and don't delete offsets during the run.
+//! - Wait for the response to each seek, and don't overlap seeks on the same partition.
+//! - Record every `commit`, `seek` and `delivered` event. Omitting one can cause a false violation,
+//!   whereas omitting other events only weakens the check.
+//! - If partitions are added, record the start offset that the coordinator stores for each as a
+//!   `commit` with an unknown outcome.
 
 mod error;
 mod event;
@@ -51,10 +58,10 @@ pub use history::History;
 pub use summary::Summary;
 pub use verdict::{EXAMPLES_MAX, Rule, Verdict, Violation};
 
-/// Judges a history by all rules.
+/// Checks a history against all rules.
 ///
 /// # Errors
-/// The history is empty, or its seeks are such that nothing can be said.
+/// Fails if the history is empty, or if its seeks overlap or have unknown outcomes.
 pub fn check(history: &History) -> Result<Verdict, Error> {
     if history.is_empty() {
         return Err(Error::Empty);

@@ -1,5 +1,5 @@
-//! Judges histories: a summary to stdout; exit code 0 when every rule holds, 1 on a violation, 2 on
-//! input that cannot be judged.
+//! The checker's command line. It prints a summary and exits with 0 if all rules hold, 1 on a
+//! violation, and 2 on invalid input.
 
 use std::error::Error as _;
 use std::fs::File;
@@ -10,10 +10,10 @@ use std::process::ExitCode;
 use clap::Parser;
 use tidelog_checker::{Error, History, Verdict};
 
-/// Judge recorded histories of consumer groups
+/// Check recorded histories of consumer groups
 ///
-/// The files together are one history; each member's events are in one of them. Without files, or for
-/// `-`, reads standard input.
+/// The files together form one history, and each member's events must be in a single file. Reads
+/// standard input if no file or `-` is given.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Args {

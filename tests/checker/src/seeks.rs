@@ -1,5 +1,5 @@
-//! The seeks of a history. They part the time of a partition into eras: era `n` ends with seek `n`, at
-//! some moment of its call, and era `n + 1` begins there.
+//! The seeks (offset resets) of a history. They divide a partition's timeline into *eras*: seek `n`
+//! takes effect at some point during its call, ending era `n` and starting era `n + 1`.
 
 use std::ops::RangeInclusive;
 
@@ -16,7 +16,7 @@ pub(crate) struct Sought {
     pub(crate) before: Option<u64>,
 }
 
-/// The accepted seeks of each slot, in their order.
+/// The accepted seeks of each slot, in time order.
 #[derive(Debug)]
 pub(crate) struct Seeks(Vec<Vec<Sought>>);
 

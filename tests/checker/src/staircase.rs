@@ -1,9 +1,9 @@
-//! The highest of what was there by a time.
+//! A running maximum over time.
 
-/// Values that became known at times; asked for the highest that was known before a time.
+/// Timestamped values that can be queried for the maximum up to a given time.
 #[derive(Debug)]
 pub(crate) struct Staircase<V> {
-    /// Sorted by time once closed; each with the highest value up to and including itself.
+    /// After `close`, sorted by time, with each value replaced by the running maximum.
     steps: Vec<(u64, V)>,
     closed: bool,
 }
@@ -15,13 +15,13 @@ impl<V> Default for Staircase<V> {
 }
 
 impl<V: Copy + Ord> Staircase<V> {
-    /// `value` is known from `time` on.
+    /// Records that `value` became known at `time`.
     pub(crate) fn add(&mut self, time: u64, value: V) {
         assert!(!self.closed, "values are added before the first question");
         self.steps.push((time, value));
     }
 
-    /// Ends the adding.
+    /// Prepares for queries. No values may be added afterwards.
     pub(crate) fn close(&mut self) {
         self.steps.sort_unstable();
         for at in 1..self.steps.len() {
@@ -30,12 +30,12 @@ impl<V: Copy + Ord> Staircase<V> {
         self.closed = true;
     }
 
-    /// The highest value known before `time`, not at it.
+    /// The highest value known strictly before `time`.
     pub(crate) fn before(&self, time: u64) -> Option<V> {
         self.at(self.steps.partition_point(|(known, _)| *known < time))
     }
 
-    /// The highest value known before `time` or at it.
+    /// The highest value known at or before `time`.
     pub(crate) fn until(&self, time: u64) -> Option<V> {
         self.at(self.steps.partition_point(|(known, _)| *known <= time))
     }

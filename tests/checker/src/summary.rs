@@ -1,4 +1,4 @@
-//! How much there was to judge: a verdict over next to nothing proves nothing.
+//! Statistics of a history. They show whether it had enough activity for a pass to be meaningful.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,30 +6,30 @@ use std::fmt;
 use crate::event::Outcome;
 use crate::history::{Fact, History, Member, Slot};
 
-/// Counts of what a history holds.
+/// Event counts of a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Lines.
+    /// All events.
     pub events: u64,
     /// Acked records.
     pub produced: u64,
-    /// Records handed to users.
+    /// Records delivered to applications.
     pub deliveries: u64,
     /// Commits that were accepted.
     pub commits_accepted: u64,
-    /// Commits that were refused.
+    /// Commits that were rejected.
     pub commits_refused: u64,
-    /// Commits without an answer.
+    /// Commits without a response.
     pub commits_unknown: u64,
     /// Reads of committed offsets.
     pub reads: u64,
     /// Accepted seeks.
     pub seeks: u64,
-    /// Members that were told something.
+    /// Members that received an assignment.
     pub members: u64,
-    /// Epochs of a group under which a partition went from one member to another.
+    /// Group epochs in which a partition moved between members.
     pub rebalances: u64,
-    /// Partitions that did so, each time counted.
+    /// The total number of partition moves between members.
     pub moves: u64,
 }
 

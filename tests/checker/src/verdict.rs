@@ -1,32 +1,32 @@
-//! What a judgement found.
+//! The result of checking a history.
 
 use std::fmt;
 
 use crate::history::{History, Place};
 use crate::summary::Summary;
 
-/// How many violations of each rule are described in words; the rest is only counted.
+/// How many violations of each rule are described. Further ones are only counted.
 pub const EXAMPLES_MAX: usize = 20;
 
-/// The rules, each named in the file that checks it.
+/// The rules. Each is checked in the file of the same name in `rules/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Rule {
     /// P2: an offset has one value.
     OffsetIdentity,
-    /// P6: an assignment sees the records in order, without skip or repeat.
+    /// P6: an assignment delivers records in order, without gaps or duplicates.
     PollOrder,
-    /// P8: the committed offset is a register that never goes back but by a seek.
+    /// P8: the committed offset is a register that decreases only through a seek.
     CommittedOffset,
     /// P8: no commit is accepted from a fenced member.
     FencedCommit,
-    /// P9: whatever is committed was delivered before.
+    /// P9: every record below a committed offset was delivered first.
     AtLeastOnce,
-    /// A partition has one holder in an epoch, and its grants rise.
+    /// A partition has one owner per epoch, and its assignment epochs increase.
     OneOwner,
 }
 
 impl Rule {
-    /// All of them, in the order in which they are reported.
+    /// All rules, in reporting order.
     pub const ALL: [Self; 6] = [
         Self::OffsetIdentity,
         Self::PollOrder,
@@ -36,7 +36,7 @@ impl Rule {
         Self::OneOwner,
     ];
 
-    /// Its name, also that of its folder below `histories`.
+    /// The rule's name, which is also its directory under `histories`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -56,21 +56,21 @@ impl fmt::Display for Rule {
     }
 }
 
-/// A promise that was broken.
+/// A violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Of which rule.
+    /// The violated rule.
     pub rule: Rule,
     /// The file and line of the event that shows it.
     pub place: String,
-    /// What is wrong, in a sentence.
+    /// A one-sentence description.
     pub sentence: String,
 }
 
-/// The outcome of a judgement.
+/// The result of checking a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// What there was to judge.
+    /// Statistics of the history.
     pub summary: Summary,
     /// Violations per rule, in the order of [`Rule::ALL`].
     counts: [u64; Rule::ALL.len()],
@@ -111,7 +111,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Collects violations while a history is judged.
+/// Collects violations during a check.
 #[derive(Debug)]
 pub(crate) struct Docket<'a> {
     history: &'a History,
@@ -124,7 +124,7 @@ impl<'a> Docket<'a> {
         Self { history, counts: [0; Rule::ALL.len()], examples: Vec::new() }
     }
 
-    /// Counts a violation that the event at `place` shows.
+    /// Records a violation at the event at `place`.
     pub(crate) fn blame(&mut self, rule: Rule, place: Place, sentence: impl FnOnce() -> String) {
         let count = &mut self.counts[rule as usize];
         *count += 1;

@@ -1,4 +1,4 @@
-//! Inputs that are kept, in `tests/fuzz/corpus/<target>`.
+//! The saved inputs in `tests/fuzz/corpus/<target>`.
 
 use std::fs;
 use std::io;
@@ -6,22 +6,22 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::Report;
 
-/// Longer inputs are not kept.
+/// The maximum size of a saved input.
 const KEPT_BYTES_MAX: usize = 2048;
 
-/// No target keeps more.
+/// The maximum number of saved inputs per target.
 const KEPT_MAX: usize = 24;
 
-/// The folder of a target.
+/// The corpus directory of a target.
 #[must_use]
 pub fn folder(target: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target)
 }
 
-/// The inputs of a target, in the order of their names; none when it has no folder yet.
+/// Returns a target's saved inputs, sorted by file name. Empty if it has no corpus yet.
 ///
 /// # Panics
-/// A file cannot be read.
+/// Panics if a file cannot be read.
 #[must_use]
 pub fn inputs(target: &str) -> Vec<Vec<u8>> {
     let Ok(entries) = fs::read_dir(folder(target)) else { return Vec::new() };
@@ -31,10 +31,10 @@ pub fn inputs(target: &str) -> Vec<Vec<u8>> {
     paths.iter().map(|path| fs::read(path).expect("the corpus is readable")).collect()
 }
 
-/// Replaces the corpus of a target by the shortest input of each verdict.
+/// Replaces a target's corpus with the shortest input for each verdict.
 ///
 /// # Errors
-/// A file cannot be written.
+/// Fails if a file cannot be written.
 pub fn keep(target: &str, report: &Report) -> io::Result<usize> {
     let folder = folder(target);
     if folder.exists() {

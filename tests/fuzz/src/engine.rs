@@ -1,4 +1,4 @@
-//! Mutates inputs, executes them and judges what came.
+//! The fuzzing loop: mutates inputs, executes them and checks the results.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,17 +14,17 @@ use crate::ALLOCATOR;
 use crate::corpus;
 use crate::mutate::mutate;
 
-/// Something that decodes.
+/// A decoder under test.
 pub struct Target {
-    /// Its name, and that of its corpus.
+    /// The name of the target and of its corpus directory.
     pub name: &'static str,
-    /// Inputs as the product writes them.
+    /// Returns valid inputs, as Tidelog writes them.
     pub samples: fn() -> Vec<Vec<u8>>,
-    /// Decodes an input, checks what must hold of what came out, and says what it came to.
+    /// Decodes an input, asserts invariants on the result, and returns a verdict that describes it.
     pub run: fn(&[u8]) -> String,
-    /// Puts right what only checksums and lengths are wrong with, so that decoders see the rest.
+    /// Fixes checksums and lengths after a mutation, so that the input gets past those checks.
     pub mend: Option<fn(&mut [u8])>,
-    /// What an input may make it allocate: so much in any case, and so much for each of its bytes.
+    /// The allocation limit: a fixed number of bytes, plus a number of bytes per input byte.
     pub allocates: (usize, usize),
 }
 
@@ -34,25 +34,25 @@ impl std::fmt::Debug for Target {
     }
 }
 
-/// What an input must not do.
+/// An input that caused a panic or exceeded the allocation limit.
 #[derive(Debug)]
 pub struct Finding {
     /// The input.
     pub input: Vec<u8>,
-    /// What it did.
+    /// A description of the failure.
     pub what: String,
 }
 
-/// What came of many executions.
+/// The statistics of a fuzzing run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// How many.
+    /// The number of inputs executed.
     pub executions: u64,
     /// The shortest input for each verdict.
     pub verdicts: BTreeMap<String, Vec<u8>>,
-    /// The most bytes that one input made it allocate.
+    /// The most bytes allocated for one input.
     pub allocated_max: usize,
-    /// The longest that one input took.
+    /// The longest execution time of one input.
     pub longest: Duration,
 }
 
@@ -61,7 +61,7 @@ thread_local! {
     static PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Keeps panics of targets from being printed: they are reported with their input.
+/// Suppresses the default output for panics in targets. They are reported as findings instead.
 pub fn hush_panics() {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
@@ -73,7 +73,7 @@ impl Target {
     /// Executes one input.
     ///
     /// # Errors
-    /// It panicked, or allocated more than it may.
+    /// Fails if the target panics or exceeds its allocation limit.
     pub fn execute(&self, input: &[u8], report: &mut Report) -> Result<String, Finding> {
         let finding = |what: String| Finding { input: input.to_vec(), what };
         let (region, began) = (Region::new(ALLOCATOR), Instant::now());
@@ -95,10 +95,10 @@ impl Target {
         Ok(general(&verdict))
     }
 
-    /// Executes the samples, the corpus, and so many mutations of them.
+    /// Executes the samples, the corpus, and `executions` mutations of them.
     ///
     /// # Errors
-    /// The first finding.
+    /// Returns the first finding.
     pub fn fuzz(&self, executions: u64, seed: u64) -> Result<Report, Finding> {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut report = Report::default();
@@ -127,7 +127,7 @@ impl Target {
 }
 
 impl Report {
-    /// Keeps the shortest input of a verdict; whether the verdict is new.
+    /// Keeps the shortest input for each verdict. Returns whether the verdict is new.
     fn note(&mut self, verdict: String, input: &[u8]) -> bool {
         match self.verdicts.get_mut(&verdict) {
             Some(known) => {
@@ -144,7 +144,8 @@ impl Report {
     }
 }
 
-/// A verdict without its numbers and quoted texts: those are the input's, not the decoder's.
+/// Strips numbers and quoted text from a verdict, so that it identifies a code path rather than an
+/// input.
 fn general(verdict: &str) -> String {
     let mut out = String::with_capacity(verdict.len().min(VERDICT_BYTES_MAX));
     let mut quoted = false;
@@ -166,5 +167,5 @@ fn general(verdict: &str) -> String {
     out
 }
 
-/// What comes behind is not what makes a verdict another one.
+/// Verdicts are compared only up to this length.
 const VERDICT_BYTES_MAX: usize = 160;

@@ -1,11 +1,16 @@
-//! Feeds every decoder that sees bytes from the network or a disk with bytes that nobody meant.
+//! A mutation fuzzer for every decoder that reads bytes from the network or a disk.
+//!
+//! Each target starts from valid samples and must neither panic nor exceed its allocation limit on
+//! any mutation of them. The fuzzer needs no coverage instrumentation. Instead, a target returns a
+//! *verdict*, such as the decoder's error message, and an input with a new verdict joins the pool
+//! for further mutation.
 //!
 //! ```text
-//! main  run many executions of each target, or one input again
-//! corpus  committed inputs, one for each verdict that was ever seen
-//! engine  mutate, execute, judge; an input with a new verdict joins the pool
-//!   mutate  what is done to an input
-//! targets  decoders, each with samples that the product wrote and what may be allocated
+//! main     runs each target many times, or replays one input
+//! corpus   saved inputs, one per verdict
+//! engine   the loop that mutates, executes and checks
+//! mutate   the mutations
+//! targets  the decoders, with their samples and allocation limits
 //! ```
 //! `docs/fuzzing.md` lists the decoders; a test compares the list with the code.
 
@@ -18,6 +23,6 @@ use std::alloc::System;
 
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
-/// Counts the bytes that are allocated.
+/// Counts allocated bytes to enforce the allocation limits.
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;

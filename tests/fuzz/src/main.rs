@@ -1,4 +1,4 @@
-//! `cargo run --release -p tidelog-fuzz -- --executions 1000000`: every target, so often.
+//! The fuzzer's command line: `cargo run --release -p tidelog-fuzz -- --executions 1000000`.
 
 #![expect(clippy::print_stdout, reason = "figures are for whoever runs it")]
 
@@ -11,22 +11,22 @@ use clap::Parser;
 use tidelog_fuzz::engine::{self, Finding, Report, Target};
 use tidelog_fuzz::{corpus, targets};
 
-/// Feed decoders with mutated inputs
+/// Fuzz decoders with mutated inputs
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Only this target; may be repeated
+    /// Run only this target; may be repeated
     #[arg(long = "target", value_name = "NAME")]
     targets: Vec<String>,
-    /// Executions of each target
+    /// Number of executions per target
     #[arg(long, value_name = "N", default_value_t = 1_000_000)]
     executions: u64,
-    /// Where the mutations come from: the same number makes the same ones
+    /// Random seed; the same seed produces the same mutations
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// Execute this input alone, with one --target
+    /// Replay only this input; requires exactly one --target
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
-    /// Make the shortest input of each verdict the corpus
+    /// Replace the corpus with the shortest input for each verdict
     #[arg(long, conflicts_with = "input")]
     keep: bool,
 }
@@ -51,7 +51,7 @@ fn main() -> ExitCode {
     if found == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs one target; whether all went well.
+/// Fuzzes one target and returns whether it passed.
 fn fuzz(target: &Target, arguments: &Arguments) -> bool {
     let began = Instant::now();
     let report = match target.fuzz(arguments.executions, arguments.seed) {
@@ -82,7 +82,7 @@ fn fuzz(target: &Target, arguments: &Arguments) -> bool {
     }
 }
 
-/// Prints a finding and keeps its input.
+/// Prints a finding and saves its input to a temporary file.
 fn tell(target: &Target, finding: &Finding) {
     let name = format!("{}-{:08x}", target.name, crc32c::crc32c(&finding.input));
     let path = std::env::temp_dir().join(name);
@@ -93,7 +93,7 @@ fn tell(target: &Target, finding: &Finding) {
     eprintln!("{:<20} {}\n  replay with {kept}", target.name, finding.what);
 }
 
-/// Executes one input, with whatever it prints.
+/// Replays one input without suppressing its output.
 fn again(chosen: &[&Target], path: &PathBuf) -> ExitCode {
     let [target] = chosen else {
         eprintln!("--input is for one --target");

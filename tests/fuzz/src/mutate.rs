@@ -1,4 +1,4 @@
-//! What is done to an input.
+//! Input mutations.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -7,10 +7,10 @@ use rand::seq::IndexedRandom;
 /// Inputs do not grow beyond this by insertion and splicing.
 const BYTES_MAX: usize = 64 * 1024;
 
-/// The most mutations that one input gets at a time.
+/// The maximum number of mutations per execution.
 const MUTATIONS_MAX: u32 = 6;
 
-/// Numbers at which decoders change their minds.
+/// Boundary values that are likely to change a decoder's behaviour.
 const NUMBERS: [u64; 16] = [
     0,
     1,
@@ -30,7 +30,7 @@ const NUMBERS: [u64; 16] = [
     0xffff_ffff_ffff_ffff,
 ];
 
-/// Changes `input` a little, in one to six ways; `other` is something to splice with.
+/// Applies one to six small mutations to `input`. `other` is the source for splicing.
 pub(crate) fn mutate(rng: &mut StdRng, input: &mut Vec<u8>, other: &[u8]) {
     for _ in 0..rng.random_range(1..=MUTATIONS_MAX) {
         once(rng, input, other);
@@ -60,7 +60,7 @@ fn once(rng: &mut StdRng, input: &mut Vec<u8>, other: &[u8]) {
             input.drain(at..end);
         }
         7 => {
-            // A piece of itself once more, as a list that says the same twice.
+            // Duplicate a slice, which can produce repeated list elements.
             let end = (at + rng.random_range(1..=64)).min(input.len());
             let piece = input[at..end].to_vec();
             input.splice(at..at, piece);

@@ -1,4 +1,4 @@
-//! Every target a little, the whole corpus, and the list of decoders.
+//! Fuzzes every target briefly, replays the corpus, and checks the list of decoders.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "tests say how much they tried")]
@@ -10,10 +10,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tidelog_fuzz::engine::hush_panics;
 use tidelog_fuzz::targets;
 
-/// Executions of each target; the long run has its own command.
+/// Executions per target. Use the binary for longer runs.
 const EXECUTIONS: u64 = 5_000;
 
-/// What is allocated is counted for the whole process, so tests take turns.
+/// Serializes the tests, because allocations are counted for the whole process.
 fn alone() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
@@ -29,7 +29,8 @@ fn no_input_panics_or_allocates_without_bound() {
         match target.fuzz(EXECUTIONS, seed) {
             Ok(report) => {
                 println!("{}: {} verdicts", target.name, report.verdicts.len());
-                // A log is read whatever its index says, and nothing else comes of it.
+                // A log is readable whatever its index contains, so that target has only one
+                // verdict.
                 if report.verdicts.len() < 2 && target.name != "recovery-index" {
                     findings.push(format!("{}: all inputs are the same to it", target.name));
                 }

@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use regex_lite::Regex;
 use tidelog_fuzz::targets;
 
-/// Files below `crates` that see no bytes of others: what is generated, what tests are made of, and what
-/// people type.
+/// Paths under `crates` that read no untrusted bytes: generated code, test support, and code that
+/// parses the user's own input.
 const ELSEWHERE: [&str; 5] =
     ["proto/src/gen/", "cli/", "testing/", "log/src/sim/", "core/src/faults/"];
 
-/// What sees bytes of a disk all the same.
+/// Exceptions to [`ELSEWHERE`] that do decode files.
 const HERE: [&str; 2] = ["cli/src/backup", "cli/src/record/json.rs"];
 
-/// A function that takes bytes and may refuse them.
+/// Matches a function signature. A function that takes bytes and can fail counts as a decoder.
 const DECODER: &str = r"fn\s+(\w+)\s*(?:<[^(]*>)?\s*\(((?:[^()]|\([^()]*\))*)\)\s*->\s*([^{;]+)";
 const BYTES: &str =
     r"&(?:mut\s+)?&?(?:'\w+\s+)?\[u8\]|(?::\s*&?|\[)(?:bytes::)?Bytes\b|Reader<|BufRead|Vec<u8>";
@@ -56,7 +56,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// By file, the functions that look like decoders.
+/// The functions that look like decoders, by file.
 fn in_code() -> BTreeMap<String, BTreeSet<String>> {
     let (decoder, bytes) = (Regex::new(DECODER).unwrap(), Regex::new(BYTES).unwrap());
     let crates = root().join("crates");
@@ -100,7 +100,7 @@ fn page() -> String {
     fs::read_to_string(root().join("docs/fuzzing.md")).unwrap()
 }
 
-/// By file, the functions of its row, and how they are reached.
+/// The documented functions and how the fuzzer reaches them, by file.
 fn in_list() -> BTreeMap<String, (BTreeSet<String>, String)> {
     let text = page();
     let mut rows = BTreeMap::new();

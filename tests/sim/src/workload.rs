@@ -270,7 +270,7 @@ impl Stage {
         self.trace.line(format_args!("operator rebalance: {moves:?}"));
     }
 
-    /// Brokers that are being drained hold nothing in the end.
+    /// Waits until all draining brokers have no replicas left.
     async fn drains_end(&self, admin: &Admin) {
         let deadline = now() + SETTLES_WITHIN;
         loop {
@@ -291,8 +291,8 @@ impl Stage {
         }
     }
 
-    /// Tells partitions that wait for a broker that is gone for good to go to others: as long as they wait,
-    /// whoever was told to take them before keeps what it has.
+    /// Redirects moves that are stuck on a permanently lost broker to other brokers. While a move
+    /// is stuck, the partition's earlier replicas cannot be removed.
     async fn turn_round(&self, admin: &Admin, topic: &TopicFacts) {
         let Ok(Ok(cluster)) = timeout(OPERATOR_PATIENCE, admin.cluster()).await else { return };
         let is_gone =

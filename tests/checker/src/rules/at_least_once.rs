@@ -1,9 +1,10 @@
-//! P9: at every committed offset, every record below it, from the first committed position on, had been
-//! delivered to some member before. What a seek passes over counts as delivered; what it goes back
-//! over is to be delivered again.
+//! P9: when an offset is committed, every record between the group's first position and that offset
+//! has been delivered to a member. Records that a seek skips count as delivered. After a seek
+//! backwards, records must be delivered again.
 //!
-//! "Before" is: its delivery was complete when the commit, or the read that shows it, was. A client may
-//! hand out and mark records while a commit is being made, so the invocation would be too strict.
+//! A delivery must complete before the commit (or the read that shows it) completes. Comparing with
+//! the commit's invocation would be too strict, because a client may deliver and mark records while
+//! it is preparing a commit.
 
 use crate::event::{Outcome, Span};
 use crate::history::{Fact, History, Place, Slot};
@@ -11,7 +12,7 @@ use crate::intervals::Intervals;
 use crate::seeks::Seeks;
 use crate::verdict::{Docket, Rule};
 
-/// What happened to one partition, in one era.
+/// An event on one partition within one era (see [`crate::seeks`]).
 #[derive(Clone, Copy, Debug)]
 struct Step {
     place: Place,
@@ -22,7 +23,7 @@ struct Step {
 #[derive(Clone, Copy, Debug)]
 enum What {
     Delivered(u64),
-    /// A member was moved on purpose: all before is excused.
+    /// A member was deliberately repositioned, so records below this offset need no delivery.
     Excused(u64),
     /// This offset was committed.
     Committed(u64),
@@ -60,11 +61,11 @@ fn judge(
             eras[era].push(Step { place, complete: at.complete, what });
         }
     }
-    // A call that overlaps a seek is in several eras, and one that explains it is enough.
+    // A call that overlaps a seek belongs to several eras, and needs to be valid in only one.
     let mut doubts: Vec<Skip> = Vec::new();
     let mut cleared: Vec<Place> = Vec::new();
     for (era, mut steps) in eras.into_iter().enumerate() {
-        // Deliveries first among those of one time.
+        // On equal timestamps, deliveries sort before commits.
         steps.sort_by_key(|s| (s.complete, matches!(s.what, What::Committed(_))));
         let base = match era.checked_sub(1) {
             Some(seek) => seeks.of_slot(slot)[seek].offset,
@@ -85,7 +86,7 @@ fn judge(
     }
 }
 
-/// A committed offset that has a record below it which nobody got.
+/// A committed offset with an undelivered record below it.
 #[derive(Clone, Copy, Debug)]
 struct Skip {
     place: Place,
@@ -93,8 +94,8 @@ struct Skip {
     missing: u64,
 }
 
-/// The first committed position, or the first delivered record when that is lower: then whoever wrote
-/// the first position down came late.
+/// The first committed offset, or the first delivered offset if that is lower because the initial
+/// commit was observed late.
 fn first_position(steps: &[Step]) -> u64 {
     let positions = steps.iter().filter_map(|step| match step.what {
         What::Delivered(offset) | What::Committed(offset) => Some(offset),

@@ -1,13 +1,14 @@
-//! P8: the committed offset of a partition is a linearizable register. A commit raises it or leaves it,
-//! a seek sets it, a read shows it; it never goes back but by a seek and never turns to none.
+//! P8: a partition's committed offset is a linearizable register. A commit can only raise it, a
+//! seek sets it, and a read returns it. It decreases only through a seek and is never unset.
 //!
-//! Within an era (see [`crate::seeks`]) the register only rises, which makes the question easy: take the
-//! values in rising order and let the register reach each as early as it can, which is when all lower
-//! ones have been seen for the last time and somebody has sent it. If it reaches one too late for a call
-//! that showed it, no order of the calls explains the era; otherwise this one does.
+//! Within an era (see [`crate::seeks`]) the register only increases, so a greedy check suffices.
+//! Take the observed values in ascending order, and let the register reach each one as early as
+//! possible: once a client has sent it and all lower values have been observed for the last time.
+//! If that is too late for a call that observed the value, no linearization exists. Otherwise this
+//! order is one.
 //!
-//! A commit without an answer may count in each era after it was sent, not in one alone: milder than the
-//! truth, and never wrong.
+//! A commit without a response may count in every era after it was sent, rather than in just one.
+//! This can miss a violation, but never reports a false one.
 
 use std::collections::HashMap;
 
@@ -17,16 +18,16 @@ use crate::history::{Fact, History, Place, Slot};
 use crate::seeks::Seeks;
 use crate::verdict::{Docket, Rule};
 
-/// How many calls may overlap one seek: both eras are tried for each.
+/// The maximum number of calls that may overlap one seek. The search tries both eras for each.
 const AMBIGUOUS_MAX: usize = 12;
 
-/// A call that showed the register.
+/// A call that observed the register's value.
 #[derive(Clone, Copy, Debug)]
 struct Shown {
     place: Place,
     at: Span,
     value: Option<u64>,
-    /// It is a commit of this value, so it may be what raised the register to it.
+    /// Whether the call committed this value, and so may have raised the register to it.
     raises: bool,
 }
 
@@ -34,11 +35,11 @@ struct Shown {
 #[derive(Debug, Default)]
 struct Calls {
     shown: Vec<Shown>,
-    /// Commits without an answer: the first invocation for each value.
+    /// For each value, the earliest invocation of a commit that got no response.
     unknown: HashMap<u64, u64>,
 }
 
-/// Why no order explains the calls.
+/// The reason why the calls have no linearization.
 #[derive(Clone, Debug)]
 struct Flaw {
     place: Place,
@@ -93,16 +94,16 @@ fn calls(history: &History, docket: &mut Docket<'_>) -> Vec<Calls> {
     slots
 }
 
-/// Looks for an order of one slot's calls.
+/// Searches for a linearization of one slot's calls.
 #[derive(Debug)]
 struct Search<'a> {
     slot: Slot,
     calls: &'a Calls,
     seeks: &'a Seeks,
     history: &'a History,
-    /// Per era, the calls that can belong to no other.
+    /// For each era, the calls that can belong only to that era.
     certain: Vec<Vec<Shown>>,
-    /// Per era, the calls that may belong to it or to later ones.
+    /// For each era, the calls that may belong to it or to a later one.
     open: Vec<Vec<Shown>>,
 }
 
@@ -128,8 +129,8 @@ impl<'a> Search<'a> {
         Ok(Self { slot, calls, seeks, history, certain, open })
     }
 
-    /// Explains era `era` and all later ones. The era begins at `start` with `initial`; `left` are calls
-    /// that earlier eras did not take.
+    /// Linearizes `era` and all later eras. The era starts at time `start` with the value
+    /// `initial`. `left` holds the calls that were not assigned to earlier eras.
     fn from(
         &self,
         era: usize,
@@ -141,7 +142,7 @@ impl<'a> Search<'a> {
         let (due, free): (Vec<Shown>, Vec<Shown>) =
             left.iter().chain(&self.open[era]).partition(|shown| ends_at(shown) == era);
         let mut flaw = None;
-        // From all to none: most calls that overlap a seek were there before it.
+        // Try assigning all calls to this era first: most calls that overlap a seek precede it.
         for taken in (0..1_u32 << free.len()).rev() {
             let is_taken = |at: usize| taken & (1 << at) != 0;
             let mut shown = self.certain[era].clone();
@@ -181,11 +182,12 @@ impl<'a> Search<'a> {
         self.from(era + 1, end, Some(seek.offset), left)
     }
 
-    /// Lets the register rise through the values shown; the earliest moment at which all are.
+    /// Raises the register through the observed values, and returns the earliest time at which it
+    /// can reach the last one.
     fn rise(&self, start: u64, initial: Option<u64>, mut shown: Vec<Shown>) -> Result<u64, Flaw> {
         shown.sort_by_key(|shown| shown.value);
         let mut reached = start;
-        // Whoever made it so late, for people.
+        // The call that determined `reached`, for the violation message.
         let mut because: Option<Place> = None;
         for same in shown.chunk_by(|a, b| a.value == b.value) {
             let value = same[0].value;

@@ -1,9 +1,9 @@
-//! P8, fencing: no commit is accepted from a member that is expired or replaced, that comes with another
-//! epoch than its own, or that does not hold the partition.
+//! P8, fencing: the coordinator rejects a commit from a member that has expired or been replaced,
+//! uses the wrong epoch, or does not own the partition.
 //!
-//! What a member is may change at any moment until its call is answered, so only what is certain counts:
-//! what was complete before the commit was invoked, and for what speaks for the member, all that was
-//! asked for before the commit was complete.
+//! Membership can change while a commit is in flight, so the rule reports only definite violations.
+//! Evidence against a commit must have completed before the commit was invoked. Evidence in its
+//! favour only needs to have been invoked before the commit completed.
 
 use std::collections::HashMap;
 
@@ -27,31 +27,31 @@ pub(crate) fn check(history: &History, seeks: &Seeks, docket: &mut Docket<'_>) {
     }
 }
 
-/// First times: when something was asked for, and when it was known.
+/// The earliest invocation and earliest completion of the calls that reported a fact.
 #[derive(Clone, Copy, Debug)]
 struct First {
     invoke: u64,
     complete: u64,
 }
 
-/// All that the history tells about membership.
+/// Everything that the history shows about membership.
 #[derive(Debug, Default)]
 struct Known {
     /// When the first heartbeat of a member was sent.
     joined: HashMap<Member, u64>,
-    /// When somebody first knew that a membership is over.
+    /// When a client first learned that the membership had ended.
     ended: HashMap<Member, u64>,
-    /// The epochs that a member was told.
+    /// The epochs that each member received.
     epochs: HashMap<(Member, u32), First>,
-    /// The highest of them, by when it was known.
+    /// Each member's highest epoch, by completion time.
     newest: HashMap<Member, Staircase<u32>>,
-    /// The grants of a partition to a member, by when they were asked for.
+    /// The grants of a partition to a member, by invocation time.
     granted: HashMap<(Member, Slot), Staircase<u32>>,
-    /// The grants of a partition and to whom, by when they were known.
+    /// The grants of a partition and their owners, by completion time.
     holders: HashMap<Slot, Staircase<(u32, Member)>>,
-    /// The grants that a member gave up, by when that was acknowledged.
+    /// The grants that a member released, by the time of the acknowledgement.
     released: HashMap<(Member, Slot), Staircase<u32>>,
-    /// When a seek was sent, by when it was answered.
+    /// The invocation times of seeks, by completion time.
     seeks: HashMap<Slot, Staircase<u64>>,
 }
 
@@ -107,7 +107,7 @@ impl Known {
         }
     }
 
-    /// Why the commit had to be refused, if it had to.
+    /// Returns why the commit should have been rejected, if it should have.
     fn fence(
         &self,
         history: &History,
@@ -131,8 +131,8 @@ impl Known {
         let Some(first) = first.filter(|first| first.invoke <= at.complete) else {
             return Some("which it was never told".to_owned());
         };
-        // Partitions that are being asked back are held and not told any more, so it is grants that
-        // count, not the newest telling.
+        // A member still owns a partition that is being revoked, although its latest assignment
+        // omits it. So look at all its grants, not just that assignment.
         let granted = self.granted.get(&(member, slot)).and_then(|g| g.until(at.complete));
         let Some(granted) = granted else {
             return Some("a partition that it was never granted".to_owned());

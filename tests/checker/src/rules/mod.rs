@@ -1,4 +1,4 @@
-//! The rules, one file each. All are linear, or sort and scan.
+//! The rules, one per file.
 
 pub(crate) mod at_least_once;
 pub(crate) mod committed_offset;

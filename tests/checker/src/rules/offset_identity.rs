@@ -1,4 +1,4 @@
-//! P2: an offset of a partition has one value, for whoever wrote or reads it.
+//! P2: all producers and consumers see the same record at a given offset of a partition.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,5 @@
-//! A partition is told to one member in one epoch, and what is told only rises: a member's epoch, and
-//! the epochs under which a partition is granted.
+//! A partition is assigned to at most one member per epoch. Neither a member's epoch nor a
+//! partition's assignment epoch ever decreases.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,14 +7,14 @@ use crate::event::Span;
 use crate::history::{Entry, Fact, Granted, History, Member, Place, Slot};
 use crate::verdict::{Docket, Rule};
 
-/// Tellings of one grant.
+/// The heartbeat responses that reported one grant.
 #[derive(Clone, Copy, Debug)]
 struct Told {
     member: Member,
     place: Place,
-    /// When the first of them was asked for.
+    /// The earliest invocation among them.
     invoke: u64,
-    /// When the first of them was there.
+    /// The earliest completion among them.
     complete: u64,
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn check(history: &History, docket: &mut Docket<'_>) {
     in_turn(history, docket, &grants);
 }
 
-/// A member's epoch does not fall from one telling to the next.
+/// Checks that a member's epoch does not decrease between assignments.
 fn rises(
     history: &History,
     docket: &mut Docket<'_>,
@@ -52,7 +52,7 @@ fn rises(
     }
 }
 
-/// Neither in one epoch of members nor under one grant is a partition told to two.
+/// Checks that no partition is assigned to two members in the same member epoch or grant epoch.
 fn one_member(
     history: &History,
     docket: &mut Docket<'_>,
@@ -86,9 +86,9 @@ fn one_member(
     }
 }
 
-/// Nobody is told of a grant, for the first time, when a later one has been told to somebody already.
+/// Checks that no grant is first reported after a later grant of the same partition.
 fn in_turn(history: &History, docket: &mut Docket<'_>, grants: &BTreeMap<(Slot, u32), Told>) {
-    // Of the later grants of the same slot, the one that was there first.
+    // The later grant of the same slot that completed first.
     let mut later: Option<(Slot, u32, u64)> = None;
     for (&(slot, granted), told) in grants.iter().rev() {
         let after = later.filter(|(of, ..)| *of == slot);

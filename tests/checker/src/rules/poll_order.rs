@@ -1,19 +1,19 @@
-//! P6: an assignment, which is one grant of a partition to a member, sees the records from the committed
-//! offset on, in order, without skip or repeat, and nothing once it is given up.
+//! P6: each assignment of a partition to a member delivers records in order from the committed
+//! offset, without gaps or duplicates, and delivers nothing after it is released.
 
 use std::collections::HashMap;
 
 use crate::history::{Entry, Fact, Granted, History, Member, Slot};
 use crate::verdict::{Docket, Rule};
 
-/// Where an assignment stands.
+/// The position of an assignment.
 #[derive(Clone, Copy, Debug)]
 enum Stand {
-    /// Its first record may be anywhere: nothing was committed, the start policy decides.
+    /// No offset was committed, so the start policy decides and any first record is valid.
     Anywhere,
-    /// Its next record.
+    /// The offset of the next expected record.
     At(u64),
-    /// It was given up.
+    /// The assignment was released.
     GivenUp,
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn check(history: &History, docket: &mut Docket<'_>) {
 }
 
 impl Assignments {
-    /// Only the first telling of a grant says where it begins; later ones tell how far it has come.
+    /// Records a grant. Only its first report sets the start offset; later ones reflect progress.
     fn tell(&mut self, member: Member, grant: &Granted) {
         let begin = grant.committed.map_or(Stand::Anywhere, Stand::At);
         self.stands.entry((member, grant.slot, grant.granted)).or_insert(begin);
@@ -78,7 +78,7 @@ impl Assignments {
         };
         let was = *stand;
         if !matches!(was, Stand::GivenUp) {
-            // One fault is told once: the next record is compared with this one.
+            // Continue from this record, so that one gap is reported only once.
             *stand = Stand::At(offset + 1);
         }
         match was {

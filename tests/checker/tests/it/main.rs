@@ -1,5 +1,5 @@
-//! The rules can fail: each rejects the bad histories of its folder, for nothing else than that rule,
-//! and accepts the good ones.
+//! Each rule accepts the good example histories in its directory and rejects the bad ones, which
+//! must violate no other rule.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,7 +12,7 @@ use std::process::{Command, Output, Stdio};
 
 use tidelog_checker::{Error, History, Rule, Verdict, check};
 
-/// Histories of each kind that a rule has at least.
+/// The minimum number of good and of bad histories per rule.
 const HISTORIES_MIN: usize = 3;
 
 fn folder(rule: Rule, kind: &str) -> Vec<PathBuf> {
@@ -45,7 +45,7 @@ fn every_rule_accepts_good_histories_and_rejects_bad_ones() {
         }
         for file in bad {
             let verdict = judge(&file);
-            // Nothing but this rule: otherwise another one might be doing its work.
+            // Only this rule may fail. Otherwise another rule could hide a bug in it.
             if verdict.count(rule) == 0 || verdict.count(rule) != verdict.violations() {
                 wrong.push(format!("{rule}: {} breaks it alone\n{verdict}", file.display()));
             }
@@ -54,7 +54,7 @@ fn every_rule_accepts_good_histories_and_rejects_bad_ones() {
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n\n"));
 }
 
-/// A folder that no rule owns would never be read.
+/// A directory that matches no rule would be silently ignored.
 #[test]
 fn every_folder_belongs_to_a_rule() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("histories");
@@ -70,7 +70,7 @@ fn run(args: &[&str], input: &str) -> Output {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
-    // Whoever is given files reads nothing of it.
+    // The checker ignores stdin when it is given files, so the write may fail.
     let _ = stdin.write_all(input.as_bytes());
     drop(stdin);
     child.wait_with_output().unwrap()
@@ -159,7 +159,7 @@ fn seek(at: &str, outcome: &str) -> String {
     )
 }
 
-/// Recorders in Rust write with the types that the checker reads with.
+/// Rust recorders serialize the same types that the checker deserializes.
 #[test]
 fn events_are_written_as_they_are_read() {
     for rule in Rule::ALL {

@@ -1,4 +1,4 @@
-//! The quick judgement of a committed offset agrees with trying every order of the calls.
+//! The greedy check of committed offsets agrees with a brute-force search over all call orders.
 
 use tidelog_checker::{Commit, Committed, Error, Event, History, Outcome, Rule, Seek, Span, check};
 
@@ -7,7 +7,7 @@ const CALLS_MAX: u64 = 6;
 const TIME_MAX: u64 = 12;
 const OFFSETS: u64 = 4;
 
-/// One call, with its answer.
+/// A call and its response.
 #[derive(Clone, Copy, Debug)]
 enum Call {
     Commit { offset: u64, holds: u64 },
@@ -16,11 +16,11 @@ enum Call {
     Seek { offset: u64, before: Option<u64> },
 }
 
-/// Numbers that are the same in every run.
+/// A deterministic random number generator.
 struct Dice(u64);
 
 impl Dice {
-    /// Below `limit`. (xorshift64*)
+    /// Returns a number below `limit` (xorshift64*).
     fn roll(&mut self, limit: u64) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -47,7 +47,7 @@ fn quick_judgement_agrees_with_trying_every_order() {
     assert!(linear > CASES / 4 && broken > CASES / 4, "{linear} linear, {broken} not");
 }
 
-/// A history that really happened to a register, and in every other case one answer changed.
+/// Generates a valid register history and, in half of the cases, alters one response.
 fn history_of(dice: &mut Dice) -> Vec<(Span, Call)> {
     let mut points: Vec<u64> =
         (0..2 + dice.roll(CALLS_MAX - 1)).map(|_| dice.roll(TIME_MAX)).collect();
@@ -86,7 +86,7 @@ fn history_of(dice: &mut Dice) -> Vec<(Span, Call)> {
     calls
 }
 
-/// What the rule says; nothing when seeks overlap.
+/// Returns whether the rule accepts the calls, or `None` if seeks overlap.
 fn judge(calls: &[(Span, Call)]) -> Option<bool> {
     let lines = calls.iter().map(|(at, call)| line(*at, *call) + "\n").collect::<String>();
     let mut history = History::default();
@@ -118,10 +118,10 @@ fn line(at: Span, call: Call) -> String {
     serde_json::to_string(&event).unwrap()
 }
 
-/// Whether some order of the calls in `rest`, from `register` on, explains all answers.
+/// Whether some order of the calls in `rest`, starting from `register`, explains all responses.
 ///
-/// What nobody answered may happen at any time after it was sent, or never, and also again after a seek:
-/// so mild is the rule.
+/// As in the rule, a commit without a response may take effect at any time after it was sent,
+/// never, or again after a seek.
 fn some_order(calls: &[(Span, Call)], rest: &[usize], register: Option<u64>) -> bool {
     let open = |at: &usize| !matches!(calls[*at].1, Call::Lost { .. });
     if !rest.iter().any(open) {
@@ -144,7 +144,7 @@ fn some_order(calls: &[(Span, Call)], rest: &[usize], register: Option<u64>) -> 
     })
 }
 
-/// The register after a call, if the call can be answered so.
+/// Returns the register after `call`, or `None` if the call's response is impossible.
 fn step(register: Option<u64>, call: Call) -> Option<Option<u64>> {
     match call {
         Call::Commit { offset, holds } => {

@@ -1,10 +1,10 @@
-//! What the command line reads from a file of a backup.
+//! Backup files, as the command line reads them.
 
 use tidelog::backup::rewritten;
 
 use crate::engine::Target;
 
-/// What stands before a checksum, and behind it, on the lines that have one.
+/// The text before and after the checksum on a line.
 const BEFORE: &[u8] = b"\"crc32c\":\"";
 const BEHIND: &[u8] = b"\"}\n";
 const DIGITS: usize = 8;
@@ -18,14 +18,14 @@ pub(super) const BACKUP: Target = Target {
             assert_eq!(again, once);
             "ok".into()
         });
-        // What follows are names that the input made up.
+        // Drop the rest of the message, which quotes names from the input.
         verdict.split(['`', '\'']).next().unwrap_or_default().to_owned()
     },
     mend: Some(mend),
     allocates: (64 * 1024, 64),
 };
 
-/// Gives every line that ends with a checksum the right one.
+/// Recomputes the checksum of every line that ends with one.
 fn mend(input: &mut [u8]) {
     let mut end = 0;
     while let Some(length) = input[end..].iter().position(|byte| *byte == b'\n') {

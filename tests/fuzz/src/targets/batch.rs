@@ -9,7 +9,7 @@ use tidelog_types::{ProducerEpoch, ProducerId, Timestamp};
 use super::verdict;
 use crate::engine::Target;
 
-/// What a reader lets a batch inflate to.
+/// The limit on a batch's decompressed size.
 const INFLATE_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) const BATCH: Target = Target {
@@ -17,7 +17,8 @@ pub(super) const BATCH: Target = Target {
     samples,
     run,
     mend: Some(mend),
-    // Inflated a few times, one after the other, each time into a buffer that doubles, beside the tables of codecs.
+    // The batch is decompressed several times, each into a doubling buffer, and codecs allocate
+    // tables.
     allocates: (8 * INFLATE_BYTES_MAX + 1024 * 1024, 128),
 };
 
@@ -27,7 +28,7 @@ fn samples() -> Vec<Vec<u8>> {
     codecs.into_iter().flat_map(|codec| producers.map(|producer| sample(codec, producer))).collect()
 }
 
-/// A batch with some records of every shape.
+/// A batch with null, empty and non-empty keys and values.
 pub(super) fn sample(codec: Codec, producer: Option<(ProducerId, ProducerEpoch, i32)>) -> Vec<u8> {
     let mut builder = Builder::new();
     let keys: [Option<&[u8]>; 4] = [Some(b"key"), None, Some(b""), Some(b"k")];
@@ -62,7 +63,7 @@ fn run(input: &[u8]) -> String {
         assert_eq!(times.len(), valid.info().count as usize);
         assert_eq!(times.into_iter().max(), Some(valid.info().max_timestamp));
     }
-    // What is left of a batch that can be read can be read, too.
+    // Filtering a readable batch must produce a readable batch.
     if let Ok(Some(left)) = batch::retain(&bytes, INFLATE_BYTES_MAX, |record| record.key.is_none())
     {
         assert!(batch::verify_crc(&left).is_ok(), "what is left has a checksum that holds");
@@ -73,7 +74,7 @@ fn run(input: &[u8]) -> String {
         assert!(batch::verify_crc(&anew).is_ok(), "what was changed has a checksum that holds");
     }
     let keys = batch::check_keys(&bytes, INFLATE_BYTES_MAX);
-    // One after the other in one buffer, as a reader gets them: never out of its bounds.
+    // Splitting a buffer of concatenated batches must stay within its bounds.
     let whole: usize = batch::split(&bytes).map_while(Result::ok).map(|part| part.len()).sum();
     assert!(whole <= bytes.len());
     let read = verdict(read, |all| format!("{} read", all.len().min(3)));
@@ -81,7 +82,7 @@ fn run(input: &[u8]) -> String {
     format!("{checked}, {keys}, {read}")
 }
 
-/// Puts length and checksum right.
+/// Fixes the length and checksum.
 pub(super) fn mend(input: &mut [u8]) {
     if input.len() < HEADER_BYTES {
         return;

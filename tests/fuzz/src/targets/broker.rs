@@ -1,4 +1,4 @@
-//! What a broker reads beside its logs.
+//! The files that a broker reads besides its logs.
 
 use std::io::IoSlice;
 use std::path::Path;

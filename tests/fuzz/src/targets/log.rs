@@ -1,4 +1,4 @@
-//! What a log reads from a disk: segments, indexes, start points, votes.
+//! The files of a log: segments, indexes, checkpoints and votes.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -26,11 +26,12 @@ const NODE: NodeId = NodeId::new(1, 1);
 const GROUP: GroupId =
     GroupId::new(TopicId(0xabcd_0000_0000_4000_8000_0000_0000_0001), PartitionId(3));
 
-/// Entries of the log that is damaged: some segments of them.
+/// The number of entries in the sample log: enough for several segments.
 const ENTRIES: u64 = 24;
 const SEGMENT_BYTES: u64 = 2048;
 
-/// What is open is written again with a buffer of a megabyte, as nobody knows what is on the device.
+/// Recovery rewrites the active segment through a 1 MiB buffer, because it cannot know what reached
+/// the device.
 const RECOVERY_ALLOCATES: (usize, usize) = (4 * 1024 * 1024, 256);
 
 pub(super) const START_POINT: Target = Target {
@@ -134,7 +135,7 @@ pub(super) const RECOVERY_OF_COMPACTED: Target = Target {
     allocates: (2 * RECOVERY_ALLOCATES.0, RECOVERY_ALLOCATES.1),
 };
 
-/// A log as the product leaves it, and the paths of what is damaged.
+/// A valid log, and the paths of the files to mutate.
 struct Written {
     image: Image,
     first: PathBuf,
@@ -212,7 +213,7 @@ fn bytes_of(path: &Path) -> Vec<u8> {
 }
 
 fn env(disk: &SimDisk) -> Result<Env, OpenError> {
-    // It is there when the disk was used before.
+    // The directory already exists if the disk was used before.
     let _ = disk.create_dir(Path::new("/data"));
     let votes = open_votes(disk, PathBuf::from("/data/votes.log"))?;
     let next = AtomicU64::new(1);
@@ -237,7 +238,7 @@ fn config() -> Config {
     }
 }
 
-/// Makes `bytes` the whole of a file.
+/// Replaces the contents of a file with `bytes`.
 fn put(disk: &SimDisk, path: &Path, bytes: &[u8]) {
     let open = |how| disk.open(path, how);
     let file = open(Open::Write).or_else(|_| open(Open::Create)).expect("the disk is well");
@@ -250,7 +251,7 @@ fn recover(path: &Path, bytes: &[u8]) -> String {
     recovered(path, bytes).0
 }
 
-/// The same, with the disk after it.
+/// Like [`recover`], but also returns the resulting disk.
 fn recovered(path: &Path, bytes: &[u8]) -> (String, SimDisk) {
     let disk = SimDisk::of(written().image.clone());
     put(&disk, path, bytes);
@@ -342,7 +343,7 @@ fn mend_votes(bytes: &mut [u8]) {
     }
 }
 
-/// Makes a head and as many envelopes as there are hold: parts, chain and checksums.
+/// Fixes the segment header and every entry envelope: part tables, chained checksums and CRCs.
 fn mend_segment(bytes: &mut [u8]) {
     const HEAD: usize = 128;
     const FIXED: usize = 80;
@@ -383,7 +384,8 @@ fn mend_segment(bytes: &mut [u8]) {
             from = to;
         }
         seal(bytes, at, tag);
-        // The chain covers the entry as it was appended: as records, with its second table.
+        // The chained checksum covers the entry as originally appended, which a compacted entry
+        // describes in its second table.
         let mut appended = bytes[at..at + FIXED + 8 * parts].to_vec();
         if is_compacted {
             let original = &bytes[at + FIXED + 8 * parts..body];

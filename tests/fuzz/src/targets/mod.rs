@@ -1,4 +1,4 @@
-//! What is fed, room by room.
+//! The fuzz targets, grouped by crate.
 
 mod backup;
 mod batch;
@@ -41,12 +41,13 @@ pub static ALL: &[Target] = &[
     backup::BACKUP,
 ];
 
-/// What came of a decoder, as a verdict.
+/// Converts a decoder's result to a verdict.
 fn verdict<T, E: std::fmt::Display>(result: Result<T, E>, ok: impl FnOnce(T) -> String) -> String {
     result.map_or_else(|err| err.to_string(), ok)
 }
 
-/// The beginning of how a value prints: which variant it is. The rest is not even made.
+/// Returns the start of a value's `Debug` output, which names its variant. The rest is never
+/// formatted.
 fn variant(value: &impl std::fmt::Debug) -> String {
     struct Beginning(String);
     impl std::fmt::Write for Beginning {
@@ -56,12 +57,12 @@ fn variant(value: &impl std::fmt::Debug) -> String {
         }
     }
     let mut beginning = Beginning(String::new());
-    // It ends with an error as soon as enough was written.
+    // The writer returns an error to stop formatting early.
     let _ = std::fmt::write(&mut beginning, format_args!("{value:?}"));
     beginning.0
 }
 
-/// Puts right the checksum with which a text ends, over all before its line.
+/// Recomputes the checksum on the last line of `text`, which covers all earlier lines.
 fn mend_last_line(text: &mut [u8]) {
     let digits = 9;
     let Some(at) = text.len().checked_sub(digits) else { return };

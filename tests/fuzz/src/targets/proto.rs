@@ -1,4 +1,4 @@
-//! Messages of the network, their framing, and the errors in its statuses.
+//! Protobuf messages, gRPC framing, and error details in statuses.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use tonic::{Code, Status};
 use super::verdict;
 use crate::engine::Target;
 
-/// Decodes a message of one type, and that again from its own bytes.
+/// Decodes one message type and checks that it survives a round trip.
 type Decode = fn(&[u8]) -> String;
 
 fn decode<M: Message + Default + PartialEq>(bytes: &[u8]) -> String {
     verdict(M::decode(bytes), |message| {
         let again = M::decode(&*message.encode_to_vec()).expect("what was encoded is decoded");
-        // A number that is none is equal to nothing; no message has one.
+        // NaN would break this comparison, but no message contains one.
         assert!(again == message, "another message came out");
         format!("ok {}", message.encoded_len().min(64) / 4)
     })
@@ -81,7 +81,7 @@ messages! {
     AlterTopicDefaultsResponse,
 }
 
-/// The first byte of an input says which message the rest is.
+/// The first input byte selects the message type, and the rest is the message.
 pub(super) const MESSAGES: Target = Target {
     name: "messages",
     samples: || (0..ALL.len() as u8).map(|message| vec![message]).collect(),
@@ -94,7 +94,7 @@ pub(super) const MESSAGES: Target = Target {
     allocates: (16 * 1024, 1024),
 };
 
-/// The first byte of an input says in frames of what size the rest comes, which is the body of a produce stream.
+/// The first input byte selects the frame size, and the rest is the body of a produce stream.
 pub(super) const FRAMING: Target = Target {
     name: "framing",
     samples: || {

@@ -1,4 +1,4 @@
-//! What brokers tell each other for their groups, and keep beside their logs.
+//! Raft messages between brokers, and the Raft state stored next to the logs.
 
 use prost::Message;
 use tidelog_proto::v1;
@@ -41,7 +41,7 @@ pub(super) const RECOVERIES: Target = Target {
     allocates: (16 * 1024, 128),
 };
 
-/// The bytes of a membership that is being changed, with a learner.
+/// An encoded joint membership with a learner.
 fn membership() -> Vec<u8> {
     let nodes = |brokers: &[u32]| {
         let mut bytes = u16::to_be_bytes(brokers.len() as u16).to_vec();
@@ -53,7 +53,7 @@ fn membership() -> Vec<u8> {
     [&[1, 1][..], &term, &index, &[0, 2], &configs, &nodes(&[1, 2, 3, 4, 9])].concat()
 }
 
-/// An append with an entry of each kind, and a vote.
+/// An append request with one entry of each kind, and a vote request.
 fn requests() -> [v1::RaftRequest; 2] {
     let vote = v1::RaftVote { term: 3, node: NodeId::new(2, 1).to_u64(), committed: true };
     let at = v1::RaftLogId { term: 3, index: 17 };

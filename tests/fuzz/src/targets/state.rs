@@ -7,7 +7,8 @@ use tidelog_state::{DecodeError, group, metadata, partition};
 use super::{variant, verdict};
 use crate::engine::Target;
 
-/// What a machine may allocate: a list of the smallest things there are is large in memory.
+/// The allocation limit. It is generous because a list of tiny encoded items is much larger in
+/// memory.
 const ALLOCATES: (usize, usize) = (16 * 1024, 512);
 
 macro_rules! target {
@@ -85,7 +86,7 @@ pub(super) const GROUP_SNAPSHOT: Target = target!(
     group::Machine::encode
 );
 
-/// Decodes; what came, encoded again, is the same.
+/// Decodes `input` and checks that the value survives a round trip.
 fn round<T: PartialEq + Debug>(
     input: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
@@ -124,7 +125,7 @@ fn machine() -> metadata::Machine {
     metadata::Machine::decode(&snapshots()[0]).expect("the golden bytes are good")
 }
 
-/// The bytes of a file of rows of hexadecimal numbers; each line that is no row begins the next.
+/// Parses the hex dumps in a golden file. A line that is not a hex row starts the next dump.
 fn golden(text: &str) -> Vec<Vec<u8>> {
     let mut all: Vec<Vec<u8>> = Vec::new();
     for line in text.lines() {

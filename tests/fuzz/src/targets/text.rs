@@ -30,7 +30,7 @@ pub(super) const NAMES: Target = Target {
     allocates: (8192, 64),
 };
 
-/// Parses; what came prints as something that parses to the same.
+/// Parses `text` and checks that the value survives printing and parsing again.
 fn parse<T>(text: &str) -> String
 where
     T: FromStr<Err: Display> + Display + PartialEq + Debug,
