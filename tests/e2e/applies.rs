@@ -1,5 +1,5 @@
-//! Topics as a file declares them: what differs is shown, made so, and made so only once; what cannot
-//! be done is refused before anything is changed.
+//! Declarative topic management: differences from the file are shown and applied idempotently, and
+//! impossible changes are rejected before anything is modified.
 
 use serde_json::{Value, json};
 
@@ -41,7 +41,7 @@ impl Shell {
         self.run(&[&["apply", "-f", &self.file], more].concat())
     }
 
-    /// Another broker than the one that made a change may show it a moment later.
+    /// Waits until the diff is empty. The broker that responds may lag behind a change.
     async fn nothing_differs(&self) {
         until("nothing differs", async || {
             let ended = self.diff();
@@ -84,7 +84,7 @@ async fn a_file_is_applied_once_and_then_nothing_differs() {
         "bills\treplication_factor\t-\t3",
         "bills\tsegment.bytes\t-\t65536",
     ];
-    // The retention was set a moment ago, perhaps at another broker than answers now.
+    // The broker that responds may not have seen the retention change yet.
     until("the difference is shown", async || {
         let shown = shell.diff();
         shown.code == DIFFERS && shown.stderr.is_empty() && shown.stdout.lines().eq(expected)
@@ -186,7 +186,7 @@ async fn what_cannot_be_done_is_refused_before_anything_is_changed() {
     assert_eq!(shell.topics(), [(TOPIC.to_owned(), PARTITIONS.into())]);
     shell.run(&["apply", "-f", "/nowhere/topics.toml"]).refused(USAGE, &["/nowhere/topics.toml"]);
 
-    // What cannot be done differs all the same, and so does what stdin says.
+    // An impossible change still shows in the diff. The file can also come from stdin.
     shell.declare("[[topic]]\nname = \"orders\"\npartitions = 1\n");
     let shown = shell.diff();
     assert_eq!((shown.code, shown.stdout.as_str()), (DIFFERS, "orders\tpartitions\t3\t1\n"));

@@ -1,4 +1,4 @@
-//! The audit of these tests can fail: faults planted in what a real cluster gave are found.
+//! Tests the audit itself: it must detect errors injected into the results of a real cluster.
 
 use tidelog::audit::{Ledger, Verdict};
 

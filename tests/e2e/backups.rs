@@ -1,6 +1,5 @@
-//! A topic goes into a file and comes back: every record as it was, groups at the same ones, under
-//! another name and in another cluster. A file that is damaged changes nothing, and an import that was
-//! killed is gone on with.
+//! Topic export and import. Records and group positions are preserved, also under another name or
+//! in another cluster. A corrupt file changes nothing, and a killed import can be resumed.
 
 use std::fs;
 use std::path::Path;
@@ -19,9 +18,9 @@ use crate::stage::{PARTITIONS, Stage, TOPIC, until};
 
 const FAILED: i32 = 1;
 const USAGE: i32 = 2;
-/// Records in each of the partitions that have any.
+/// The number of records in each non-empty partition.
 const RECORDS: u64 = 120;
-/// Where the first partition begins after it was trimmed.
+/// The log start offset of partition 0 after the trim.
 const TRIMMED: u64 = 37;
 
 struct Shell {
@@ -53,10 +52,10 @@ fn at(topic: &str, partition: u32) -> TopicPartition {
     TopicPartition { topic: TopicName::new(topic).unwrap(), partition: PartitionId(partition) }
 }
 
-/// A record of the shape that its number stands for: nulls, empty ones, binary ones, large ones.
+/// An edge-case record chosen by `number`: null, empty, binary or large.
 fn awkward(partition: u32, number: u64) -> Record {
     let record = Record::to(TOPIC).partition(PartitionId(partition));
-    // Times neither rise nor begin with the records.
+    // Timestamps decrease and are unrelated to the append time.
     let record = record.timestamp(Timestamp(1_600_000_000_000 - 7 * number as i64));
     match number % 6 {
         0 => record,
@@ -98,7 +97,7 @@ async fn read_all(client: &Client, topic: &str) -> Vec<Vec<ReadRecord>> {
     all
 }
 
-/// The records are those of `before`, at offsets from 0 on.
+/// Asserts that `after` has the same records as `before`, renumbered from offset 0.
 #[track_caller]
 fn same(before: &[Vec<ReadRecord>], after: &[Vec<ReadRecord>]) {
     for (before, after) in before.iter().zip(after) {
@@ -114,7 +113,7 @@ fn same(before: &[Vec<ReadRecord>], after: &[Vec<ReadRecord>]) {
     }
 }
 
-/// What a group has committed for a topic: partition, offset, metadata.
+/// A group's committed offsets for a topic, as (partition, offset, metadata).
 async fn committed(client: &Client, group: &str, topic: &str) -> Vec<(u32, u64, String)> {
     let facts = client.admin().describe_group(group).await.unwrap();
     let of_topic = facts.partitions.into_iter().filter(|p| p.partition.topic.as_str() == topic);
@@ -134,7 +133,7 @@ async fn commit(client: &Client, group: &str, offsets: &[(u32, u64, &str)]) {
     }
 }
 
-/// The topic with awkward records, trimmed, with a config of its own, and two groups in it.
+/// Creates a trimmed topic with edge-case records, custom configs and two consumer groups.
 async fn set_up(shell: &Shell, client: &Client) -> Vec<Vec<ReadRecord>> {
     write(client).await;
     let trim = format!("topic trim {TOPIC} --before {TRIMMED} -p 0 -y");
@@ -175,7 +174,7 @@ async fn a_topic_comes_back_under_another_name_and_in_another_cluster() {
         assert_eq!((&partition["start"], &partition["end"]), (&json!(start), &json!(end)));
     }
     assert_eq!(fs::read_dir(kept.path()).unwrap().count(), 1, "nothing but the file");
-    // What comes later is not in it.
+    // Records produced after the export are not in the file.
     run_with(&["produce", TOPIC, "-p", "0", "-b", &shell.bootstrap], b"later\n").succeeded();
     let again = shell.run(&format!("topic export {TOPIC} --to {file}"));
     again.refused(USAGE, &["orders.jsonl is there already", "nothing was exported"]);
@@ -188,7 +187,7 @@ async fn a_topic_comes_back_under_another_name_and_in_another_cluster() {
     assert!(imported["item"]["groups"].as_array().unwrap().contains(&moved), "{imported}");
     check(&shell, &client, "copy", &before).await;
 
-    // The group goes on with the record that it had not done.
+    // The group resumes at its first unprocessed record.
     let next = shell.run("consume copy -g billing -p 0 --until end --json");
     assert_eq!(next.code, USAGE, "a member takes what it is given: {next:#?}");
     let next = shell.run("consume copy -g billing --until end --json").succeeded();
@@ -198,10 +197,10 @@ async fn a_topic_comes_back_under_another_name_and_in_another_cluster() {
     let time = before[0].iter().find(|record| record.offset == Offset(50)).unwrap().timestamp;
     assert_eq!(first["timestamp"], tidelog::Zone::Utc.show(time));
 
-    // After a loss: the topic is gone, and comes back with its groups.
+    // Restore a deleted topic together with its groups.
     shell.run(&format!("topic delete {TOPIC} -y")).succeeded();
     shell.run(&format!("topic import {file}")).succeeded();
-    // Another client: the old one knows the topic that is gone.
+    // Use a new client, because the old one has cached the deleted topic.
     check(&shell, &stage.client().await, TOPIC, &before).await;
     drop((shell, client, stage));
 
@@ -251,7 +250,7 @@ async fn a_damaged_file_and_a_busy_group_are_refused_before_anything_is_written(
     let consumer = client.consumer("billing").topics([TOPIC]).start(StartPolicy::Earliest);
     let mut consumer = consumer.build().await.unwrap();
     until("the group has a member", async || {
-        // What comes is of no interest, only that it is a member.
+        // Poll only to join the group. The records don't matter.
         let _ = consumer.recv_batch(1, std::time::Duration::from_millis(20)).await;
         !client.admin().describe_group("billing").await.unwrap().members.is_empty()
     })
@@ -263,7 +262,7 @@ async fn a_damaged_file_and_a_busy_group_are_refused_before_anything_is_written(
     assert!(committed(&client, "audit", "copy").await.is_empty());
     consumer.close().await.unwrap();
 
-    // Groups that have begun with the copy are not moved unseen.
+    // The import must not silently overwrite offsets that a group has for the copy.
     let begun = [(at("copy", 0), Offset(1))];
     client.admin().commit_group_offsets("audit", begun).await.unwrap().remove(0).1.unwrap();
     let again = format!("{busy} --resume");
@@ -272,7 +271,7 @@ async fn a_damaged_file_and_a_busy_group_are_refused_before_anything_is_written(
     let wanted = [(0, RECORDS - TRIMMED, String::new()), (1, RECORDS, String::new())];
     assert_eq!(committed(&client, "audit", "copy").await, wanted);
 
-    // Resuming into what is something else changes nothing of it.
+    // Resuming into a topic with different contents fails and leaves it unchanged.
     run_with(&["produce", "copy", "-p", "2", "-b", &shell.bootstrap], b"mine\n").succeeded();
     shell.run(&again).refused(FAILED, &["copy is not what", "partition 2 holds 1 records"]);
     shell
@@ -331,7 +330,7 @@ async fn compacted_topics_and_extreme_records_survive_a_pipe() {
     assert_eq!(imported["records"], 1);
 }
 
-/// Lines enough that an import takes a while.
+/// Enough records that the import can be interrupted.
 const MANY: usize = 120_000;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -347,11 +346,11 @@ async fn an_import_that_is_killed_is_gone_on_with() {
 
     for (name, signal) in [("killed", Signal::KILL), ("interrupted", Signal::INT)] {
         let stderr = loop {
-            // A client of its own each time: it must not know a topic that was deleted.
+            // Use a new client for each attempt, so that it has not cached a deleted topic.
             let client = stage.client().await;
             match interrupted(&shell, &client, &file, name, signal).await {
                 Some(stderr) => break stderr,
-                // It was done before it was told to end.
+                // The import finished before the signal, so try again.
                 None => shell.run(&format!("topic delete {name} -y")).succeeded(),
             };
         };
@@ -363,7 +362,7 @@ async fn an_import_that_is_killed_is_gone_on_with() {
         shell.run(&import).refused(FAILED, &[name, "exists already", "--resume"]);
         let resumed = shell.json(&format!("{import} --resume"));
         let count = resumed["item"]["resumed"].as_u64().unwrap();
-        // All, if it was interrupted while it compared.
+        // The count equals MANY if the import was interrupted during verification.
         assert!(count > 0 && count <= MANY as u64, "{resumed}");
         println!("{name} after {count} of {MANY} records");
         same(&read_all(&client, TOPIC).await, &read_all(&client, name).await);
@@ -371,7 +370,8 @@ async fn an_import_that_is_killed_is_gone_on_with() {
     }
 }
 
-/// Ends an import as soon as it has written something, and gives what it said; `None` when it was done.
+/// Signals an import once it has written records, and returns its stderr. Returns `None` if it
+/// finished first.
 async fn interrupted(
     shell: &Shell,
     client: &Client,

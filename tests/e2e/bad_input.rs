@@ -1,4 +1,4 @@
-//! What users get wrong: one clear line, a non-zero exit code, nothing half-done.
+//! User errors produce one clear line and a non-zero exit code, and leave no partial changes.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
@@ -39,7 +39,7 @@ fn dead_bootstrap_names_every_address_within_five_seconds() {
     }
 }
 
-/// A node's file below `dir`, and `change` made to it.
+/// Writes a broker configuration file in `dir`, after applying `change` to its text.
 fn config(dir: &Path, change: impl FnOnce(String) -> String) -> String {
     let ports = tidelog::local::free_ports(3).unwrap();
     let (client, internal, http) = (ports[0], ports[1], ports[2]);
@@ -57,7 +57,7 @@ fn config(dir: &Path, change: impl FnOnce(String) -> String) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// How a good file is spoilt.
+/// An edit that makes a valid configuration invalid.
 type Spoil = fn(String) -> String;
 
 #[test]
@@ -126,7 +126,7 @@ fn taken_port_is_named() {
 #[test]
 fn unusable_data_directory_is_named() {
     let dir = tempfile::tempdir().unwrap();
-    // A file where the directory should be refuses root as well.
+    // Block the directory with a file, because permissions would not stop root.
     let path = config(dir.path(), |text| text);
     fs::write(dir.path().join("data"), "not a directory").unwrap();
     let ended = run(&["server", "-c", &path]);
@@ -135,7 +135,7 @@ fn unusable_data_directory_is_named() {
     assert!(last_line(&ended.stderr).contains(named.to_str().unwrap()), "{ended:#?}");
 }
 
-/// The server logs before it fails; what it fails with stands last.
+/// Returns the server's final error, which follows its log output.
 fn last_line(stderr: &str) -> &str {
     stderr.lines().last().unwrap_or_default()
 }
@@ -157,7 +157,7 @@ async fn wrong_requests_to_a_good_cluster_are_refused() {
     long.push(b'\n');
     with(&["produce", TOPIC], &long).refused(FAILED, &["line 1", "at most 1049600"]);
     with(&["produce", TOPIC, "--json"], b"{\"value\":\n").refused(FAILED, &["line 1"]);
-    // Nothing of all that was stored or created.
+    // None of the failed commands stored or created anything.
     let stored = with(&["consume", TOPIC, "--until", "end"], b"").succeeded();
     assert_eq!(stored.stdout, "");
     let topics = with(&["topic", "list", "-o", "json"], b"").succeeded();

@@ -1,4 +1,4 @@
-//! Each command of `tidelog bench`, tiny: the figures make sense, and nothing is left.
+//! Runs each `tidelog bench` command at a small scale, and checks its results and cleanup.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use crate::stage::Stage;
 const FAILED: i32 = 1;
 const USAGE: i32 = 2;
 
-/// What a measurement gives.
+/// Runs a benchmark and returns its JSON result.
 fn bench(args: &[&str]) -> Value {
     let mut words = vec!["bench"];
     words.extend(args);
@@ -23,7 +23,7 @@ fn number(item: &Value, field: &str) -> f64 {
     item[field].as_f64().unwrap_or_else(|| panic!("{field}: {item}"))
 }
 
-/// Rates that fit the counts, and percentiles in their order.
+/// Asserts that the rates match the counts and that the percentiles are ordered.
 #[track_caller]
 fn is_sane(item: &Value, records: f64, bytes: f64) {
     assert_eq!((number(item, "records"), number(item, "bytes")), (records, bytes), "{item}");
@@ -72,7 +72,7 @@ async fn loads_give_sane_figures_and_leave_no_topic() {
     ours("bench produce --topic none").refused(FAILED, &["topic none does not exist"]);
     assert_eq!(ours("topic list -o json").items(), Vec::<Value>::new(), "all topics are gone");
 
-    // A topic that is named is used as it is, and stays.
+    // A topic given with --topic is used as is and not deleted.
     ours("topic create orders --partitions 2").succeeded();
     ours("bench consume --topic orders").refused(FAILED, &["orders is empty"]);
     for _ in 0..2 {

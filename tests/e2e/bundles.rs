@@ -1,4 +1,4 @@
-//! One file with everything about a cluster but its records, brokers that are down among them or not.
+//! Diagnostic bundles: one file with the cluster's state but no records, even if brokers are down.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::command::{Ended, run, run_with};
 use crate::stage::{Stage, TOPIC, until};
 
-/// In no file of a bundle, whatever else is.
+/// A secret that must not appear in any file of a bundle.
 const SECRET: &str = "card-4929-1337";
 
 fn bundle(stage: &Stage, file: &Path, more: &[&str]) -> Ended {
@@ -18,7 +18,7 @@ fn bundle(stage: &Stage, file: &Path, more: &[&str]) -> Ended {
     run(&[&args[..], more].concat())
 }
 
-/// Unpacks it beside itself, with what everybody has.
+/// Unpacks a bundle into its own directory with the system's `tar`.
 fn unpack(file: &Path) {
     let dir = file.parent().unwrap();
     let tar = Command::new("tar").arg("-xzf").arg(file).arg("-C").arg(dir).status().unwrap();
@@ -108,7 +108,7 @@ async fn a_bundle_tells_of_everything_but_records_and_of_what_is_missing() {
     assert!(names.contains(&"data/files.json.error.txt"), "{names:?}");
     assert!(missing.iter().all(|(_, why)| why.lines().count() == 1), "{missing:?}");
 
-    // Nobody answers: what is here is bundled all the same.
+    // With all brokers down, the bundle still contains the local data.
     stage.cluster.kill_all().unwrap();
     let file = stage.dir().join("none.tar.gz");
     let told = bundle(&stage, &file, &["--data", &data]);

@@ -1,4 +1,4 @@
-//! Runs `tidelog` as a user would, to its end.
+//! Runs the `tidelog` binary as a user would.
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
@@ -8,7 +8,7 @@ use serde_json::Value;
 /// The binary under test.
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_tidelog");
 
-/// What a command gave.
+/// The exit code and output of a command.
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) code: i32,
@@ -16,34 +16,34 @@ pub(crate) struct Ended {
     pub(crate) stderr: String,
 }
 
-/// The command with these arguments, without the caller's settings.
+/// Builds a command with these arguments, without the caller's `TIDELOG_` environment variables.
 pub(crate) fn tidelog(args: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("TIDELOG_")) {
         command.env_remove(name);
     }
-    // Nor with the contexts of whoever runs the tests.
+    // Also ignore the contexts of the user who runs the tests.
     command.env("TIDELOG_CONFIG", "/nowhere/tidelog.toml").args(args);
     command
 }
 
-/// Runs to the end with nothing on stdin.
+/// Runs `tidelog` to completion with empty stdin.
 pub(crate) fn run(args: &[&str]) -> Ended {
     run_with(args, b"")
 }
 
-/// Runs to the end with these bytes on stdin.
+/// Runs `tidelog` to completion with `input` on stdin.
 pub(crate) fn run_with(args: &[&str], input: &[u8]) -> Ended {
     run_command(tidelog(args), input)
 }
 
-/// Runs a command to the end with these bytes on stdin.
+/// Runs `command` to completion with `input` on stdin.
 pub(crate) fn run_command(mut command: Command, input: &[u8]) -> Ended {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     let input = input.to_vec();
-    // A command that refuses its arguments reads nothing: then the pipe is broken, as it should be.
+    // Ignore a broken pipe: a command that rejects its arguments never reads stdin.
     let writer = std::thread::spawn(move || {
         let _ = stdin.write_all(&input);
     });
@@ -55,27 +55,27 @@ pub(crate) fn run_command(mut command: Command, input: &[u8]) -> Ended {
 impl Ended {
     fn new(output: Output) -> Self {
         Self {
-            // A signal is no exit code and equals none.
+            // Report death by signal as -1, which matches no exit code.
             code: output.status.code().unwrap_or(-1),
             stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
             stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
         }
     }
 
-    /// It ended well.
+    /// Asserts that the command succeeded.
     #[track_caller]
     pub(crate) fn succeeded(self) -> Self {
         assert_eq!(self.code, 0, "{self:#?}");
         self
     }
 
-    /// What it gave in JSON, having ended well: one item.
+    /// Asserts success and returns the `item` of the JSON output.
     #[track_caller]
     pub(crate) fn item(self) -> Value {
         self.json()["item"].take()
     }
 
-    /// The same of several items.
+    /// Asserts success and returns the `items` of the JSON output.
     #[track_caller]
     pub(crate) fn items(self) -> Vec<Value> {
         let Value::Array(items) = self.json()["items"].take() else { panic!("no items") };
@@ -87,7 +87,8 @@ impl Ended {
         serde_json::from_str(&self.succeeded().stdout).unwrap()
     }
 
-    /// It ended with `code` and said why in one line with every one of these words.
+    /// Asserts that the command exited with `code` and printed a one-line error containing all
+    /// `words`.
     #[track_caller]
     pub(crate) fn refused(&self, code: i32, words: &[&str]) {
         assert_eq!(self.code, code, "{self:#?}");

@@ -1,5 +1,5 @@
-//! Compacted topics: the newest record of each key is there, deleted keys are gone, whoever reads from
-//! the start reaches the end, and all replicas hold the same; while brokers die.
+//! Compaction while brokers crash. The latest record of each key survives, deleted keys disappear,
+//! readers reach the end of the log, and replicas converge.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,13 +20,13 @@ use tokio::time::{sleep, timeout};
 use crate::command::{run, run_with};
 use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, leader, rounds, until};
 
-/// Keys that are written again and again.
+/// The number of keys that are repeatedly overwritten.
 const KEYS: u64 = 60;
 
-/// What is known of the keys: the last value that was acked; `None` is a tombstone.
+/// The last acknowledged value of each key. `None` is a tombstone.
 type Known = BTreeMap<String, Option<String>>;
 
-/// A record as a reader meets it.
+/// The offset, key and value of a record.
 type Seen = (u64, Option<String>, Option<String>);
 
 const QUICK: &str = "[storage]\nclean_every = \"150ms\"\n";
@@ -47,7 +47,7 @@ async fn create(client: &Client, configs: &[(&str, &str)]) {
     }
 }
 
-/// Writers that go on until they are told to end, each with keys of its own.
+/// Writers that run until stopped, each with its own keys.
 struct Writers {
     over: Arc<AtomicBool>,
     acked: Arc<AtomicU64>,
@@ -117,7 +117,7 @@ async fn write(
     }
 }
 
-/// All of a partition, from the start to the end that it has now.
+/// Reads a partition from its start to its current end.
 async fn read(client: &Client, partition: u32) -> Vec<Seen> {
     let topic: TopicName = TOPIC.parse().unwrap();
     let reader = client.reader().until(Until::End);
@@ -134,7 +134,7 @@ async fn read(client: &Client, partition: u32) -> Vec<Seen> {
     all
 }
 
-/// The last value of each key; those that were deleted are not among them.
+/// The last value of each key, omitting deleted keys.
 fn view(records: &[Seen]) -> Known {
     let mut view = Known::new();
     for (_, key, value) in records {
@@ -144,7 +144,7 @@ fn view(records: &[Seen]) -> Known {
     view
 }
 
-/// What a partition's replicas hold, each read as its leader.
+/// Reads each replica of a partition by making it the leader.
 async fn of_each_replica(client: &Client, partition: u32) -> Vec<Vec<Seen>> {
     let mut all = Vec::new();
     for broker in 1..=3 {
@@ -162,7 +162,7 @@ async fn of_each_replica(client: &Client, partition: u32) -> Vec<Vec<Seen>> {
     all
 }
 
-/// One record to each partition, so that segments which are to be closed are.
+/// Writes a record to each partition, which rolls any segment that is due.
 async fn nudge(client: &Client) {
     let producer = client.producer().build().await.unwrap();
     for partition in 0..PARTITIONS {
@@ -200,7 +200,7 @@ async fn the_newest_record_of_each_key_outlives_every_death() {
     let deleted = known.values().filter(|value| value.is_none()).count();
     known.retain(|_, value| value.is_some());
 
-    // Once all replicas have compacted, and the time of tombstones is over, they hold the same.
+    // The replicas converge once all have compacted and the tombstones have expired.
     let mut left = 0;
     until("all replicas hold the same", async || {
         nudge(&client).await;
@@ -212,7 +212,7 @@ async fn the_newest_record_of_each_key_outlives_every_death() {
             for records in &all {
                 let mut partial = view(records);
                 partial.retain(|key, _| !key.starts_with("nudge"));
-                // Whether it is compacted or not, a view is never wrong.
+                // The latest values must be correct whether or not compaction has run.
                 assert!(partial.iter().all(|(key, value)| known.get(key) == Some(value)));
             }
             together.extend(view(&all[0]));
@@ -231,7 +231,7 @@ async fn the_newest_record_of_each_key_outlives_every_death() {
     assert!((left as u64) < acked / 3, "{left} of {acked} records are left: compaction is slow");
 }
 
-/// A record as `produce --json` takes it.
+/// Formats a record as input for `produce --json`.
 fn line(key: u32, value: &str) -> String {
     format!("{{\"key\":\"k{key}\",\"value\":\"{value}\"}}\n")
 }
@@ -251,7 +251,7 @@ async fn compaction_is_switched_on_and_off_while_a_topic_lives() {
         tidelog(&args).succeeded().stdout.lines().count()
     };
     run_with(&produce, lines.as_bytes()).succeeded();
-    // Without a key, while that is allowed.
+    // Write a record without a key before compaction is enabled.
     run_with(&["produce", TOPIC, "-b", &list], b"no key\n").succeeded();
     assert_eq!(count(), 401);
 

@@ -1,5 +1,5 @@
-//! Consumers of the client crate over real brokers: a planned restart of all of them moves nothing and
-//! shows no error, and a large group settles with no more moves than it needs.
+//! The Rust consumer against real brokers. A rolling restart causes no rebalance and no errors, and
+//! a large group stabilizes with minimal partition movement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Stdio};
@@ -18,7 +18,7 @@ use crate::stage::{PATIENCE, POLL, Stage, until, within};
 const GROUP: &str = "billing";
 const TOPIC: &str = "bills";
 
-/// A consumer that marks what it gets, and the time of its newest record.
+/// A consumer that marks every record as processed and tracks the time of the latest one.
 struct Member {
     newest: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
@@ -26,7 +26,7 @@ struct Member {
 }
 
 impl Member {
-    /// Joins; `clock` is when the test began.
+    /// Joins the group. `clock` is the start of the test.
     async fn start(client: &Client, clock: Instant) -> Self {
         let consumer = client.consumer(GROUP).topics([TOPIC]).start(StartPolicy::Earliest);
         let mut consumer = consumer.build().await.unwrap();
@@ -58,7 +58,7 @@ impl Member {
         Duration::from_micros(self.newest.load(Ordering::Relaxed))
     }
 
-    /// Leaves; gives the errors that it was shown.
+    /// Leaves the group and returns the errors that the consumer reported.
     async fn stop(self) -> Vec<String> {
         self.stop.store(true, Ordering::Relaxed);
         within("a consumer closes", self.task).await.unwrap()
@@ -72,7 +72,7 @@ async fn topic(client: &Client, partitions: u32) {
     }
 }
 
-/// The group, once it has so many members, everything in its place.
+/// Waits until the group is stable with `members` members and all partitions assigned.
 async fn settled(client: &Client, members: usize, partitions: u32) -> GroupFacts {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -92,7 +92,7 @@ fn is_settled(group: &GroupFacts, members: usize, partitions: u32) -> bool {
     group.members.len() == members && held == partitions as usize && revoking == 0
 }
 
-/// The epoch of each member, and what it holds under which grants.
+/// Each member's epoch, and its partitions with their assignment epochs.
 type HeldBy = BTreeMap<String, (u32, BTreeSet<(u32, u32)>)>;
 
 fn holdings(group: &GroupFacts) -> HeldBy {
@@ -142,7 +142,7 @@ async fn rolling_restart_moves_no_partition_and_shows_no_error() {
     }
 }
 
-/// A few hundred records a second, round the partitions, until finished.
+/// Produces a few hundred records per second, round-robin across partitions, until stopped.
 struct Load {
     stop: Arc<AtomicBool>,
     task: JoinHandle<()>,
@@ -174,14 +174,14 @@ impl Load {
 async fn a_large_group_settles_with_the_fewest_moves() {
     const PARTITIONS: u32 = 256;
     const MEMBERS: usize = 63;
-    /// Members in processes of their own.
+    /// The number of members that run as separate processes.
     const COMMANDS: usize = 2;
     let mut stage = Stage::new().await;
     stage.start_all().await;
     topic(&stage.client().await, PARTITIONS).await;
     let clock = Instant::now();
     let mut members = Vec::new();
-    // Several clients, for each has one connection to each broker.
+    // Use several clients, because each has only one connection per broker.
     let mut clients = Vec::new();
     for n in 0..MEMBERS - COMMANDS {
         if n % 8 == 0 {
@@ -216,7 +216,7 @@ async fn a_large_group_settles_with_the_fewest_moves() {
     }
 }
 
-/// A member in a process of its own; killed when dropped.
+/// A member in a separate process, which is killed on drop.
 struct Command(Child);
 
 impl Command {
@@ -230,13 +230,14 @@ impl Command {
 
 impl Drop for Command {
     fn drop(&mut self) {
-        // It may have ended by itself, which the test has seen by then.
+        // The process may already have exited, in which case the test has noticed.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// How fast a group of one catches up, against a reader of the same records. Printed, not asserted.
+/// Compares the catch-up speed of a one-member group and a plain reader. The result is printed, not
+/// asserted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_catches_up_about_as_fast_as_a_reader() {
     const PARTITIONS: u32 = 4;

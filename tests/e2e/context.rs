@@ -1,4 +1,4 @@
-//! Contexts: clusters by name, in a file of the user's.
+//! Contexts: named clusters in the user's configuration file.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::stage::Stage;
 const FAILED: i32 = 1;
 const USAGE: i32 = 2;
 
-/// Runs a command with this file of contexts and these variables.
+/// Runs a command with the given contexts file and environment variables.
 fn run(file: &Path, variables: &[(&str, &str)], line: &str) -> Ended {
     let words: Vec<&str> = line.split(' ').collect();
     let mut command = tidelog(&words);
@@ -93,7 +93,7 @@ async fn commands_talk_to_the_context_unless_told_otherwise() {
     let overridden = run(&file, &[("TIDELOG_BOOTSTRAP", &bootstrap)], "topic delete orders");
     overridden.refused(USAGE, &[&format!("the cluster at {bootstrap}")]);
 
-    // A context that says which cluster it means refuses another one.
+    // A context with a cluster id rejects any other cluster.
     let info = run(&file, &[], "cluster info -o json").succeeded();
     let info: Value = serde_json::from_str(&info.stdout).unwrap();
     let id = info["item"]["cluster_id"].as_str().unwrap();

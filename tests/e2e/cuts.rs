@@ -1,4 +1,4 @@
-//! Brokers that cannot reach each other, or clients: symmetric, one-way, the leader alone, clients alone.
+//! Network partitions: symmetric, one-way, between brokers, and between brokers and clients.
 
 use std::time::Duration;
 
@@ -13,25 +13,25 @@ use crate::witness::Witness;
 
 const BROKERS: u32 = 3;
 
-/// How long a cut goes on after what must go on has gone on.
+/// How long a network partition continues after the expected progress was observed.
 const CUT_MAX: Duration = Duration::from_secs(2);
 
 const PACE: (usize, Duration) = (500, Duration::from_millis(1));
 
-/// What is lost.
+/// The traffic that is dropped.
 #[derive(Clone, Copy, Debug)]
 enum Cut {
     /// Everything between the leader and all other brokers; clients still reach it.
     Leader,
-    /// What the leader sends to other brokers.
+    /// Packets from the leader to other brokers.
     LeaderIsMute,
-    /// What other brokers send to the leader.
+    /// Packets from other brokers to the leader.
     LeaderIsDeaf,
     /// Everything between the leader and one follower.
     Follower,
     /// Everything from and to the leader, clients included.
     Machine,
-    /// Everything between clients and the leader. It leads on, so its partitions wait.
+    /// Everything between clients and the leader. It remains the leader, so its partitions stall.
     Clients,
 }
 

@@ -1,4 +1,4 @@
-//! The demo itself, with few records.
+//! Runs `tidelog demo` with a small number of records.
 
 use std::process::Stdio;
 
@@ -42,7 +42,7 @@ fn demo_keeps_its_files_where_it_is_told_and_shows_the_audit() {
         assert!(place.join(file).exists(), "{file}");
     }
 
-    // What is there is never mixed with another run.
+    // The demo rejects a directory that contains data from another run.
     run(&["demo", "--records", "2000", "--dir", path]).refused(1, &["not empty", path]);
 }
 
@@ -74,7 +74,7 @@ async fn demo_on_a_cluster_that_is_there_leaves_it_as_it_was() {
     assert_eq!((&report["holds"], &report["topic"]), (&true.into(), &"mine".into()));
     assert!(topics().contains("mine"), "{}", topics());
 
-    // Neither its own of another run nor anybody else's topic is filled, or deleted at the end.
+    // The demo never writes to or deletes an existing topic, even one from an earlier demo.
     for name in ["mine", TOPIC] {
         demo(&["--topic", name]).refused(1, &[name, "exists", "name one that is free"]);
         assert!(topics().contains(name), "{}", topics());

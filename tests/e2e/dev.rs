@@ -1,4 +1,4 @@
-//! `tidelog dev` in the foreground, and what brokers do when whoever started them dies.
+//! `tidelog dev` in the foreground, and what happens to the brokers when their parent dies.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::command::{run_with, tidelog};
 use crate::stage::until;
 
-/// A `dev` cluster that has said how to use it.
+/// A `dev` cluster that has printed its usage instructions.
 struct Dev {
     process: Child,
     said: Vec<String>,
@@ -41,7 +41,7 @@ impl Dev {
         clients.map(|(_, rest)| rest.split(' ').next().unwrap().to_owned()).collect()
     }
 
-    /// The commands that it told to try.
+    /// The example commands that it printed.
     fn commands(&self) -> Vec<&str> {
         self.said.iter().map(|line| line.trim()).filter(|line| line.contains("tidelog ")).collect()
     }
@@ -59,13 +59,13 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may already have exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// Whether the process runs; one that ended and was not waited for does not.
+/// Whether the process is running. A zombie process counts as stopped.
 fn runs(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"));
     stat.is_ok_and(|stat| stat.rsplit(") ").next().is_some_and(|rest| !rest.starts_with('Z')))
@@ -94,7 +94,7 @@ async fn dev_tells_commands_that_work_and_stops_on_ctrl_c() {
     assert!(dev.process.wait().unwrap().success());
     assert!(!brokers.into_iter().any(runs));
 
-    // The same directory again, on other ports: the same cluster.
+    // Restarting with the same directory on other ports restores the cluster.
     let dev = Dev::start_in(dev.dir.take().unwrap(), "3");
     let bootstrap = dev.addresses().join(",");
     let consume = ["consume", "orders", "--until", "end", "-b", &bootstrap];

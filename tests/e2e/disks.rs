@@ -1,4 +1,4 @@
-//! Data directories that are not what the configuration says.
+//! Data directories that don't match the configuration.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use tidelog::local::{Error, LocalCluster, Setup};
 use crate::command::BINARY;
 use crate::stage::{PATIENCE, Stage, acks_go_on};
 
-/// Starts one broker that must refuse; its log then has every one of these words.
+/// Asserts that broker `id` fails to start and that its log contains all `words`.
 async fn refuses(cluster: &mut LocalCluster, id: u32, words: &[&str]) {
     cluster.broker_mut(id).start().unwrap();
     let error = cluster.broker_mut(id).ready(PATIENCE).await.unwrap_err();

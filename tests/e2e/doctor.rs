@@ -1,4 +1,4 @@
-//! What `tidelog doctor` says of a machine before a broker is started on it.
+//! `tidelog doctor`, which checks a machine before a broker starts on it.
 
 use std::fs;
 use std::net::TcpListener;
@@ -11,7 +11,8 @@ use crate::stage::Stage;
 
 const UNHEALTHY: i32 = 10;
 
-/// A broker's file below `dir`, its directory `dir/data`; gives the file and the three ports.
+/// Writes a broker configuration with the data directory `dir/data`. Returns its path and three
+/// ports.
 fn config(dir: &Path) -> (String, Vec<u16>) {
     let ports = tidelog::local::free_ports(3).unwrap();
     let (client, internal, http) = (ports[0], ports[1], ports[2]);
@@ -36,7 +37,7 @@ fn doctor(config: &str) -> Ended {
     run(&["doctor", "-c", config])
 }
 
-/// It failed, and this line with all these words is why.
+/// Asserts that `check` failed with a line that contains all `words`.
 #[track_caller]
 fn failed(ended: &Ended, check: &str, words: &[&str]) {
     assert_eq!(ended.code, UNHEALTHY, "{ended:#?}");
@@ -90,7 +91,7 @@ fn taken_ports_and_unusable_directories_fail() {
     assert!(ended.stdout.contains("ok\tlistener client\t"), "{ended:#?}");
     drop(taken);
 
-    // A file where the directory should be refuses root as well.
+    // Block the directory with a file, because permissions would not stop root.
     fs::write(dir.path().join("data"), "not a directory").unwrap();
     failed(&doctor(&path), "data directory", &["data", "choose another data_dir"]);
     fs::remove_file(dir.path().join("data")).unwrap();

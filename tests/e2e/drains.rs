@@ -1,4 +1,4 @@
-//! Brokers are emptied under load, leave the cluster, and are not missed.
+//! Draining and removing brokers under load.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::latencies::Latencies;
 use crate::stage::{PARTITIONS, PATIENCE, Stage, acks_go_on, until};
 use crate::witness::Witness;
 
-/// Coordinators of consumer groups, each with its replicas.
+/// The number of consumer group coordinators, each of which has its own replicas.
 const COORDINATORS: u64 = 16;
 
-/// Acks of each partition before anything changes, to compare with.
+/// The number of acks per partition in the baseline, before any change.
 const CALM_ACKS: u64 = 1_000;
 
 fn cluster(stage: &Stage, args: &[&str]) -> Ended {
@@ -44,7 +44,7 @@ async fn two_of_three_brokers_are_replaced_under_load() {
         stage.start_all().await;
     }
 
-    // Told to stop on the way, it keeps what it has; told again, it goes on.
+    // A cancelled drain leaves the remaining replicas in place, and a new drain continues.
     cluster(&stage, &["drain", "1", "--detach"]).succeeded();
     let kept = cluster(&stage, &["drain", "1", "--cancel", "-o", "json"]).item();
     assert_eq!((&kept["draining"], &kept["drained"]), (&false.into(), &false.into()), "{kept}");
@@ -55,7 +55,7 @@ async fn two_of_three_brokers_are_replaced_under_load() {
     }
     acks_go_on(&load, 20).await;
 
-    // It takes nothing new, and whoever is left has too few brokers to lose another.
+    // A draining broker gets no new replicas, and too few brokers remain to drain another.
     let list = stage.cluster.bootstrap().join(",");
     run(&["topic", "create", "late", "-p", "6", "-r", "3", "-b", &list]).succeeded();
     until("it has none of it", async || broker(&stage, 1) == Some(("draining".to_owned(), 0)))
@@ -72,7 +72,7 @@ async fn two_of_three_brokers_are_replaced_under_load() {
     }
     acks_go_on(&load, 20).await;
 
-    // Nobody misses them: the others are restarted in turn, and all at once.
+    // The cluster no longer needs the removed brokers: it survives a rolling and a full restart.
     for id in [3, 4, 5] {
         cluster(&stage, &["can-stop", &id.to_string(), "--wait", "60s"]).succeeded();
         let broker = stage.cluster.broker_mut(id);
@@ -84,7 +84,7 @@ async fn two_of_three_brokers_are_replaced_under_load() {
     let pauses = (0..PARTITIONS).map(|partition| load.tide().longest_pause(partition));
     println!("figure longest pause of a partition: {:?}", pauses.max().unwrap_or_default());
 
-    // The disk of one that was removed is nobody's any more.
+    // A removed broker cannot rejoin with its old disk.
     let gone = stage.cluster.broker_mut(1);
     gone.start().unwrap();
     gone.exited(PATIENCE).await.unwrap();
@@ -105,7 +105,7 @@ async fn new_brokers_get_their_share() {
     let (load, acks) = stage.load_at((40, Duration::from_millis(1))).await;
     acks_go_on(&load, 20).await;
     let plan = |stage: &Stage| cluster(stage, &["rebalance", "--dry-run", "-o", "json"]).item();
-    // A partition whose first leader was not reported yet is left where it is.
+    // The plan skips a partition until its first leader has been reported.
     until("all partitions can be planned", async || {
         let counts = plan(&stage)["brokers"].as_array().unwrap().clone();
         let counts = counts.iter().map(|one| one["replicas"].as_u64().unwrap());
@@ -135,8 +135,8 @@ async fn new_brokers_get_their_share() {
     stage.audit(load, &acks).await;
 }
 
-/// Coordinators of groups have as many replicas as there were brokers when the first group came, up to three, and nobody
-/// can move them.
+/// The coordinators' replication factor is the number of brokers when the first group was created,
+/// up to three. Operators cannot move their replicas directly.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_cluster_with_groups_shrinks_and_grows() {
     let mut stage = Stage::with(1, |_| ()).await;
@@ -171,7 +171,7 @@ async fn a_broker_that_is_gone_is_replaced() {
     until("all is well", async || cluster(&stage, &["health"]).code == 0).await;
     acks_go_on(&load, 20).await;
 
-    // Its disk comes back after all.
+    // The lost broker returns with its disk.
     let gone = stage.cluster.broker_mut(3);
     gone.start().unwrap();
     gone.exited(PATIENCE).await.unwrap();
@@ -180,7 +180,8 @@ async fn a_broker_that_is_gone_is_replaced() {
     stage.audit(load, &acks).await;
 }
 
-/// What `cluster health` says of a dead broker, once it knows how long it is gone.
+/// Waits until `cluster health` reports how long broker `id` has been down, and returns that
+/// report.
 async fn outage(stage: &Stage, id: u32) -> (Value, Value) {
     let mut said = (Value::Null, Value::Null);
     until("it is known how long it is gone", async || {
@@ -199,7 +200,7 @@ async fn outage(stage: &Stage, id: u32) -> (Value, Value) {
 async fn health_says_what_becomes_of_a_dead_brokers_replicas() {
     let mut stage = Stage::ready().await;
     stage.cluster.broker_mut(3).kill().unwrap();
-    // A partition of which no leader was reported yet is not planned for.
+    // The plan skips a partition until its first leader has been reported.
     until("no other broker can have its replicas", async || {
         let (said, after) = outage(&stage, 3).await;
         assert_eq!((&after, &said["rebuild_in_ms"]), (&0.into(), &Value::Null), "{said}");
@@ -210,7 +211,7 @@ async fn health_says_what_becomes_of_a_dead_brokers_replicas() {
     let shown = cluster(&stage, &["health"]).stdout;
     assert!(shown.contains("3 replicas cannot be made anew: no other broker"), "{shown}");
 
-    // With a broker that has none of them they could go somewhere, but nobody asked for it.
+    // A new broker could take the replicas, but automatic rebuilding is not enabled.
     assert_eq!(stage.join().await, 4);
     until("there is a place for them", async || {
         outage(&stage, 3).await.0["rebuilt_on"] == serde_json::json!([{"broker": 4, "replicas": 3}])

@@ -1,4 +1,4 @@
-//! The first start of a cluster, in every order, with one late and with one who has another list.
+//! Cluster bootstrap: in every start order, with a late broker, and with mismatched broker lists.
 
 use crate::stage::{PATIENCE, Stage, acks_go_on, until};
 
@@ -57,7 +57,7 @@ async fn late_broker_joins_the_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn broker_with_another_list_never_joins_and_says_why() {
     let mut stage = Stage::new().await;
-    // The third believes in a cluster whose second broker lives elsewhere.
+    // Give broker 3 a different address for broker 2.
     let config = stage.cluster.broker(3).config().to_owned();
     let text = std::fs::read_to_string(&config).unwrap();
     let second = format!("127.0.0.1:{}", stage.cluster.broker(2).ports().internal);

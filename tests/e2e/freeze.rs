@@ -1,4 +1,4 @@
-//! SIGSTOP: a leader whose connections stay open while it answers nothing.
+//! SIGSTOP: a leader that keeps its connections open but stops responding.
 
 use tidelog::demo::leader_now;
 

@@ -1,4 +1,4 @@
-//! Small filesystems that fill up, mounted for the test.
+//! Full disks, using small filesystems mounted for the test.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -28,14 +28,14 @@ impl SmallDisk {
         Self(path.to_owned())
     }
 
-    /// Takes space until so many bytes are left.
+    /// Fills the filesystem until `left` bytes are free.
     fn fill_but(&self, left: u64) {
         let space = rustix::fs::statvfs(&self.0).unwrap();
         let taken = (space.f_bavail * space.f_frsize).saturating_sub(left);
         fs::write(self.filler(), vec![0; taken as usize]).unwrap();
     }
 
-    /// Takes all the space that is left.
+    /// Fills the filesystem completely.
     fn fill(&self) {
         let mut filler = File::create(self.filler()).unwrap();
         for size in [1 << 16, 1 << 12] {
@@ -47,7 +47,7 @@ impl SmallDisk {
         fs::remove_file(self.filler()).unwrap();
     }
 
-    /// Below a name that a broker leaves alone.
+    /// The path of the filler file, under a name that the broker ignores.
     fn filler(&self) -> PathBuf {
         self.0.join("filler.tmp")
     }
@@ -55,13 +55,13 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily, for a broker may still have files open; its directory is a test's and goes away.
+        // Unmount lazily, because a broker may still have files open.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }
 
-/// A cluster whose brokers `small` have a small filesystem each, and take no records when less than
-/// `free_min` of it is left.
+/// A cluster in which the brokers in `small` each have a small filesystem. Brokers reject writes
+/// when less than `free_min` is free.
 async fn stage(small: &[u32], free_min: &str) -> (Stage, Vec<SmallDisk>) {
     let storage = format!("[storage]\nfree_min = \"{free_min}\"\n");
     let mut stage = Stage::with(3, |setup| setup.settings = storage.parse().unwrap()).await;
@@ -72,7 +72,7 @@ async fn stage(small: &[u32], free_min: &str) -> (Stage, Vec<SmallDisk>) {
     (stage, disks)
 }
 
-/// The processes of the brokers: the same ones as long as nobody was restarted, or gave up.
+/// The brokers' process ids, which change if a broker exits or restarts.
 fn processes(stage: &Stage) -> Vec<Option<u32>> {
     (1..=3).map(|id| stage.cluster.broker(id).pid()).collect()
 }
@@ -83,7 +83,7 @@ async fn one_full_disk_stops_no_partition_and_comes_back_by_itself() {
     let (mut stage, disks) = stage(&[3], "0B").await;
     let (load, acks) = stage.load().await;
     acks_go_on(&load, 50).await;
-    // It starts on a full disk, too, and goes on with it.
+    // The broker also starts and keeps running on a full disk.
     stage.cluster.broker_mut(3).kill().unwrap();
     disks[0].fill();
     stage.start_all().await;
@@ -107,7 +107,7 @@ async fn one_full_disk_stops_no_partition_and_comes_back_by_itself() {
     drop(disks);
 }
 
-/// Disks that are full to the last byte, by another program: with a floor and without one.
+/// Another program fills the disks completely, with and without a `free_min` reserve.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "mounts a tmpfs, which takes root"]
 async fn full_disks_everywhere_stop_acks_and_nobody_is_restarted() {
@@ -139,7 +139,7 @@ async fn full_disks_everywhere_stop_acks_and_nobody_is_restarted() {
     println!("figure longest time from full to acks: {longest:?}");
 }
 
-/// Waits until every partition can do without a broker.
+/// Waits until the replicas have caught up, so that broker 1 could be stopped safely.
 async fn caught_up(stage: &Stage) {
     let list = stage.cluster.bootstrap().join(",");
     until("it has caught up", async || {
@@ -148,7 +148,7 @@ async fn caught_up(stage: &Stage) {
     .await;
 }
 
-/// The ids of disks that are nearly full, as the cluster says.
+/// The ids of the brokers that the cluster reports as low on disk space.
 fn low(stage: &Stage) -> Vec<u64> {
     let list = stage.cluster.bootstrap().join(",");
     let told = run(&["cluster", "health", "-o", "json", "-b", &list]);
@@ -171,7 +171,7 @@ async fn a_nearly_full_disk_leads_nothing_and_stops_nobody() {
     let (mut stage, disks) = stage(&[3], "24MiB").await;
     let (load, acks) = stage.load_at((40, Duration::from_millis(1))).await;
     acks_go_on(&load, 50).await;
-    // No followers' records either.
+    // A broker below `free_min` also stops accepting records as a follower.
     disks[0].fill_but(8 << 20);
     until("the cluster says so", async || low(&stage) == [3]).await;
     until("it leads nothing", async || leaders(&stage)[2] == 0).await;
@@ -201,7 +201,7 @@ async fn nearly_full_disks_stop_records_alone_and_go_on_without_a_restart() {
         let refused = producer.send(Record::to(TOPIC).value("refused")).await.unwrap_err();
         let said = refused.to_string();
         assert!(said.contains("STORAGE_FULL") && said.contains("storage.free_min"), "{said}");
-        // What is there is read, and topics come and go.
+        // Reads, topic creation and topic deletion still work.
         let name = format!("small-{round}");
         run(&["topic", "create", &name, "-b", &list]).succeeded();
         run(&["topic", "delete", &name, "-y", "-b", &list]).succeeded();

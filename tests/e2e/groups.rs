@@ -1,4 +1,4 @@
-//! Consumer groups from the command line: members that share, stop and are moved, and what they leave.
+//! Consumer groups from the command line: sharing partitions, stopping, resetting offsets, and lag.
 
 mod counts;
 mod logs;
@@ -19,10 +19,10 @@ use crate::stage::{PARTITIONS, Stage, TOPIC, until};
 const FAILED: i32 = 1;
 const USAGE: i32 = 2;
 const GROUP: &str = "billing";
-/// How far apart the clocks of a broker and of the test may be, in seconds.
+/// The tolerated clock skew between a broker and the test, in seconds.
 const CLOCK_SLACK: f64 = 0.25;
 
-/// A cluster, and the commands that are given to it.
+/// Runs commands against a cluster.
 struct Shell {
     stage: Stage,
     bootstrap: String,
@@ -52,7 +52,7 @@ impl Shell {
         self.run_with(line, b"")
     }
 
-    /// The items of an answer in JSON lines.
+    /// Runs a command with `-o jsonl` and returns its items.
     #[track_caller]
     fn items(&self, line: &str) -> Vec<Value> {
         let ended = self.run(&format!("{line} -o jsonl")).succeeded();
@@ -71,7 +71,7 @@ impl Shell {
         lines.into_iter().map(|mut line| line[field].take()).collect()
     }
 
-    /// Writes `count` new records to each partition, and gives their values.
+    /// Writes `count` new records to each partition and returns their values.
     fn produce(&mut self, count: usize) -> Vec<String> {
         let mut all = Vec::new();
         for partition in 0..PARTITIONS {
@@ -91,12 +91,12 @@ impl Shell {
         self.run_with(&format!("produce {target}"), input.as_bytes()).succeeded();
     }
 
-    /// Starts a member of the group, which prints into a file.
+    /// Starts a group member with its output redirected to a file.
     fn member(&mut self, more: &[&str]) -> Member {
         self.spawn(&[&["consume", TOPIC, "-g", GROUP], more].concat())
     }
 
-    /// Starts a command that prints into a file.
+    /// Starts a command with its output redirected to a file.
     fn spawn(&mut self, args: &[&str]) -> Member {
         self.members += 1;
         let printed = self.stage.dir().join(format!("member-{}.out", self.members));
@@ -108,7 +108,7 @@ impl Shell {
         Member { process: command.spawn().unwrap(), printed }
     }
 
-    /// Waits until everything is committed that there is.
+    /// Waits until the group's lag is zero.
     async fn caught_up(&self) {
         until("the group is at the end", async || {
             let lag = self.lag("lag_records");
@@ -125,7 +125,7 @@ struct Member {
 }
 
 impl Member {
-    /// The whole lines that it has printed so far.
+    /// The complete lines printed so far.
     fn lines(&self) -> Vec<String> {
         let text = fs::read_to_string(&self.printed).unwrap();
         let whole = text.rsplit_once('\n').map_or("", |(whole, _)| whole);
@@ -136,7 +136,7 @@ impl Member {
         until("the member has printed", async || self.lines().len() >= count).await;
     }
 
-    /// Asks it to end, which it does well.
+    /// Sends `signal`, asserts a clean exit, and returns the printed lines.
     fn stop(mut self, signal: Signal) -> Vec<String> {
         kill_process(Pid::from_child(&self.process), signal).unwrap();
         let status = self.process.wait().unwrap();
@@ -147,7 +147,7 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may already have exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -187,12 +187,12 @@ async fn two_members_share_partitions_and_lose_nothing() {
         first.lines().len() + second.lines().len() >= written.len()
     })
     .await;
-    // A third that only waits until the group is at the end: the others have done all of it.
+    // A third member gets no records, because the others have consumed them all.
     let end = format!("consume {TOPIC} -g {GROUP} --until end");
     assert_eq!(shell.run(&end).succeeded().stdout, "");
     let (first, second) = (first.stop(Signal::TERM), second.stop(Signal::TERM));
     assert!(first.len() >= 200 && !second.is_empty(), "{} {}", first.len(), second.len());
-    // While nothing dies, nothing comes twice either.
+    // Without crashes there are no duplicates.
     assert_eq!(sorted([first, second].concat()), sorted(written));
     assert_eq!(shell.lag("lag_records"), [0, 0, 0]);
     let listed = shell.items("group list");
@@ -218,14 +218,14 @@ async fn signals_commit_and_leave_so_that_the_next_begins_exactly_behind() {
     }
     let end = format!("consume {TOPIC} -g {GROUP} --until end");
     assert_eq!(shell.run(&end).succeeded().stdout, "", "nothing is left");
-    // So many and no more are committed, and the rest comes next.
+    // With -n, exactly that many records are committed, and the next run gets the rest.
     let written = shell.produce(10);
     let some = lines(shell.run(&format!("consume {TOPIC} -g {GROUP} -n 7")));
     assert_eq!(some.len(), 7);
     let rest = lines(shell.run(&end));
     assert_eq!(sorted([some, rest].concat()), sorted(written));
 
-    // A static member keeps its place.
+    // A static member keeps its assignment after it stops.
     let written = shell.produce(1);
     let member = shell.member(&["--instance", "till-1"]);
     member.printed(written.len()).await;
@@ -309,7 +309,7 @@ async fn lag_is_told_in_records_and_in_seconds() {
     let before = Instant::now();
     shell.run_with("produce single", b"two\n").succeeded();
     let after = Instant::now();
-    // Younger than the record that counts.
+    // This newer record must not affect the lag, which is the age of the oldest unconsumed one.
     shell.run_with("produce single", b"three\n").succeeded();
     until("the record is some seconds old", async || {
         let least = after.elapsed().as_secs_f64() - CLOCK_SLACK;
@@ -323,7 +323,7 @@ async fn lag_is_told_in_records_and_in_seconds() {
     assert_eq!(shell.run(&consume).succeeded().stdout, "two\nthree\n");
     assert_eq!(lag(), (3, 3, 0, 0.0));
 
-    // For people: a table, again and again.
+    // --watch prints the table repeatedly.
     let mut watch = tidelog(&["group", "describe", GROUP, "--lag", "--watch", "-o", "table"]);
     watch.args(["-b", &shell.bootstrap]).stdin(Stdio::null());
     let printed = shell.stage.dir().join("watch.out");
@@ -414,7 +414,7 @@ async fn offsets_and_groups_are_deleted_after_asking() {
     let forgotten = shell.items(&format!("{forget} -y"));
     assert_eq!((forgotten.len(), &forgotten[0]["committed"]), (1, &2.into()));
     assert_eq!(shell.lag("partition"), [1, 2]);
-    // It begins anew with that partition, by the start policy.
+    // The group restarts that partition according to its start policy.
     assert_eq!(shell.run(&format!("{end} --from end")).succeeded().stdout, "");
     shell.run(&format!("{forget} -y")).succeeded();
     assert_eq!(sorted(lines(shell.run(&end))), sorted(written[..2].to_vec()));

@@ -1,7 +1,8 @@
-//! The handler runtime over real brokers: poison is put aside and nothing else, order per key is kept,
-//! and a dependency that is down costs a few probes and no dead letter.
+//! The handler runtime against real brokers. Only poison records go to the dead-letter topic,
+//! per-key order is preserved, and an outage of a dependency causes a few probes but no dead
+//! letters.
 //!
-//! `TIDELOG_E2E_OUTAGE_S=30`: how long the dependency is down, instead of 6 s.
+//! `TIDELOG_E2E_OUTAGE_S=30` sets the length of the outage in seconds (default 6).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -26,7 +27,7 @@ async fn topic(client: &Client, name: &str) {
     }
 }
 
-/// Numbered records of 50 keys.
+/// Numbered records spread over 50 keys.
 fn records(topic: &'static str, numbers: std::ops::Range<u64>) -> impl Iterator<Item = Record> {
     numbers.map(move |n| Record::to(topic).key(format!("key-{}", n % 50)).value(n.to_string()))
 }
@@ -194,7 +195,8 @@ async fn pauses_between_tries_are_what_was_asked_for() {
     println!("gaps between the calls: {gaps:.3?} s");
     assert_eq!(gaps.len(), 3);
     for (gap, asked) in gaps.iter().zip([1.0, 2.0, 4.0]) {
-        // A pause is never cut short; how late a timer fires on a busy machine is not the runner's.
+        // A backoff is never shortened. The upper bound is loose because timers fire late under
+        // load.
         assert!(*gap >= asked && *gap < asked * 2.0, "{gaps:?}");
     }
 }

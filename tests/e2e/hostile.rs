@@ -1,4 +1,4 @@
-//! Malformed and oversized requests: refused with a code, and the broker goes on.
+//! Malformed and oversized requests are rejected with an error code, and the broker keeps running.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 
 use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, acks_go_on};
 
-/// Resident memory that nonsense must not push a broker of these tests over.
+/// The limit on a broker's resident memory in these tests.
 const RESIDENT_BYTES_MAX: u64 = 512 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -35,7 +35,7 @@ async fn garbage_on_any_port_harms_nobody() {
             throw(port, &bytes);
         }
     }
-    // And some that say nothing at all, kept open until the end.
+    // Also keep some idle connections open until the end.
     let connect = |_| TcpStream::connect((Ipv4Addr::LOCALHOST, ports.client)).unwrap();
     let silent: Vec<TcpStream> = (0..50).map(connect).collect();
     acks_go_on(&load, 50).await;
@@ -44,7 +44,7 @@ async fn garbage_on_any_port_harms_nobody() {
     stage.audit(load, &acks).await;
 }
 
-/// Writes all that is taken and reads what comes, without expecting any of it to work.
+/// Writes `bytes` and reads any response, ignoring errors.
 fn throw(port: u16, bytes: &[u8]) {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
     stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
@@ -110,7 +110,7 @@ async fn log_service(stage: &Stage) -> LogServiceClient<Channel> {
     LogServiceClient::new(Channel::from_shared(address).unwrap().connect().await.unwrap())
 }
 
-/// One batch on a stream of its own.
+/// Produces one batch on a new stream.
 async fn produce(
     log: &mut LogServiceClient<Channel>,
     topic: &str,
@@ -130,8 +130,8 @@ async fn produce(
     tokio::time::timeout(PATIENCE, answers.message()).await.expect("an answer")
 }
 
-/// A batch to what does not exist, sent again for as long as the broker asks for that: it has just heard some news of the
-/// metadata, and the topic might be among them.
+/// Produces to a topic or partition that does not exist. Retries while the broker returns a
+/// retriable error because its metadata may be stale.
 async fn look_for(
     log: &mut LogServiceClient<Channel>,
     topic: &str,
@@ -149,7 +149,7 @@ async fn look_for(
     }
 }
 
-/// The answer, or the end of the stream, names one of these codes.
+/// Asserts that the response, or the stream's final status, has one of these error codes.
 #[track_caller]
 fn refused(answer: Result<Option<v1::ProduceResponse>, Status>, codes: &[&str]) {
     match answer {
@@ -169,7 +169,7 @@ fn refuses_records(answer: Result<v1::ProduceRecordsResponse, Status>) -> bool {
     }
 }
 
-/// The same processes still run, within their memory, and none of them panicked.
+/// Asserts that the brokers are still running, within the memory limit, and have not panicked.
 async fn unharmed(stage: &mut Stage) {
     stage.cluster.ready(PATIENCE).await.unwrap();
     for broker in stage.cluster.brokers() {

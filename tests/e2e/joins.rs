@@ -1,4 +1,4 @@
-//! Brokers join a cluster that is there, take replicas, and vote on the metadata.
+//! Brokers join a running cluster, receive replicas, and become metadata voters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::command::run;
 use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, acks_go_on, until};
 use crate::witness::Witness;
 
-/// Whether a broker's log says that these, and no others, vote on the metadata.
+/// Whether any broker has logged exactly these brokers as the metadata voters.
 fn voters_told(stage: &Stage, brokers: &[u32]) -> bool {
     let ids = brokers.iter().map(|id| format!("{id}.1")).collect::<Vec<_>>().join(",");
     let said = format!("voters={ids} ");
@@ -40,7 +40,7 @@ async fn brokers_join_take_over_and_outlive_those_that_were_first() {
     run(&args).succeeded();
     acks_go_on(&load, 20).await;
 
-    // Two of those that formed the cluster go; with three of five voters it goes on, and they come back.
+    // Kill two initial brokers. Three of the five voters remain, so the cluster keeps working.
     stage.cluster.kill_many(&[2, 3]).unwrap();
     acks_go_on(&load, 20).await;
     let create = |name: &str| {
@@ -50,14 +50,14 @@ async fn brokers_join_take_over_and_outlive_those_that_were_first() {
     until("a topic is created by the new majority", async || create("more")).await;
     stage.start_all().await;
 
-    // All at once: those that joined find the others again by themselves.
+    // After a full restart, the brokers that joined rediscover their peers.
     stage.cluster.kill_all().unwrap();
     stage.start_all().await;
     acks_go_on(&load, 20).await;
     stage.audit_with(load, &acks, witness).await;
 }
 
-/// The cluster's brokers, alive or not, with where they listen.
+/// The addresses of all registered brokers, including those that are down.
 fn brokers(stage: &Stage) -> BTreeMap<u64, String> {
     let list = stage.cluster.bootstrap()[..3].join(",");
     let told = run(&["cluster", "brokers", "-o", "json", "-b", &list]).succeeded();
@@ -78,7 +78,7 @@ async fn brokers_without_an_id_are_given_one_each_and_keep_it() {
         assert_ne!(config, without);
         std::fs::write(broker.config(), without).unwrap();
     }
-    // Both at once, killed and started again as they ask: each is given its own, and no other is used up.
+    // Restart both brokers while they request ids. Each must get its own, and no id may be wasted.
     for _ in 0..3 {
         for id in [4, 5] {
             stage.cluster.broker_mut(id).start().unwrap();

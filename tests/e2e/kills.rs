@@ -9,7 +9,7 @@ use tidelog::demo::Load;
 use crate::stage::{PARTITIONS, PATIENCE, Stage, acks_go_on, leader, rounds};
 use crate::witness::Witness;
 
-/// Whom a round kills.
+/// Which brokers a round kills.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Leader,
@@ -19,7 +19,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// Whether the other brokers can go on without the killed ones.
+    /// Whether the surviving brokers form a quorum.
     fn leaves_a_majority(self) -> bool {
         matches!(self, Self::Leader | Self::Follower)
     }
@@ -79,7 +79,7 @@ async fn same_kind(kind: Kind) {
     stage.audit_with(load, &acks, witness).await;
 }
 
-/// Kills when a random number of records more is acked.
+/// Waits for a random number of further acks, then kills brokers.
 async fn kill(stage: &mut Stage, kind: Kind, load: &Load) -> Vec<u32> {
     let tide = load.tide();
     let moment = tide.acked() + stage.rng.random_range(1..400);
@@ -90,8 +90,8 @@ async fn kill(stage: &mut Stage, kind: Kind, load: &Load) -> Vec<u32> {
     victims
 }
 
-/// All kinds in random order, brokers that come back at different times, and with each third kill the
-/// views of the victims deleted: they can be rebuilt from the log.
+/// Mixes all kinds of kills in random order, with staggered restarts. Every third kill also deletes
+/// the victims' metadata views, which must be rebuilt from the log.
 #[tokio::test(flavor = "multi_thread")]
 async fn random_kills_and_deleted_views_lose_nothing() {
     let mut stage = Stage::ready().await;
@@ -109,7 +109,7 @@ async fn random_kills_and_deleted_views_lose_nothing() {
         for id in victims {
             stage.cluster.broker_mut(id).start().unwrap();
             if stage.rng.random_ratio(1, 3) {
-                // Once more, at some moment of its recovery.
+                // Kill the broker again at a random point in its recovery.
                 let moment = Duration::from_millis(stage.rng.random_range(0..300));
                 tokio::time::sleep(moment).await;
                 stage.cluster.broker_mut(id).kill().unwrap();
@@ -153,7 +153,7 @@ async fn restart_on_the_same_data_keeps_everything() {
     stage.audit_acks(&acks).await;
 }
 
-/// A planned restart of one broker after the other: no send fails, nothing is lost.
+/// During a rolling restart, no send fails and no record is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn rolling_restart_loses_nothing() {
     let mut stage = Stage::ready().await;

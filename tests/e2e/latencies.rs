@@ -1,6 +1,6 @@
-//! How long each send of a load took, by the phase that it fell into.
+//! Send latencies before and after a change to the cluster.
 //!
-//! Printed and not asserted, but for what no send may take: a machine's speed is not ours to promise.
+//! They depend on the machine, so tests print them and assert only a generous maximum.
 
 use std::fmt;
 use std::path::Path;
@@ -11,15 +11,14 @@ use tidelog::demo::ledger_of;
 
 use crate::stage::PRODUCERS;
 
-/// The latencies of sends, sorted. A send counts until its producer took the ack, so with whatever kept
-/// that one busy.
+/// Sorted send latencies. Each includes any delay before the producer processed the ack.
 #[derive(Debug)]
 pub(crate) struct Latencies(Vec<u64>);
 
 impl Latencies {
-    /// Of the sends of a load that has ended: those that were over before `change_us`, and those that
-    /// were not, without the ones that began before `from_us`. Times are the load's own, and come from
-    /// its ack files, which have every send.
+    /// Reads the ack files of a finished load and splits its sends into those that completed before
+    /// `change_us` and the rest. Ignores sends that started before `from_us`. Times use the load's
+    /// clock.
     pub(crate) fn before_and_after(acks: &Path, from_us: u64, change_us: u64) -> (Self, Self) {
         let (ledger, _) = ledger_of(acks, PRODUCERS).unwrap();
         let acks = ledger.acks.into_iter().filter(|ack| ack.invoked_us >= from_us);
@@ -33,18 +32,18 @@ impl Latencies {
         Self(all)
     }
 
-    /// The least that is not below so many hundredths of all.
+    /// The nearest-rank percentile.
     pub(crate) fn percentile(&self, percent: usize) -> Duration {
         let rank = (self.0.len() * percent).div_ceil(100).max(1);
         Duration::from_micros(self.0.get(rank - 1).copied().unwrap_or_default())
     }
 
-    /// The longest.
+    /// The highest latency.
     pub(crate) fn max(&self) -> Duration {
         self.percentile(100)
     }
 
-    /// How often `of` goes into the 99th percentile of this one.
+    /// The ratio of this 99th percentile to that of `of`.
     pub(crate) fn p99_over(&self, of: &Self) -> f64 {
         self.percentile(99).as_secs_f64() / of.percentile(99).as_secs_f64()
     }

@@ -1,4 +1,4 @@
-//! What brokers log is changed while they run.
+//! Changing the log level of running brokers.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, TcpStream};
@@ -26,7 +26,7 @@ async fn log_level_changes_while_brokers_run() {
     let items = changed["items"].as_array().unwrap();
     assert_eq!((items.len(), &items[0]["broker"]), (1, &2.into()), "{changed}");
     assert!(items[0]["previous"].as_str().unwrap().contains("info"), "{changed}");
-    // What is no HTTP is worth a line at that level only.
+    // Invalid HTTP is logged only at the new level.
     let http = stage.cluster.broker(2).ports().http;
     until("broker 2 talks more", async || {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, http)).unwrap();

@@ -1,15 +1,21 @@
-//! End-to-end tests: the built binary as real processes, killed, frozen, started on wrong disks and
-//! fed with nonsense. After each, the audit of the promises from the client's side.
+//! End-to-end tests that run the built binary as real processes.
 //!
-//! - `TIDELOG_E2E_ROUNDS=200 cargo test -p tidelog --release --test e2e kills`: that many rounds of
+//! `stage` starts a local cluster with a topic and a load, whose producers record every ack. A test
+//! then kills or freezes brokers, partitions the network, corrupts disks or sends invalid input.
+//! Finally an *audit* reads the topic back and checks it against the acks, using only what a client
+//! can see. Tests of the command line run `tidelog` through `command` and check its output and exit
+//! code.
+//!
+//! - `TIDELOG_E2E_ROUNDS=200 cargo test -p tidelog --release --test e2e kills` runs 200 rounds of
 //!   each kind of kill instead of 10.
-//! - `.ci/full failpoints`: brokers that crash at every step they take; see `docs/faults.md`.
-//! - `cargo test -p tidelog --test e2e -- --ignored cuts::`: tests that need root or another
-//!   toolchain are ignored by default. Each says what it needs.
-//! - `TIDELOG_E2E_BROKER=PATH`: another binary for the brokers, to see a test fail on old code.
-//! - `TIDELOG_E2E_SEED=N`: the random choices of a failed run, which printed its seed, once more.
+//! - `.ci/full failpoints` crashes brokers at every failpoint; see `docs/faults.md`.
+//! - `cargo test -p tidelog --test e2e -- --ignored cuts::` runs tests that are ignored by default
+//!   because they need root or another toolchain. Each test states what it needs.
+//! - `TIDELOG_E2E_BROKER=PATH` uses another broker binary, to confirm that a test fails on old
+//!   code.
+//! - `TIDELOG_E2E_SEED=N` repeats the random choices of a failed run, which prints its seed.
 //!
-//! What a failed test leaves behind (data, logs, acks) is kept, and named at the end of its output.
+//! A failed test keeps its data, logs and acks, and prints their location.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "tests say what they did and how to do it again")]

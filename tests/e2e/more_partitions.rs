@@ -1,5 +1,4 @@
-//! A topic gets more partitions while it is written to and read: producers and members of groups take
-//! them up by themselves.
+//! Adding partitions to a topic in use. Producers and group members discover them automatically.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,10 +33,10 @@ async fn new_partitions_are_written_to_and_read_by_who_is_at_work() {
     add(TOTAL, &[]).refused(2, &["adds 2 partitions", "records of a key", "pass -y"]);
     add(PARTITIONS - 1, &["-y"]).refused(1, &["INVALID_PARTITIONS", "none is ever taken away"]);
     add(TOTAL, &["-y"]).succeeded();
-    // It is so already.
+    // Repeating the command is a no-op.
     add(TOTAL, &["-y"]).succeeded();
 
-    // A record that names one has the topic looked up at once.
+    // A record addressed to a new partition triggers an immediate metadata refresh.
     let written = within("a new partition is written to", producer.send(named(TOTAL - 1))).await;
     assert_eq!(written.unwrap().offset.0, 0);
     let mut used = BTreeSet::new();

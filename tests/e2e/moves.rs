@@ -1,4 +1,4 @@
-//! Partitions move to other brokers while they are written to and read, and while brokers die.
+//! Moving partitions between brokers under load, while brokers crash.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,8 +25,8 @@ async fn partitions(client: &Client) -> Vec<PartitionFacts> {
     client.admin().describe_topic(&TOPIC.parse().unwrap()).await.unwrap().partitions
 }
 
-/// The replicas of each partition, those that come and those that go. Who leads is left out: brokers
-/// hear of it at different times.
+/// The current, joining and leaving replicas of each partition. Omits the leader, because brokers
+/// learn of leader changes at different times.
 async fn replicas(client: &Client) -> Vec<[Vec<BrokerId>; 3]> {
     let replicas = |partition: PartitionFacts| {
         [partition.replicas, partition.joining_replicas, partition.leaving_replicas]
@@ -34,8 +34,8 @@ async fn replicas(client: &Client) -> Vec<[Vec<BrokerId>; 3]> {
     partitions(client).await.into_iter().map(replicas).collect()
 }
 
-/// Waits until each partition is at rest on the brokers that `wanted` names for it. To be at rest is not enough: a broker
-/// that has not heard of the last move yet shows it at rest where it was.
+/// Waits until each partition has settled on the brokers in `wanted`. Checking only `is_settled` is
+/// not enough: a broker with stale metadata reports the old placement as settled.
 async fn all_have_arrived(client: &Client, wanted: &[BTreeSet<u32>]) {
     let has_arrived = |(partition, wanted): (&PartitionFacts, &BTreeSet<u32>)| {
         let replicas: BTreeSet<u32> = partition.replicas.iter().map(|broker| broker.0).collect();
@@ -81,13 +81,13 @@ async fn replicas_move_while_brokers_die_and_nothing_is_lost() {
         }
         move_to(&stage, &moves, &["-y"]).succeeded();
         if round % 2 == 1 {
-            // A partition of one replica has no acks while its broker is down.
+            // A partition with one replica is unavailable while its broker is down.
             let victim = *brokers.choose(&mut stage.rng).unwrap();
             stage.cluster.broker_mut(victim).kill().unwrap();
             stage.start_all().await;
         }
         if round % 3 == 2 {
-            // Told something else on the way.
+            // Let the next round redirect the moves while they are in progress.
             continue;
         }
         move_to(&stage, &moves, &["-y", "--wait", "60s"]).succeeded();

@@ -1,31 +1,31 @@
-//! Networks of their own for brokers, on a bridge of this machine, where what one sends another can be
-//! lost in silence: the sender holds a wrong hardware address for the receiver.
+//! Puts each broker in its own network namespace on a local bridge. To drop packets silently, the
+//! sender is given a wrong MAC address for the receiver.
 
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Where clients are, beside the brokers by their ids.
+/// The host number of the clients. Brokers use their ids.
 pub(crate) const CLIENTS: u32 = 254;
 
-/// A hardware address that nobody has.
+/// An unused MAC address.
 const NOBODY: &str = "02:74:6c:ff:ff:ff";
 
 /// A host number that no machine has: packets that are routed through it are lost.
 const DEAD_GATEWAY: u32 = 253;
 
-/// A bridge, and a network namespace for each broker. They go when it is dropped.
+/// A bridge and one network namespace per broker, deleted on drop.
 #[derive(Debug)]
 pub(crate) struct Network {
     name: String,
-    /// A number of this process, so that runs beside each other do not meet.
+    /// The subnet number, derived from the process id so that parallel runs don't collide.
     number: u8,
     brokers: u32,
 }
 
 impl Network {
-    /// Makes it; or why this machine does not let us.
+    /// Creates the network, or returns why this machine does not allow it.
     pub(crate) fn new(brokers: u32) -> Result<Self, String> {
         static CREATED: AtomicU32 = AtomicU32::new(0);
         let (process, nth) = (std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
@@ -58,16 +58,16 @@ impl Network {
 
     /// The address of a broker, or of clients.
     pub(crate) fn address(&self, host: u32) -> Ipv4Addr {
-        // A range for tests of networks, RFC 2544.
+        // RFC 2544 reserves this range for network tests.
         Ipv4Addr::new(198, 18, self.number, host as u8)
     }
 
-    /// The words that start a broker in its network.
+    /// The command prefix that runs a broker in its namespace.
     pub(crate) fn launcher(&self, id: u32) -> Vec<OsString> {
         ["ip", "netns", "exec", &self.space(id)].map(OsString::from).to_vec()
     }
 
-    /// From now on nothing arrives that `from` sends to `to`.
+    /// Drops all packets from `from` to `to`.
     pub(crate) fn cut(&self, from: u32, to: u32) {
         self.aim(from, to, NOBODY);
     }
@@ -91,7 +91,7 @@ impl Network {
         ip(&["-n", &self.space(from), "route", "flush", "table", "100"]).unwrap();
     }
 
-    /// From now on everything arrives.
+    /// Undoes all calls to [`Network::cut`].
     pub(crate) fn heal(&self) {
         for from in self.hosts() {
             for to in self.hosts().filter(|to| *to != from) {
@@ -100,12 +100,12 @@ impl Network {
         }
     }
 
-    /// All brokers, and clients.
+    /// The host numbers of all brokers and the clients.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = u32> {
         (1..=self.brokers).chain([CLIENTS])
     }
 
-    /// Has `from` send what is for `to` to a hardware address.
+    /// Sets the MAC address that `from` uses for `to`.
     fn aim(&self, from: u32, to: u32, hardware: &str) {
         let (space, address) = (self.space(from), self.address(to).to_string());
         let (within, device) = match from {
@@ -131,7 +131,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // What was never made cannot be taken down, and says so.
+        // Deletion fails for anything that was never created, so only print the results.
         let spaces = (1..=self.brokers).map(|id| ip(&["netns", "delete", &self.space(id)]));
         let gone: Vec<_> = spaces.chain([ip(&["link", "delete", &self.bridge()])]).collect();
         println!("network {}: {gone:?}", self.name);

@@ -1,5 +1,5 @@
-//! More than a broker can take, and from clients who mean harm: its memory stays within what its
-//! limits add up to, whoever it cannot serve is told so, and those who behave lose nothing.
+//! Overload and abusive clients. The broker's memory stays within its configured limits, excess
+//! requests are rejected with an error, and well-behaved clients lose nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ use tonic::{Code, Status};
 
 use crate::stage::{PATIENCE, Stage, acks_go_on, until, within};
 
-/// Small limits, so that little is needed to cross them.
+/// Low limits, so that they are easy to exceed.
 const SETTINGS: &str = r#"
 [limits]
 in_flight_bytes = "32MiB"
@@ -42,7 +42,7 @@ fetch_streams = 64
 [storage]
 tail_cache = "16MiB"
 "#;
-/// A topic beside the one of the load, for those who mean harm.
+/// A separate topic for the abusive clients.
 const HOSTILE: &str = "hostile";
 const MIB: usize = 1 << 20;
 
@@ -80,7 +80,7 @@ async fn memory_stays_within_the_limits_under_overload_and_malice() {
     })
     .await;
 
-    // Without its followers the broker can only collect.
+    // With its followers paused, the leader cannot commit, so requests pile up.
     let others: Vec<u32> = (1..=3).filter(|id| *id != victim).collect();
     others.iter().for_each(|id| stage.cluster.broker_mut(*id).pause().unwrap());
     let throttled = attack.eager_producers().await;
@@ -101,7 +101,7 @@ async fn memory_stays_within_the_limits_under_overload_and_malice() {
     stage.audit(load, &acks).await;
 }
 
-/// Creates a topic for the attack; gives one of its partitions and who leads it.
+/// Creates the topic for the abusive clients. Returns a partition and its leader.
 async fn hostile_topic(stage: &Stage) -> (u32, u32) {
     let client = stage.client().await;
     let topic = NewTopic::new(HOSTILE.parse().unwrap()).partitions(1);
@@ -117,14 +117,14 @@ async fn hostile_topic(stage: &Stage) -> (u32, u32) {
     (found.unwrap(), 0)
 }
 
-/// What one broker is attacked with.
+/// Abusive clients that target one broker.
 struct Attack {
     address: String,
     partition: u32,
 }
 
 impl Attack {
-    /// A connection that takes little from the broker before it is asked to.
+    /// A connection with small receive windows, so that unread responses stay on the broker.
     async fn channel(&self) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address)).unwrap();
         let endpoint = endpoint.initial_stream_window_size(64 << 10);
@@ -139,8 +139,7 @@ impl Attack {
             .max_decoding_message_size(32 * MIB)
     }
 
-    /// Nearly a gigabyte of messages of which only the beginning ever comes. Gives how many were
-    /// refused.
+    /// Starts nearly 1 GB of messages and never completes them. Returns how many were rejected.
     async fn beginnings(&self) -> usize {
         let (mut calls, open) = (JoinSet::new(), Open::default());
         for _ in 0..8 {
@@ -156,7 +155,7 @@ impl Attack {
         codes.iter().filter(|code| matches!(code, Ok(Some(Code::ResourceExhausted)))).count()
     }
 
-    /// Batches that are none, for topics with names of 256 KiB, from whoever reads no answer.
+    /// Sends invalid batches for topics with 256 KiB names, and never reads the responses.
     async fn deaf_producers(&self) {
         let mut streams = Vec::new();
         for _ in 0..4 {
@@ -170,7 +169,7 @@ impl Attack {
                     batch: vec![0xff; 1 << 10].into(),
                     ..ProduceRequest::default()
                 };
-                // Once the broker reads no more, this waits for ever.
+                // Once the broker applies backpressure, this send would block forever.
                 let sent = timeout(Duration::from_millis(500), requests.send(request)).await;
                 if sent.is_err() {
                     break;
@@ -179,7 +178,7 @@ impl Attack {
         }
     }
 
-    /// A few kilobytes that inflate to 60 MiB, asked for by 64 at a time.
+    /// Writes a few kilobytes that decompress to 60 MiB, and fetches them with 64 concurrent calls.
     async fn bombs(&self) {
         let mut builder = Builder::new();
         let value = vec![0; MIB];
@@ -214,7 +213,7 @@ impl Attack {
         }
     }
 
-    /// 64 streams with all the credit that there is, and 64 calls, whose answers nobody takes.
+    /// Opens 64 streams with maximum credit and 64 calls, and never reads their responses.
     async fn deaf_consumers(&self) {
         let value = vec![7; MIB - 1024];
         let batch = one_record(&value);
@@ -241,12 +240,12 @@ impl Attack {
         let refused = streams.iter().filter_map(|stream| stream.as_ref().err());
         let refused: Vec<_> = refused.map(Status::message).collect();
         assert!(refused.is_empty(), "{refused:?}");
-        // Those that can go on have gone on by then.
+        // Give the calls that can make progress time to do so.
         tokio::time::sleep(Duration::from_secs(1)).await;
         calls.abort_all();
     }
 
-    /// Streams that say nothing, more of them than calls are allowed. Gives how many were refused.
+    /// Opens more idle streams than the call limit allows. Returns how many were rejected.
     async fn many_calls(&self) -> usize {
         let (mut held, mut refused, open) = (Vec::new(), 0, Open::default());
         for _ in 0..4 {
@@ -261,7 +260,7 @@ impl Attack {
         refused
     }
 
-    /// 200 MiB of good batches at once. Gives how many were refused for lack of room.
+    /// Sends 200 MiB of valid batches at once. Returns how many were rejected by the memory limit.
     async fn eager_producers(&self) -> usize {
         let value = vec![7; MIB - 1024];
         let answers = self.send(vec![one_record(&value); 200]).await;
@@ -272,7 +271,7 @@ impl Attack {
         answers.iter().filter(|answer| full(answer)).count()
     }
 
-    /// Sends batches on one stream; gives their answers.
+    /// Sends batches on one stream and returns the responses.
     async fn send(&self, batches: Vec<Bytes>) -> Vec<Answer> {
         let count = batches.len();
         let requests = batches.into_iter().map(|batch| ProduceRequest {
@@ -290,8 +289,8 @@ impl Attack {
     }
 }
 
-/// Keeps request streams open that say nothing more; they end once the last clone is gone. A stream
-/// that never ended would keep its connection for ever.
+/// Keeps idle request streams open until the last clone is dropped. A stream that never ended would
+/// leak its connection.
 #[derive(Clone)]
 struct Open(Arc<watch::Sender<()>>);
 
@@ -309,7 +308,7 @@ impl Open {
     }
 }
 
-/// A message that announces 16 MiB and gives 15 of them; the code with which the call ends.
+/// Sends only 15 MiB of a 16 MiB message, and returns the call's status code.
 async fn beginning(mut channel: Channel, open: Open) -> Option<Code> {
     let mut head = vec![0];
     head.extend((16 * MIB as u32).to_be_bytes());

@@ -1,4 +1,4 @@
-//! How long a producer on the command line tries.
+//! The delivery timeout of `tidelog produce`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use crate::command::tidelog;
 use crate::stage::{PATIENCE, Stage, TOPIC};
 
-/// What the record may take, as the command line says.
+/// The timeout given on the command line.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Far below the two minutes that hold when nothing is said.
+/// An upper bound that is far below the default timeout of two minutes.
 const LONG: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,7 +25,7 @@ async fn produce_gives_up_after_the_timeout_that_it_was_given() {
     input.write_all(b"before\n").unwrap();
     assert!(acks.next().unwrap().unwrap().contains("\"offset\":0"));
 
-    // No majority, no ack: the next record can only wait.
+    // Without a quorum, the next record cannot be acknowledged.
     stage.cluster.kill_many(&[2, 3]).unwrap();
     let began = Instant::now();
     input.write_all(b"after\n").unwrap();

@@ -1,4 +1,4 @@
-//! How long a partition takes no writes when its leader dies or freezes, as a producer sees it.
+//! Measures failover time, as a producer sees it, when a leader crashes or freezes.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tidelog::demo::leader_now;
 use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, acks_go_on, leader, until};
 
 const ROUNDS: u32 = 10;
-/// About 500 sends a second and producer, so more than 200 on each partition.
+/// About 500 sends per second per producer, which is more than 200 per partition.
 const PACE: (usize, Duration) = (1_000, Duration::from_millis(1));
 
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +28,7 @@ async fn frozen_leader_pauses_its_partition_for_two_seconds_at_most() {
     assert!(median <= Duration::from_secs(2), "{median:?}");
 }
 
-/// The longest time between two acks of the partition in each of ten rounds; their median.
+/// The median, over ten rounds, of the longest gap between two acks of the partition.
 async fn median_pause(fault: Fault) -> Duration {
     let mut stage = Stage::alone().await;
     let (load, acks) = stage.load_at(PACE).await;

@@ -1,4 +1,4 @@
-//! What goes into commands and comes out of them by pipes.
+//! Commands that read from and write to pipes.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -6,10 +6,10 @@ use std::process::Stdio;
 use crate::command::{run_with, tidelog};
 use crate::stage::{Stage, TOPIC, until};
 
-/// Larger than a record may be where nothing else is said.
+/// Larger than the default maximum record size.
 const LARGE_BYTES: usize = 3_000_000;
 
-/// As with `| head -1`: nothing new comes that could meet a closed pipe.
+/// As with `| head -1`: the command must exit even though no further write hits the closed pipe.
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_that_go_on_for_ever_end_with_their_reader() {
     let stage = Stage::ready().await;

@@ -1,4 +1,4 @@
-//! Producers that a rate holds back.
+//! Producers that are throttled by a partition's rate limit.
 
 use std::time::Duration;
 
@@ -6,10 +6,11 @@ use tidelog_client::{PartitionId, Position, Record, Until};
 
 use crate::stage::{Stage, TOPIC, within};
 
-/// Five of them are what the partition takes in a second, and what each producer has on its way at once.
+/// The partition accepts five such values per second, and each producer has five in flight.
 const VALUE_BYTES: usize = 32 << 10;
 
-/// A batch is refused while later ones of its producer are on their way, whose sequences are not due then.
+/// A batch is throttled while the producer's later batches are in flight, so those arrive out of
+/// sequence.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_refused_is_written_later_once_and_in_order() {
     let rate = "limits.partition_rate_max = '160KiB'";

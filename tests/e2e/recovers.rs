@@ -1,4 +1,4 @@
-//! The worst day: two of three brokers are lost for good, with their disks, and the third goes on.
+//! Unsafe recovery: two of three brokers are lost with their disks, and the third continues alone.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn is_even(stage: &Stage) -> bool {
     })
 }
 
-/// What a group has committed, in the order of the partitions.
+/// A group's committed offsets, in partition order.
 fn committed(stage: &Stage, group: &str) -> Vec<Value> {
     let told = tidelog(stage, &["group", "describe", group, "--lag", "-o", "json"]);
     if told.code != 0 {
@@ -33,7 +33,7 @@ fn committed(stage: &Stage, group: &str) -> Vec<Value> {
     told.items().iter().map(|one| one["committed"].clone()).collect()
 }
 
-/// Whether a broker is being drained, and nothing is left of it.
+/// Whether a broker is draining and has no replicas left.
 fn is_drained(stage: &Stage, id: u32) -> bool {
     let told = tidelog(stage, &["cluster", "brokers", "-o", "json"]).items();
     let found = told.iter().find(|one| one["broker"] == id).unwrap();
@@ -84,12 +84,12 @@ async fn one_broker_goes_on_when_two_of_three_are_lost_for_good() {
         assert_eq!(group["end_offset"], planned["end_offset"], "what was shown is what goes on");
     }
 
-    // All that was acked had reached it, and is there; so is what the group had committed.
+    // The survivor had every acknowledged record and committed offset, so none may be lost.
     stage.audit_acks(&acks).await;
     until("the group is led", async || committed(&stage, "billing") == offsets).await;
     recover(&stage, &["--all", "--lost", "2,3", "-y"]).refused(1, &["can go on with nothing"]);
 
-    // Their disks turn up: together they would be a majority of what was.
+    // The lost brokers return with their disks. They form a majority of the old membership.
     for id in [2, 3] {
         stage.cluster.broker_mut(id).start().unwrap();
     }
@@ -99,7 +99,7 @@ async fn one_broker_goes_on_when_two_of_three_are_lost_for_good() {
         assert!(said.contains("was declared lost for good"), "{said}");
     }
 
-    // Others take their place, and the survivor is an ordinary broker again.
+    // New brokers replace them, and the cluster returns to normal.
     for expected in [4, 5] {
         assert_eq!(stage.join().await, expected);
     }

@@ -1,5 +1,5 @@
-//! `deploy/rolling-restart` under load: no send fails, nothing is lost, and no broker stops while it is
-//! needed.
+//! `deploy/rolling-restart` under load. No send fails, no record is lost, and no broker stops while
+//! a quorum depends on it.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -18,7 +18,8 @@ async fn brokers_are_restarted_in_turn_and_no_send_fails() {
     let witness = Witness::start(&stage.cluster.bootstrap()).await;
     acks_go_on(&load, 20).await;
 
-    // What the script runs asks this test, to which the brokers belong, and waits.
+    // This test owns the brokers, so the script's restart command signals it through a file and
+    // waits.
     let dir = stage.dir().to_owned();
     let asks = format!(
         "touch {0}/restart-{{}}; until [ -e {0}/restarted-{{}} ]; do sleep 0.05; done",

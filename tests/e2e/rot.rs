@@ -1,5 +1,5 @@
-//! Bits that flip on one broker's disk, anywhere in its logs, indexes, start points and votes, under load: each is
-//! found without anybody asking, nothing of it is served, and all of it comes back.
+//! Bit flips in one broker's logs, indexes, checkpoints and votes under load. The broker must find
+//! each one on its own, never serve corrupt data, and repair it.
 
 mod view;
 
@@ -20,22 +20,23 @@ use crate::command::run;
 use crate::stage::{PARTITIONS, Stage, TOPIC, acks_go_on, leader, rounds, until};
 use crate::witness::Witness;
 
-/// Everything is read again once a second, and not once a week.
+/// Scrub every second instead of every week.
 const SCRUBBING: &str = "[storage]\nscrub_every = \"1s\"\nscrub_rate_max = \"1GiB\"\n";
 
 /// Small enough that there are many segments.
 const SEGMENT_BYTES: &str = "262144";
 
-/// As fast as acks come, but with few records on their way.
+/// Send as fast as acks arrive, with few records in flight.
 const PACE: (usize, Duration) = (200, Duration::ZERO);
 
-/// Bits that flip at a time.
+/// The number of bits flipped per round.
 const FLIPS: usize = 4;
 
-/// One in so many flips hits a log of the cluster itself, which are short beside those of topics.
+/// One in this many flips targets an internal log. They are so small that a uniform choice would
+/// rarely hit them.
 const OWN_IN: u32 = 3;
 
-/// Rounds of flips that one cluster goes through: it has ever more to read again.
+/// The number of rounds per cluster. It is limited because scrubbing slows down as the logs grow.
 const ROUNDS_OF_CLUSTER: u32 = 9;
 
 const GROUP: &str = "billing";
@@ -73,7 +74,7 @@ async fn one_cluster() {
     all_is_whole(&mut stage).await;
 }
 
-/// Flips bits on the disk of any broker, while it runs or while it is stopped.
+/// Flips bits on a random broker, which is either running or stopped.
 async fn flips_are_mended(stage: &mut Stage, is_stopped: bool) {
     let id = stage.rng.random_range(1..4);
     let mut before = metric(stage, id, "tidelog_damage_found_total").await;
@@ -92,12 +93,12 @@ async fn flips_are_mended(stage: &mut Stage, is_stopped: bool) {
     })
     .await;
     let mended: Vec<_> = flips.iter().filter(|flip| flip.fate() == Fate::Mended).collect();
-    // A replica that is filled up anew counts once, however many of its files were damaged.
+    // A rebuilt replica counts once, however many of its files were corrupt.
     let counted = mended.iter().filter(|flip| flip.is_counted);
     let replicas: BTreeSet<_> = counted.map(|flip| flip.path.parent()).collect();
     let mut found = 0.0;
     until("what was mended is counted as found", async || {
-        // Since the broker started.
+        // The metric counts from the broker's start.
         found = metric(stage, id, "tidelog_damage_found_total").await - before;
         found >= replicas.len() as f64
     })
@@ -108,10 +109,10 @@ async fn flips_are_mended(stage: &mut Stage, is_stopped: bool) {
 }
 
 async fn all_is_whole(stage: &mut Stage) {
-    // Nobody has forgotten a vote.
+    // A full restart verifies that no broker has lost its votes.
     stage.cluster.kill_all().unwrap();
     stage.start_all().await;
-    // What lies on each disk now is whole, whoever it belongs to.
+    // All logs on each disk, both user and internal, must now be intact.
     for id in 1..=3 {
         let data = stage.cluster.broker(id).data_dir();
         let logs = [Whose::Users, Whose::Cluster].map(|whose| replicas(data, whose).concat());
@@ -130,7 +131,7 @@ async fn all_is_whole(stage: &mut Stage) {
     }
 }
 
-/// Has the group's coordinator write something.
+/// Commits an offset, so that the coordinator's log grows.
 async fn commit(client: &Client, round: u32) {
     let partition = TopicPartition { topic: TOPIC.parse().unwrap(), partition: PartitionId(0) };
     let offsets = [(partition, Offset(u64::from(round)))];
@@ -153,22 +154,22 @@ async fn metric(stage: &Stage, id: u32, name: &str) -> f64 {
 struct Flip {
     path: PathBuf,
     at: u64,
-    /// The byte as it was, and as it is since.
+    /// The byte before and after the flip.
     bytes: (u8, u8),
-    /// Kept open: no other file can have its number.
+    /// Kept open so that its inode number cannot be reused.
     file: File,
-    /// Whether the broker must count it as damage. Indexes and votes may be written anew before anybody looks, and the
-    /// last writes of a broker that was killed look torn.
+    /// Whether the broker must count it as corruption. Indexes and votes may be rewritten before
+    /// they are checked, and a killed broker's last writes look like torn writes.
     is_counted: bool,
 }
 
-/// What became of it.
+/// The current state of a flipped bit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Stands,
-    /// What was there is there again.
+    /// The original byte was restored.
     Mended,
-    /// The whole file was written anew, or is needed no more.
+    /// The file was rewritten or deleted.
     Replaced,
 }
 
@@ -179,8 +180,8 @@ impl fmt::Debug for Flip {
 }
 
 impl Flip {
-    /// Flips a bit that was written. A broker that is stopped cannot know its votes any more if they are damaged: it
-    /// would be right to stay away.
+    /// Flips a random bit of written data. Skips the votes of a stopped broker, which would
+    /// correctly stay out of the cluster if it lost them.
     fn anywhere(rng: &mut StdRng, data: &Path, is_stopped: bool) -> Self {
         let whose = if rng.random_ratio(1, OWN_IN) { Whose::Cluster } else { Whose::Users };
         loop {
@@ -194,7 +195,8 @@ impl Flip {
         }
     }
 
-    /// `None` where nothing was written yet: behind the last entry there may be blank room.
+    /// Flips a random bit in `files`. Returns `None` if it hit preallocated space after the last
+    /// entry.
     fn within(
         rng: &mut StdRng,
         files: &[(PathBuf, u64)],
@@ -229,7 +231,7 @@ impl Flip {
     }
 }
 
-/// A byte of files of the given lengths, each as likely as any other.
+/// Picks a byte uniformly from files with the given lengths.
 fn place(rng: &mut StdRng, files: &[(PathBuf, u64)]) -> (PathBuf, u64) {
     let mut at = rng.random_range(0..files.iter().map(|(_, bytes)| bytes).sum());
     for (path, bytes) in files {
@@ -252,9 +254,9 @@ pub(crate) fn flip(rng: &mut StdRng, files: &[(PathBuf, u64)]) {
     file.write_all_at(&byte, at).unwrap();
 }
 
-/// Of each partition the files that nothing is written to any more, with their lengths. What lies in
-/// them is behind the durable mark, or followed by entries that prove that it was whole once: so it
-/// counts as damage, and never as a copy that was not written.
+/// The files of each partition that are no longer written to, with their lengths. Their entries are
+/// below the durable mark or followed by valid entries, so the broker treats a flip there as
+/// corruption rather than an incomplete write.
 #[cfg(tidelog_faults)]
 pub(crate) fn settled_files(data: &Path) -> Vec<(PathBuf, u64)> {
     let settled = |files: Vec<(PathBuf, u64)>| {
@@ -265,26 +267,26 @@ pub(crate) fn settled_files(data: &Path) -> Vec<(PathBuf, u64)> {
     replicas(data, Whose::Users).into_iter().flat_map(settled).collect()
 }
 
-/// Whether `other` is of a later segment of the same replica.
+/// Whether `other` belongs to a later segment of the same replica.
 fn is_before(path: &Path, other: &Path) -> bool {
     other.parent() == path.parent() && other.file_stem() > path.file_stem()
 }
 
-/// Whose logs.
+/// User or internal logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Whose {
     Users,
-    /// Metadata, and coordinators of groups.
+    /// The metadata and the group coordinators.
     Cluster,
 }
 
-/// Of each replica its segments, indexes and start points, with their lengths.
+/// The segments, indexes and checkpoints of each replica, with their lengths.
 fn replicas(data: &Path, whose: Whose) -> Vec<Vec<(PathBuf, u64)>> {
     let mut replicas = Vec::new();
     for dir in fs::read_dir(data).unwrap() {
         let dir = dir.unwrap().path();
         let name = dir.file_name().unwrap().to_str().unwrap();
-        // The cluster's own topics have ids of zeros.
+        // The ids of internal topics start with zeros.
         let owner = match name.split('-').next() {
             Some("metadata" | "00000000") => Whose::Cluster,
             _ => Whose::Users,
@@ -298,7 +300,7 @@ fn replicas(data: &Path, whose: Whose) -> Vec<Vec<(PathBuf, u64)>> {
             path.extension()
                 .is_some_and(|it| ["log", "start", "idx"].iter().any(|live| it == *live))
         };
-        // One may go at any moment.
+        // The broker may delete a file at any moment.
         let files = paths.filter(is_live).filter_map(with_length);
         replicas.push(files.collect());
     }

@@ -1,4 +1,4 @@
-//! What most tests need: a cluster of the binary under test, a topic, a load, and the audit.
+//! The shared test fixture: a cluster of the binary under test, a topic, a load, and the audit.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,11 +19,12 @@ use tokio::time::{Instant, sleep};
 use crate::command::BINARY;
 use crate::witness::Witness;
 
-/// Two clusters at a time keep two cores busy; more would only make deadlines miss.
+/// Limits concurrent clusters. Two saturate two cores, and more would cause timeouts.
 static STAGES: Semaphore = Semaphore::const_new(STAGES_MAX);
 const STAGES_MAX: usize = 2;
 
-/// A long time for anything that should take a second: a loaded machine must not fail a test.
+/// A generous timeout for steps that take about a second, so that a busy machine does not fail
+/// tests.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) const POLL: Duration = Duration::from_millis(10);
 pub(crate) const TOPIC: &str = "orders";
@@ -45,12 +46,12 @@ impl Stage {
         Self::with(3, |_| ()).await
     }
 
-    /// `nodes` brokers, not started, after changes to their setup.
+    /// `nodes` brokers, not started, with `change` applied to their setup.
     pub(crate) async fn with(nodes: u32, change: impl FnOnce(&mut Setup)) -> Self {
         Self::taking(1, nodes, change).await
     }
 
-    /// Three brokers as with [`Stage::ready`], and no other cluster beside them: to measure.
+    /// Like [`Stage::ready`], but no other cluster runs at the same time. For measurements.
     pub(crate) async fn alone() -> Self {
         let mut stage = Self::taking(STAGES_MAX, 3, |_| ()).await;
         stage.start_all().await;
@@ -86,13 +87,13 @@ impl Stage {
         self.dir.as_ref().unwrap().path()
     }
 
-    /// Starts whoever does not run and waits until all are ready.
+    /// Starts all stopped brokers and waits until every broker is ready.
     pub(crate) async fn start_all(&mut self) {
         self.cluster.start_all().unwrap();
         self.cluster.ready(PATIENCE).await.unwrap();
     }
 
-    /// Starts a new broker that joins, and no other that may be down.
+    /// Adds a new broker to the cluster, without starting any that are down.
     pub(crate) async fn join(&mut self) -> u32 {
         let id = self.cluster.join().unwrap();
         let new = self.cluster.broker_mut(id);
@@ -116,15 +117,15 @@ impl Stage {
         }
     }
 
-    /// Producers that go on until [`Load::finish`], at a pace that leaves the machine some air: many
-    /// in flight slowly, or few as fast as acks come.
+    /// Starts producers that run until [`Load::finish`]. To avoid saturating the machine, they
+    /// either send slowly with many records in flight, or quickly with few.
     pub(crate) async fn load(&mut self) -> (Load, PathBuf) {
         let paces = [(1_000, Duration::from_millis(1)), (40, Duration::ZERO)];
         let pace = *paces.choose(&mut self.rng).unwrap();
         self.load_at(pace).await
     }
 
-    /// Producers with so many records in flight and such a pause after each send.
+    /// Starts producers with the given in-flight limit and pause after each send.
     pub(crate) async fn load_at(
         &mut self,
         (in_flight_max, pause): (usize, Duration),
@@ -146,14 +147,15 @@ impl Stage {
         (Load::start(setup).await.unwrap(), dir)
     }
 
-    /// Ends a load and compares the whole topic with it. No other load may have used the topic.
+    /// Stops a load and checks the whole topic against its acks. No other load may have used the
+    /// topic.
     pub(crate) async fn audit(&mut self, load: Load, acks: &Path) {
         self.finish(load).await;
         self.audit_acks(acks).await;
     }
 
-    /// The same, and what a consumer saw meanwhile must be there too.
-    /// How many records were acked.
+    /// Like [`Stage::audit`], but also checks the records that `witness` read. Returns the number
+    /// of acks.
     pub(crate) async fn audit_with(&mut self, load: Load, acks: &Path, witness: Witness) -> u64 {
         self.finish(load).await;
         self.compare(acks, Some(witness)).await
@@ -165,7 +167,7 @@ impl Stage {
         assert_eq!((tide.failed(), tide.failures()), (0, Vec::new()), "a send failed for good");
     }
 
-    /// Compares the whole topic with the acks of an ended load.
+    /// Checks the whole topic against the acks of a finished load.
     pub(crate) async fn audit_acks(&self, acks: &Path) {
         self.compare(acks, None).await;
     }
@@ -183,7 +185,7 @@ impl Stage {
         verdict.acked
     }
 
-    /// What an ended load wrote down, and what the topic holds now.
+    /// Returns the acks of a finished load together with the topic's current contents.
     pub(crate) async fn ledger(&self, acks: &Path) -> (Ledger, Orders) {
         let client = self.client().await;
         let (mut ledger, orders) = ledger_of(acks, PRODUCERS).unwrap();
@@ -203,7 +205,7 @@ impl Drop for Stage {
     }
 }
 
-/// Waits for `what`, for a time that only something broken uses up.
+/// Awaits `work`, and panics with `what` after [`PATIENCE`].
 pub(crate) async fn within<T>(what: &str, work: impl Future<Output = T>) -> T {
     match tokio::time::timeout(PATIENCE, work).await {
         Ok(done) => done,
@@ -211,7 +213,7 @@ pub(crate) async fn within<T>(what: &str, work: impl Future<Output = T>) -> T {
     }
 }
 
-/// Asks until the answer is yes.
+/// Polls until `holds` returns true, and panics with `what` after [`PATIENCE`].
 pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !holds().await {
@@ -220,7 +222,7 @@ pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// The leader of a partition of the topic, as soon as there is one.
+/// Waits until a partition of the topic has a leader, and returns it.
 pub(crate) async fn leader(client: &Client, partition: u32) -> u32 {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -236,7 +238,7 @@ async fn leader_now(client: &Client, partition: u32) -> Result<Option<u32>, Erro
     tidelog::demo::leader_now(client, TOPIC, partition).await
 }
 
-/// Waits until `more` records of every partition were acked after now.
+/// Waits for `more` further acks on every partition.
 pub(crate) async fn acks_go_on(load: &Load, more: u64) {
     let tide = load.tide();
     let goals: Vec<u64> = (0..PARTITIONS).map(|p| tide.acked_of(p) + more).collect();
@@ -244,7 +246,7 @@ pub(crate) async fn acks_go_on(load: &Load, more: u64) {
     within("acks of every partition go on", reached).await;
 }
 
-/// The number of rounds that a random test makes.
+/// The number of rounds for a randomized test: `TIDELOG_E2E_ROUNDS`, or else `default`.
 pub(crate) fn rounds(default: u32) -> u32 {
     let rounds = std::env::var("TIDELOG_E2E_ROUNDS").ok();
     rounds.map_or(default, |rounds| rounds.parse().expect("TIDELOG_E2E_ROUNDS is a number"))

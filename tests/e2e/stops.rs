@@ -1,4 +1,4 @@
-//! Whether a broker may be stopped, and what is said when it is needed.
+//! `tidelog cluster can-stop`: whether a broker can be stopped safely, and why not.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ fn can_stop(stage: &Stage, id: u32, more: &[&str]) -> Ended {
     run(&[&["cluster", "can-stop", &id, "-b", &bootstrap, "-o", "json"], more].concat())
 }
 
-/// The same, of the broker that the environment names.
+/// Runs `can-stop` with the broker id in `TIDELOG_BROKER_ID`.
 fn can_stop_by_variable(stage: &Stage, id: &str) -> Ended {
     let bootstrap = stage.cluster.bootstrap().join(",");
     let mut command = tidelog(&["cluster", "can-stop", "-b", &bootstrap, "-o", "json"]);
@@ -53,7 +53,7 @@ async fn a_broker_that_is_needed_is_not_to_be_stopped() {
         let reason = risks[0]["reason"].as_str().unwrap();
         assert!(reason.contains("2 of its 3 replicas are needed"), "{told}");
     }
-    // Nobody relies on the one that is down.
+    // Stopping the broker that is already down is safe.
     can_stop(&stage, 3, &["--wait", "30s"]).succeeded();
 
     stage.start_all().await;

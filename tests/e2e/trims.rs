@@ -1,4 +1,4 @@
-//! The oldest records are deleted on demand: by offset, by time, all of them, and for good.
+//! Deleting the oldest records: by offset, by time, or all of them. Deleted records never return.
 
 use std::path::{Path, PathBuf};
 
@@ -26,7 +26,7 @@ impl Tidelog {
         serde_json::from_str(&ended.succeeded().stdout).unwrap()
     }
 
-    /// The values that a reader from the start gets.
+    /// The values in partition 0, from its start.
     fn values(&self) -> Vec<String> {
         let args = ["consume", TOPIC, "-p", "0", "--until", "end", "-f", "%v\\n"];
         let read = run(&[&args[..], &["-b", &self.bootstrap]].concat()).succeeded();
@@ -34,7 +34,7 @@ impl Tidelog {
     }
 }
 
-/// Three brokers that look so often what they can delete, and a topic of one partition.
+/// Starts three brokers with the given cleanup interval, and creates a topic with one partition.
 async fn cleaning_every(pause: &str, configs: &[&str]) -> (Stage, Tidelog) {
     let quick = format!("storage.clean_every = '{pause}'");
     let mut stage = Stage::with(3, |setup| setup.settings = quick.parse().unwrap()).await;
@@ -52,17 +52,17 @@ async fn trimmed_records_are_gone_for_good_and_no_others() {
     let produce = ["produce", TOPIC, "-p", "0", "-b", &tidelog.bootstrap];
     run_with(&produce, lines.as_bytes()).succeeded();
 
-    // Offsets in the middle of a batch, too.
+    // The offset may be in the middle of a batch.
     let trimmed = tidelog.trim("37");
     let item = &trimmed["items"][0];
     assert_eq!((&item["log_start"], &item["deleted"]), (&37.into(), &37.into()), "{trimmed}");
     assert_eq!(tidelog.values().first().map(String::as_str), Some("r37"));
-    // It never goes back, and there is nothing to be asked about.
+    // The log start never moves back, so this is a no-op that needs no confirmation.
     let again = tidelog.trim("12");
     assert_eq!(again["items"].as_array().map(Vec::len), Some(0), "{again}");
     let beyond = ["topic", "trim", TOPIC, "--before", "101", "-p", "0", "-y"];
     tidelog.run(&beyond).refused(1, &["orders/0", "ends at offset 100", "OFFSET_OUT_OF_RANGE"]);
-    // Other partitions are shorter: then none loses anything.
+    // If the offset is out of range for any partition, no partition is trimmed.
     let some = ["topic", "trim", TOPIC, "--before", "50", "-y"];
     tidelog.run(&some).refused(1, &["ends at offset 0", "OFFSET_OUT_OF_RANGE"]);
     let unasked = ["topic", "trim", TOPIC, "--before", "end"];
@@ -88,7 +88,7 @@ async fn old_records_go_by_themselves() {
     let (mut stage, tidelog) = cleaning_every("100ms", &configs).await;
     let produce = ["produce", TOPIC, "-p", "0", "-b", &tidelog.bootstrap];
     let mut round = 0;
-    // One leader from the first record on: nobody was elected since who could have seen a time.
+    // Retention must work without an election: the same leader has written every record.
     until("the first records are gone", async || {
         round += 1;
         let lines: String = (0..50).map(|n| format!("round {round} {n:.<90}\n")).collect();
@@ -103,7 +103,7 @@ async fn old_records_go_by_themselves() {
         tidelog.values().is_empty()
     })
     .await;
-    // This one is alone in the only segment that is left.
+    // This record is alone in the only remaining segment.
     run_with(&produce, b"a last one\n").succeeded();
     assert_eq!(tidelog.values(), ["a last one"]);
     stage.cluster.kill_all().unwrap();
@@ -135,7 +135,7 @@ async fn files_of_deleted_segments_are_written_over_and_nothing_of_them_comes_ba
     assert!(!holds_leftovers(&data));
 }
 
-/// Whether a segment below `data` has more than zeros behind its entries.
+/// Whether a segment under `data` has non-zero bytes after its last entry.
 fn holds_leftovers(data: &Path) -> bool {
     let listed = |dir: &Path| dir.read_dir().into_iter().flatten().flatten().map(|it| it.path());
     let has_more = |path: PathBuf| {

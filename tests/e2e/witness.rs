@@ -1,4 +1,4 @@
-//! A consumer that follows the topic while brokers die, and remembers what it was shown.
+//! A reader that tails the topic while brokers crash, and remembers every record.
 
 use std::sync::{Arc, Mutex};
 
@@ -9,10 +9,10 @@ use tokio::task::JoinHandle;
 
 use crate::stage::{PARTITIONS, TOPIC, until};
 
-/// What a reader saw so far, by partition.
+/// The records read so far, by partition.
 type Seen = Arc<Mutex<Vec<Vec<Read>>>>;
 
-/// Follows every partition from its first record until it is asked what it saw.
+/// Reads every partition from its start until [`Witness::testimony`] is called.
 pub(crate) struct Witness {
     seen: Seen,
     task: JoinHandle<()>,
@@ -33,8 +33,8 @@ impl Witness {
         Self { seen, task }
     }
 
-    /// What it saw, once it has come to the end of the topic, of which all `reads` are known. Fails when the reader could not
-    /// follow.
+    /// Waits until the reader has reached the end of `reads`, the topic's full contents, and
+    /// returns what it read. Panics if the reader failed.
     pub(crate) async fn testimony(self, reads: &[Read]) -> Vec<Vec<Read>> {
         let ends = (0..PARTITIONS).map(|partition| {
             let of = reads.iter().filter(|read| read.partition.0 == partition);
@@ -48,7 +48,7 @@ impl Witness {
         })
         .await;
         self.task.abort();
-        // Ended by that, or before it by itself.
+        // The task must have ended through this abort, not on its own.
         let ended = self.task.await;
         assert!(ended.is_err_and(|err| err.is_cancelled()), "the reader gave up");
         std::mem::take(&mut self.seen.lock().unwrap())

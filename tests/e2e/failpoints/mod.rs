@@ -1,11 +1,11 @@
-//! Brokers that end themselves in the middle of what they do: before, within and after every write,
-//! fsync, rename, removal, ack, apply, vote and snapshot step; one alone, or with all others at the
-//! same moment. Between deaths some steps fail with `EIO`, some disks are slow, and bits of one broker
-//! flip. All under load; after each storm the audit.
+//! Crashes brokers at failpoints under load: before, during and after every write, fsync, rename,
+//! removal, ack, apply, vote and snapshot step. Brokers crash alone or all at once. Between
+//! crashes, some steps fail with `EIO`, some disks are slow, and bits flip on one broker. An audit
+//! follows each storm (series of crashes).
 //!
-//! `TIDELOG_E2E_ROUNDS=2100` makes so many deaths at failpoints instead of the default. That takes more than an hour:
-//! with `TIDELOG_E2E_TALLY=FILE` the counts are kept there after each audit, and a run that was broken off goes on
-//! with them. Whoever names a file again says that the code is the same.
+//! `TIDELOG_E2E_ROUNDS=2100` sets the number of crashes; that many take over an hour. With
+//! `TIDELOG_E2E_TALLY=FILE`, the counts are saved after each audit, so an interrupted run can
+//! resume. Reuse the file only if the code has not changed.
 
 mod storm;
 mod tally;
@@ -23,22 +23,23 @@ use traffic::Traffic;
 use crate::stage::PARTITIONS;
 use crate::witness::Witness;
 
-/// Deaths that one cluster goes through before its audit, and before the next is formed.
+/// The number of crashes per cluster, after which it is audited and replaced.
 const DEATHS_OF_CLUSTER: u32 = 120;
 
-/// Small, so that segments, their indexes and their start points come and go.
+/// Small, so that segments, indexes and checkpoints are created and deleted often.
 const SEGMENT_BYTES: &str = "65536";
 
-/// Records in flight of one producer, and its pause after each: many small steps rather than few large.
+/// Each producer's records in flight and its pause after each send. Favours many small writes.
 const PACE: (usize, std::time::Duration) = (100, std::time::Duration::from_millis(1));
 
-/// Each site ends so many brokers before the long run counts as one that went everywhere.
+/// The minimum number of crashes at each failpoint in a long run.
 const KILLS_OF_SITE: u32 = 20;
 
-/// So often the long run ends all brokers at the same moment.
+/// The minimum number of simultaneous crashes of all brokers in a long run.
 const ALL_AT_ONCE_MIN: u32 = 200;
 
-/// From so many deaths on, every site must have had its turn, and so many brokers must have died under load.
+/// A run with at least this many crashes is *long*. It must cover every failpoint and have this
+/// many crashes under load.
 const LONG: u32 = 2_000;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -49,7 +50,7 @@ async fn brokers_that_die_at_any_step_lose_nothing() {
     let mut tally = Tally::new(deaths);
     if let Some(kept) = kept.as_ref().filter(|kept| kept.exists()) {
         tally.go_on(&fs::read_to_string(kept).unwrap());
-        // On a line of its own: another test may be telling right now how it ended.
+        // Start a new line, because another test may be printing its result.
         println!("\nfigure records audited: {}", tally.audited);
     }
     let last = if deaths >= LONG { u32::MAX } else { deaths };
@@ -69,8 +70,8 @@ async fn brokers_that_die_at_any_step_lose_nothing() {
     }
 }
 
-/// Forms a cluster, ends its brokers until there were `deaths` in all or every site had its share, and
-/// audits it.
+/// Starts a cluster, crashes its brokers until the total reaches `deaths` or every failpoint has
+/// met its quota, and audits it.
 async fn one_cluster(tally: &mut Tally, deaths: u32) {
     let clean = toml::toml! {
         [storage]

@@ -1,4 +1,4 @@
-//! Plants failpoints in brokers, watches them end, and starts them again.
+//! Arms failpoints in brokers, waits for them to crash, and restarts them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,58 +20,60 @@ use crate::stage::{POLL, Stage, acks_go_on};
 
 const BROKERS: u32 = 3;
 
-/// The one whose bits flip: never more than one copy of a record.
+/// The only broker whose bits are flipped, so at most one copy of a record is corrupt.
 pub(super) const ROTTING: u32 = 3;
 
-/// About as much as the head of a segment.
+/// The approximate size of a segment header.
 const HEAD_BYTES: u64 = 128;
 
-/// One in so many flips hits one. More: all behind it is fetched anew, and nothing is left to be mended in place.
+/// One in this many flips hits a segment header. That makes the broker refetch everything after it,
+/// so more would leave nothing to repair in place.
 const HEADS: u32 = 6;
 
-/// Deaths between two calms.
+/// The number of crashes between two calm periods.
 const DEATHS: u32 = 20;
 
-/// Deaths while a cluster forms.
+/// The number of crashes during cluster bootstrap.
 const DEATHS_OF_FORMATION: u32 = 24;
 
-/// One in so many deaths takes all other brokers with it.
+/// One in this many crashes also kills all other brokers.
 const ALL_AT_ONCE: u32 = 5;
 
-/// How long a broker runs without coming to any of its failpoints, and how long one in four does: what
-/// is old is thrown away every 10 seconds.
+/// How long to wait for a broker to reach a failpoint. One in `LONG` waits uses `WAIT_LONG`,
+/// because some cleanup runs only every 10 seconds.
 const WAIT: Duration = Duration::from_secs(4);
 const WAIT_LONG: Duration = Duration::from_secs(15);
 const LONG: u32 = 4;
 
-/// Bits that flip at a time while there is a place that only rot leads to.
+/// The number of bits to flip at once while a failpoint that needs corruption is below its quota.
 const FLIPS: u32 = 3;
 
-/// One in so many deaths strands another broker, while there is a place that only such a one comes to; more
-/// when few other places are left.
+/// One in this many crashes strands another broker, while a failpoint that needs a stranded broker
+/// is below its quota. The rate rises when few other failpoints remain.
 const STRANDS: usize = 10;
 
-/// How long a stranded broker writes what no other one gets, and how long the others then write what it does not
-/// get: more than they keep.
+/// How long a stranded broker writes alone, and how long the others then write without it. The
+/// latter exceeds their retention.
 const ALONE: Duration = Duration::from_millis(50);
 const AWAY: Duration = Duration::from_secs(6);
 
-/// So many brokers in a row that come to none of theirs are a list of places where nothing comes by.
+/// If this many broker runs in a row reach no failpoint, the remaining ones are considered
+/// unreachable.
 const IN_VAIN_MAX: u32 = 300;
 
-/// What is planted in a broker.
+/// The fault armed in a broker.
 enum Plant {
-    /// Any of these sites ends it.
+    /// The broker crashes at any of these failpoints.
     Kill(Vec<Site>),
-    /// The step of this site fails.
+    /// The operation at this failpoint fails with `EIO`.
     Eio(Site),
 }
 
-/// A broker's life that ends by what was planted.
+/// One run of a broker process with an armed fault.
 struct Life {
     plant: Plant,
     until: Instant,
-    /// Where its part of the broker's log begins.
+    /// The position in the broker's log file where this run's output starts.
     log_from: u64,
 }
 
@@ -79,9 +81,9 @@ pub(super) struct Storm<'a> {
     stage: &'a mut Stage,
     tally: &'a mut Tally,
     lives: BTreeMap<u32, Life>,
-    /// Lives since the last death at a failpoint.
+    /// Broker runs since the last crash at a failpoint.
     in_vain: u32,
-    /// Brokers that stay away, and until when.
+    /// Brokers that are kept down, and until when.
     away: BTreeMap<u32, Instant>,
 }
 
@@ -90,7 +92,7 @@ impl<'a> Storm<'a> {
         Self { stage, tally, lives: BTreeMap::new(), in_vain: 0, away: BTreeMap::new() }
     }
 
-    /// Forms a cluster out of brokers that die meanwhile.
+    /// Bootstraps a cluster while its brokers crash.
     pub(super) async fn of_formation(stage: &'a mut Stage, tally: &'a mut Tally) {
         let mut storm = Self::new(stage, tally);
         let (before, all_at_once) = (storm.kills(), storm.tally.all_at_once);
@@ -99,28 +101,28 @@ impl<'a> Storm<'a> {
         storm.deaths(DEATHS_OF_FORMATION, &forms).await;
         storm.end_all();
         storm.tally.forming += storm.kills() - before;
-        // There was nothing yet that could be lost.
+        // Don't count simultaneous crashes during bootstrap: there was no data to lose.
         storm.tally.all_at_once = all_at_once;
         storm.start_calm().await;
     }
 
-    /// Deaths at failpoints so far.
+    /// The number of crashes at failpoints so far.
     pub(super) fn kills(&self) -> u32 {
         self.tally.kills()
     }
 
-    /// Whether there is a site that can end a broker of a formed cluster and has not done so enough.
+    /// Whether any failpoint that is reachable after bootstrap is still below its quota.
     pub(super) fn is_due(&self) -> bool {
         self.tally.is_due(&is_of_formed)
     }
 
-    /// Lets brokers die, each as soon as it comes to what is planted in it.
+    /// Runs one storm, in which brokers crash at their armed failpoints.
     pub(super) async fn rage(&mut self) {
         self.end_all();
         self.deaths(DEATHS, &is_of_formed).await;
     }
 
-    /// Ends all brokers at once and starts them with nothing planted: they must serve as before.
+    /// Kills all brokers, restarts them without failpoints, and checks that writes succeed.
     pub(super) async fn calm(&mut self, load: &Load) {
         self.end_all();
         self.start_calm().await;
@@ -187,8 +189,9 @@ impl<'a> Storm<'a> {
             && self.stage.rng.random_range(0..others.clamp(2, STRANDS)) == 0
     }
 
-    /// Has another broker than the one that ended be left alone for a moment, and then stay away. What it has
-    /// written alone it must cut off when it comes back, and what it has missed is there no more.
+    /// Strands a broker other than `ended`: runs it alone briefly, then keeps it down. On its
+    /// return it must truncate the entries it wrote alone, and the entries it missed have been
+    /// deleted.
     async fn strand_another(&mut self, ended: u32) {
         let others: Vec<u32> = (1..=BROKERS).filter(|id| *id != ended).collect();
         let stranded = *others.choose(&mut self.stage.rng).unwrap();
@@ -212,14 +215,14 @@ impl<'a> Storm<'a> {
         ids.into_iter().for_each(|id| self.bury(id, None));
     }
 
-    /// Counts what ended a broker: by itself with a status, or from outside.
+    /// Records why a broker stopped. `ended` is its exit status, or `None` if the test killed it.
     fn bury(&mut self, id: u32, ended: Option<ExitStatus>) {
         let life = self.lives.remove(&id).expect("only a living broker ends");
         let said = self.said(id, life.log_from);
         let died = said.lines().find_map(|line| line.strip_prefix(DYING));
         let failed = said.contains(FAILING);
         match (life.plant, ended) {
-            // It may have come to one in the moment in which it was killed.
+            // The broker may have reached a failpoint just as it was killed.
             (Plant::Kill(sites), _) if died.is_some() => {
                 let at = died.unwrap_or_default().trim();
                 let site = sites.into_iter().find(|site| site.to_string() == at);
@@ -241,7 +244,7 @@ impl<'a> Storm<'a> {
         }
     }
 
-    /// What a broker logged from a place on.
+    /// Returns a broker's log output from byte `from` onwards.
     fn said(&self, id: u32, from: u64) -> String {
         let mut log = File::open(self.stage.cluster.broker(id).log()).unwrap();
         log.seek(SeekFrom::Start(from)).unwrap();
@@ -250,7 +253,7 @@ impl<'a> Storm<'a> {
         String::from_utf8_lossy(&said).into_owned()
     }
 
-    /// Starts a broker with something planted, the one that rots with a bit flipped now and then.
+    /// Starts a broker with a fault armed. For [`ROTTING`], sometimes flips bits first.
     fn start(&mut self, id: u32, of: &impl Fn(&Site) -> bool) {
         let may_rot = id == ROTTING && self.stage.cluster.broker(id).data_dir().exists();
         let flips = match self.tally.is_due(&|site| of(site) && is_of_rot(site)) {
@@ -264,7 +267,7 @@ impl<'a> Storm<'a> {
         let mut faults = Vec::new();
         let mut variables = BTreeMap::new();
         let plant = if !self.away.is_empty() {
-            // Those that are there go on, so that whoever comes back has missed something.
+            // Keep the other brokers running, so that the stranded one falls behind.
             Plant::Kill(Vec::new())
         } else if rng.random_ratio(1, 10) {
             let disks: Vec<Site> = sites().filter(|site| is_of_disk(site) && of(site)).collect();
@@ -291,7 +294,7 @@ impl<'a> Storm<'a> {
         variables.insert(faults::VARIABLE.to_owned(), faults.join(","));
         let wait = match &plant {
             _ if !self.away.is_empty() => AWAY + WAIT,
-            // It is there for the others.
+            // This broker has no failpoints and only provides a quorum for the others.
             Plant::Kill(sites) if sites.is_empty() => WAIT_LONG * 4,
             _ if rng.random_ratio(1, LONG) => WAIT_LONG,
             _ => WAIT,
@@ -303,8 +306,8 @@ impl<'a> Storm<'a> {
         self.lives.insert(id, Life { plant, until: Instant::now() + wait, log_from });
     }
 
-    /// Flips a bit in what the broker that rots has written for good, and no other has lost: anywhere,
-    /// or where a segment begins, which is looked at by whoever opens it.
+    /// Flips a bit in the durable data of [`ROTTING`], which the other brokers still hold. The bit
+    /// is either anywhere or in a segment header, which is checked whenever the segment is opened.
     fn flip(&mut self) {
         let mut files = rot::settled_files(self.stage.cluster.broker(ROTTING).data_dir());
         if self.stage.rng.random_ratio(1, HEADS) {
@@ -317,17 +320,18 @@ impl<'a> Storm<'a> {
     }
 }
 
-/// A broker of a formed cluster knows who it is.
+/// Whether `site` is reachable after bootstrap, when the broker's identity is already written.
 pub(super) fn is_of_formed(site: &Site) -> bool {
     site.what != "identity"
 }
 
-/// A broker comes there only if its log went another way than that of the others, or ends before theirs begins.
+/// Whether `site` is reachable only if the broker's log has diverged, or ends before the leader's
+/// starts.
 fn is_of_stranded(site: &Site) -> bool {
     site.what == "replica" && matches!(site.step, "truncate" | "install")
 }
 
-/// A broker comes there only if it finds damage on its disk.
+/// Whether `site` is reachable only if the broker finds corruption.
 fn is_of_rot(site: &Site) -> bool {
     site.what == "aside"
 }

@@ -1,4 +1,4 @@
-//! What ended brokers, how often.
+//! Counts crashes per failpoint (site) and chooses the failpoints to arm next.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,35 +8,35 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tidelog_types::failpoint::{Site, sites};
 
-/// How many sites beside those that are due are planted at a time.
+/// How many failpoints that have met their quota are armed alongside those that have not.
 const OTHERS: usize = 5;
 
-/// A site that was waited for in vain so often is one that is seldom reached.
+/// A failpoint that was armed this many times without being reached counts as rare.
 const SELDOM: u32 = 10;
 
-/// A failpoint that another one opens the way to: only after a death at it there is something to do.
+/// Pairs of failpoints where the first is reachable only after a crash at the second.
 const OPENERS: [(&str, &str); 1] = [("votes/cut", "votes/write/half")];
 
-/// What is counted beside places and failures.
+/// The counters other than crashes and failures per failpoint.
 const OTHERS_COUNTED: [&str; 6] =
     ["all at once", "from outside", "slow disks", "flips", "records audited", "while forming"];
 
-/// How often a broker comes to a failpoint at most until it ends there.
+/// The choices for how many times a broker may reach a failpoint until it crashes there.
 const PASSES: [u64; 8] = [1, 1, 1, 2, 3, 5, 10, 50];
 
 /// Counts over a whole run.
 pub(super) struct Tally {
     sites: BTreeMap<Site, Count>,
-    /// How many deaths of each site are enough.
+    /// The required number of crashes per failpoint.
     quota: u32,
-    /// Steps that failed on purpose, by name.
+    /// Injected I/O errors, by step name.
     failures: BTreeMap<String, u32>,
     pub(super) all_at_once: u32,
     pub(super) from_outside: u32,
     pub(super) slow: u32,
     pub(super) flips: u32,
     pub(super) audited: u32,
-    /// Deaths at failpoints before there was a cluster, and a load.
+    /// Crashes during bootstrap, before the load started.
     pub(super) forming: u32,
 }
 
@@ -47,7 +47,7 @@ struct Count {
 }
 
 impl Tally {
-    /// For a run that ends after `deaths`, spread over all sites.
+    /// Creates a tally that spreads `deaths` crashes evenly over all failpoints.
     pub(super) fn new(deaths: u32) -> Self {
         Self {
             quota: deaths.div_ceil(sites().count() as u32),
@@ -62,7 +62,7 @@ impl Tally {
         }
     }
 
-    /// All counts, a line each: what, how often, and how often a place was waited for in vain.
+    /// Serializes the counters, one per line: name, count, and times armed without being reached.
     pub(super) fn counts(&self) -> String {
         let sites = self.sites.iter().map(|(site, count)| (site.to_string(), *count));
         let failures = self.failures.iter().map(|(step, times)| (format!("EIO {step}"), *times));
@@ -74,7 +74,7 @@ impl Tally {
         sites.chain(once).map(line).collect()
     }
 
-    /// Takes over what an earlier run has counted.
+    /// Restores the counters of an earlier run.
     pub(super) fn go_on(&mut self, counts: &str) {
         for line in counts.lines() {
             let (what, numbers) = line.split_once(": ").expect("a count");
@@ -101,7 +101,7 @@ impl Tally {
         [all_at_once, from_outside, slow, flips, audited, forming]
     }
 
-    /// Deaths at failpoints.
+    /// The total number of crashes at failpoints.
     pub(super) fn kills(&self) -> u32 {
         self.sites.values().map(|count| count.kills).sum()
     }
@@ -122,20 +122,22 @@ impl Tally {
         self.sites.get_mut(&site).expect("every site is counted")
     }
 
-    /// Whether one of these sites has not yet ended as many brokers as it should.
+    /// Whether any failpoint that matches `of` is below its quota.
     pub(super) fn is_due(&self, of: &impl Fn(&Site) -> bool) -> bool {
         self.count_due(of) > 0
     }
 
-    /// How many of these sites have not.
+    /// The number of failpoints that match `of` and are below their quota.
     pub(super) fn count_due(&self, of: &impl Fn(&Site) -> bool) -> usize {
         self.sites.iter().filter(|(site, count)| of(site) && count.kills < self.quota).count()
     }
 
-    /// The sites that have not yet ended as many brokers as they should: those that are seldom reached, and about
-    /// half of the others. What is reached at every start comes off the list soon, and brokers then live for long
-    /// enough to reach the rest.
-    /// Now and then some of the others, too: what only comes after a death at one of them still comes.
+    /// Chooses failpoints to arm from those below their quota: all rare ones and about half of the
+    /// rest. Failpoints on the startup path meet their quota early, after which brokers live long
+    /// enough to reach the others.
+    ///
+    /// Sometimes adds failpoints that have met their quota, because some code runs only after a
+    /// crash there.
     pub(super) fn due(&self, rng: &mut StdRng, of: &impl Fn(&Site) -> bool) -> Vec<Site> {
         let all = self.sites.iter().filter(|(site, _)| of(site));
         let (due, full): (Vec<_>, Vec<_>) = all.partition(|(_, count)| count.kills < self.quota);
@@ -163,27 +165,27 @@ impl Tally {
         due
     }
 
-    /// Whether it was waited for in vain again and again.
+    /// Whether `site` was repeatedly armed without being reached.
     fn is_seldom(&self, site: Site) -> bool {
         self.sites[&site].missed >= SELDOM
     }
 
-    /// How often a broker passes a site before it ends there: not at all, where that happens seldom.
+    /// Chooses on which pass through `site` the broker crashes. Rare failpoints crash on the first.
     pub(super) fn passes(&self, rng: &mut StdRng, site: Site) -> u64 {
         match self.sites[&site].missed {
-            // The first write of a life repeats what is there already.
+            // The first write after a start only repeats what is already on disk.
             _ if site.what == "votes" && site.step == "write" => rng.random_range(2..6),
             SELDOM.. => 1,
             _ => *PASSES.choose(rng).expect("there are some"),
         }
     }
 
-    /// Whether every site has ended as many brokers as it should.
+    /// Whether every failpoint has met its quota.
     pub(super) fn is_full(&self) -> bool {
         !self.is_due(&|_| true)
     }
 
-    /// The sites that ended fewer brokers than that.
+    /// Lists the failpoints with fewer than `kills` crashes.
     pub(super) fn rarer_than(&self, kills: u32) -> Vec<String> {
         let rare = self.sites.iter().filter(|(_, count)| count.kills < kills);
         rare.map(|(site, count)| format!("{site}: {}", count.kills)).collect()
@@ -191,12 +193,12 @@ impl Tally {
 }
 
 impl Tally {
-    /// Deaths at failpoints in clusters that had been formed.
+    /// The number of crashes after bootstrap.
     pub(super) fn under_load(&self) -> u32 {
         self.kills() - self.forming
     }
 
-    /// The sums, a line each, for the report.
+    /// The totals for the reliability report, one per line.
     pub(super) fn figures(&self) -> String {
         let reached = self.sites.values().filter(|count| count.kills > 0).count();
         let rarest = self.sites.values().map(|count| count.kills).min().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! What a cluster has to do beside the load: topics that come and go, one that forgets what is old, one that
-//! is compacted, and a group that commits.
+//! Background traffic that reaches more failpoints: topic creation and deletion, retention,
+//! compaction, and offset commits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 const SCRUB_EVERY: Duration = Duration::from_millis(200);
 const SCRUB_WITHIN: Duration = Duration::from_secs(5);
 
-/// Clients at work, until [`Traffic::finish`].
+/// Clients that run until [`Traffic::finish`].
 pub(super) struct Traffic {
     client: Client,
     stop: Arc<AtomicBool>,
@@ -31,17 +31,17 @@ pub(super) struct Traffic {
     scrubs: JoinHandle<u32>,
 }
 
-/// What became of the commits, each higher than the one before.
+/// The outcomes of a series of commits with increasing offsets.
 #[derive(Default)]
 struct Commits {
     accepted: Option<Offset>,
-    /// Those with an outcome that nobody knows: any of them may still take effect, or have done so.
+    /// Commits with an unknown outcome. Any of them may have taken effect, or may do so later.
     possible: BTreeSet<Offset>,
     count: u32,
 }
 
 impl Traffic {
-    /// `rotting` is where the broker listens whose replicas are read again and again.
+    /// Starts the clients. `rotting` is the address of the broker whose replicas are scrubbed.
     pub(super) async fn start(client: Client, rotting: String) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let topic = |name: &str| {
@@ -65,7 +65,8 @@ impl Traffic {
         Self { client, stop, commits, superseded, topics, scrubs }
     }
 
-    /// Ends it in a cluster that is well, and compares what is there with what was accepted.
+    /// Stops the clients and checks the final state against the accepted requests. The cluster must
+    /// be healthy.
     pub(super) async fn finish(self) {
         self.stop.store(true, Ordering::Relaxed);
         let commits = within("commits end", self.commits).await.unwrap();
@@ -93,7 +94,7 @@ impl Traffic {
     }
 }
 
-/// Produces to the forgetful topic, and commits what was acked.
+/// Produces to the topic with short retention, and commits the acknowledged offsets.
 async fn commit(client: Client, producer: Producer, stop: Arc<AtomicBool>) -> Commits {
     let mut commits = Commits::default();
     let partition = TopicPartition { topic: FORGETFUL.parse().unwrap(), partition: PartitionId(0) };
@@ -104,7 +105,7 @@ async fn commit(client: Client, producer: Producer, stop: Arc<AtomicBool>) -> Co
         let next = Offset(written.offset.0 + 1);
         commits.possible.insert(next);
         let offsets = [(partition.clone(), next)];
-        // What is not accepted may have happened all the same, and is tried no more.
+        // A failed commit may still have taken effect. It is not retried.
         let Ok(results) = client.admin().commit_group_offsets(GROUP, offsets).await else {
             continue;
         };
@@ -117,7 +118,7 @@ async fn commit(client: Client, producer: Producer, stop: Arc<AtomicBool>) -> Co
     commits
 }
 
-/// Produces the same keys over and over; how many records.
+/// Repeatedly overwrites the same keys. Returns the number of records.
 async fn supersede(producer: Producer, stop: Arc<AtomicBool>) -> u64 {
     let mut count = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -130,14 +131,14 @@ async fn supersede(producer: Producer, stop: Arc<AtomicBool>) -> u64 {
     count
 }
 
-/// Has a broker read its replicas of the topic again, whenever it is there; how many it has read.
+/// Repeatedly scrubs the topic's replicas on one broker. Returns the number of successful scrubs.
 async fn scrub(client: Client, at: String, stop: Arc<AtomicBool>) -> u32 {
     let mut read = 0;
     while !stop.load(Ordering::Relaxed) {
         for number in 0..PARTITIONS {
             let topic = TOPIC.parse().unwrap();
             let partition = TopicPartition { topic, partition: PartitionId(number) };
-            // A broker that is down, or about to end, reads nothing.
+            // The scrub fails if the broker is down or crashes.
             let scrubbed = client.admin().scrub_at(&at, &partition, 0, SCRUB_WITHIN).await;
             read += u32::from(scrubbed.is_ok());
         }
@@ -154,7 +155,7 @@ fn is_passing(name: &TopicName) -> bool {
     name.as_str().starts_with("passing-")
 }
 
-/// Creates and deletes topics; how many.
+/// Repeatedly creates and deletes topics. Returns their number.
 async fn come_and_go(client: Client, stop: Arc<AtomicBool>) -> u32 {
     let mut number = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -171,7 +172,8 @@ async fn come_and_go(client: Client, stop: Arc<AtomicBool>) -> u32 {
     number
 }
 
-/// Creates a topic. An outcome that nobody knows is settled by asking once more.
+/// Tries to create a topic and returns whether it exists now. The caller retries if the outcome is
+/// unknown.
 async fn is_created(client: &Client, name: &TopicName) -> bool {
     let topic = NewTopic::new(name.clone()).partitions(1);
     let created = client.admin().create_topics([topic]).await;
@@ -180,7 +182,7 @@ async fn is_created(client: &Client, name: &TopicName) -> bool {
     created || client.admin().describe_topic(name).await.is_ok()
 }
 
-/// Deletes a topic, in the same way.
+/// Tries to delete a topic and returns whether it is gone now.
 async fn is_deleted(client: &Client, name: &TopicName) -> bool {
     let deleted = client.admin().delete_topics([name.clone()]).await;
     let deleted = deleted.is_ok_and(|all| all.iter().all(|(_, one)| one.is_ok()));

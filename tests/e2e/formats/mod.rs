@@ -1,9 +1,9 @@
-//! Data directories that were written once and are read ever after. Each folder beside this file is
-//! what one broker left behind: `data`, `answers.txt`, what commands said of it then, and `formats.txt`, what it was
-//! written in.
+//! Checks that data directories in every earlier format stay readable. Each directory next to this
+//! file holds one broker's `data`, the command output at the time (`answers.txt`), and the format
+//! versions (`formats.txt`).
 //!
-//! When a format changes, `what_is_written_now_is_among_them` says so, and
-//! `UPDATE=1 cargo test -p tidelog --test e2e formats` adds the next folder. None is ever changed.
+//! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test -p
+//! tidelog --test e2e formats` adds a new directory. Never modify an existing one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use crate::command::{Ended, run, run_with};
 use crate::stage::{PATIENCE, Stage, until};
 
-/// Questions whose answers follow from what is on the disk alone.
+/// Commands whose output depends only on the stored data.
 const QUESTIONS: [&[&str]; 6] = [
     &["topic", "list"],
     &["topic", "config", "orders"],
@@ -25,20 +25,21 @@ const QUESTIONS: [&[&str]; 6] = [
     &["group", "seek", "readers", "--to", "end", "--dry-run"],
 ];
 
-/// Asked too where there is a topic that was compacted.
+/// An extra command for data directories with a compacted topic.
 const OF_VIEWS: &[&str] = &["consume", "views", "--until", "end", "--json"];
 
-/// Keys of that topic.
+/// The number of keys in the compacted topic.
 const KEYS: usize = 4;
 
-/// Formats of which the version is kept beside the data: snapshots lie in the middle of a file.
+/// The formats whose versions go into `formats.txt`. File headers are not enough, because snapshots
+/// are embedded in other files.
 const ON_DISK: [&str; 5] =
     ["segment\t", "start point\t", "votes\t", "metadata snapshot\t", "group snapshot\t"];
 
 /// The codecs of the stored batches. A new codec needs a new folder, like a new format.
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
-/// Bytes at the beginning of a file of the log that say what it is and in which format.
+/// The size of the header that identifies a log file's type and format version.
 const HEAD_BYTES: usize = 12;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,7 +54,7 @@ async fn data_of_every_format_is_read() {
         let answers = answers(&stage, expected.contains(&OF_VIEWS.join(" ")));
         assert_eq!(on_disk(&answers), on_disk(&expected), "{}", folder.display());
 
-        // It is not only read but gone on with, at the offset that is next.
+        // The log must also accept writes, starting at the next offset.
         let records = expected.lines().filter(|line| line.contains("\"orders\"")).count();
         let told = ask(&stage, &["produce", "orders", "-p", "0"], b"one more\n").stdout;
         assert!(told.contains(&records.to_string()), "{told}, not after {records}");
@@ -93,7 +94,7 @@ async fn what_is_written_now_is_among_them() {
     fs::write(folder.join("formats.txt"), formats).unwrap();
 }
 
-/// The formats of what is on a disk, with their versions.
+/// The on-disk formats and their versions.
 fn formats() -> String {
     let told = run(&["version"]).succeeded().stdout;
     let is_on_disk = |line: &&str| ON_DISK.iter().any(|name| line.starts_with(name));
@@ -101,7 +102,7 @@ fn formats() -> String {
     told.lines().filter(is_on_disk).chain([&codecs[..]]).map(|line| format!("{line}\n")).collect()
 }
 
-/// Has a new cluster write something of every kind, and asks it.
+/// Writes data of every kind to a new cluster and returns the output of the commands.
 async fn write(stage: &Stage) -> String {
     let small = "segment.bytes=4096";
     ask(stage, &["topic", "create", "orders", "-c", small], b"");
@@ -125,7 +126,7 @@ async fn write(stage: &Stage) -> String {
     answers(stage, true)
 }
 
-/// Logs of the metadata and of the group's coordinator that no longer begin with their first command.
+/// Writes until the metadata and coordinator logs start with a snapshot.
 async fn snapshots(stage: &Stage) {
     let data = stage.cluster.broker(1).data_dir();
     let is_start = |path: &PathBuf| path.extension().is_some_and(|kind| kind == "start");
@@ -143,7 +144,7 @@ async fn snapshots(stage: &Stage) {
     .await;
 }
 
-/// A topic of which compaction has left the newest records.
+/// Creates a topic and waits until it is compacted.
 async fn compacted(stage: &Stage) {
     let compact = ["cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0"];
     let configs = compact.into_iter().flat_map(|config| ["-c", config]);
@@ -161,7 +162,7 @@ async fn compacted(stage: &Stage) {
         ask(stage, OF_VIEWS, b"").stdout.lines().count() < number
     })
     .await;
-    // For the next start not to go on with it.
+    // Turn compaction off, so that the data does not change on the next start.
     let set = ["--set", "cleanup.policy=delete", "--set", "retention.ms=-1"];
     ask(stage, &[&["topic", "config", "views"], &set[..]].concat(), b"");
     sleep(Duration::from_secs(1)).await;
@@ -175,7 +176,7 @@ fn answers(stage: &Stage, of_views: bool) -> String {
     QUESTIONS.iter().chain(of_views.then_some(&OF_VIEWS)).map(answer).collect()
 }
 
-/// Answers without what no disk says: a version may know of more configs, with defaults of its own.
+/// Removes configs with default values from the output, because newer versions may add some.
 fn on_disk(answers: &str) -> String {
     let said = answers.lines().filter(|line| !line.ends_with("\tdefault"));
     said.map(|line| format!("{line}\n")).collect()
@@ -191,7 +192,7 @@ fn home() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/e2e/formats")
 }
 
-/// The folders, from the oldest format on.
+/// The fixture directories, oldest format first.
 fn folders() -> Vec<PathBuf> {
     let entries = fs::read_dir(home()).unwrap().map(|entry| entry.unwrap().path());
     let number = |path: &PathBuf| path.file_name()?.to_str()?.parse::<u32>().ok();
@@ -200,7 +201,7 @@ fn folders() -> Vec<PathBuf> {
     folders
 }
 
-/// How the files of each kind begin.
+/// The header bytes of each file type.
 fn heads(data: &Path) -> BTreeMap<String, Vec<u8>> {
     let of_log = |path: &PathBuf| {
         let of_segment = |kind| kind == "log" || kind == "idx" || kind == "start";
@@ -229,11 +230,11 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// What a data directory holds beside logs that comes back by itself: the map of the metadata, which
-/// follows from its log, and the file by which a process keeps others out.
+/// Files that the broker recreates: the metadata view, which is derived from the log, and the lock
+/// file.
 const MADE_AGAIN: [&str; 3] = ["view", "view.aside", "lock"];
 
-/// All files below a directory that cannot be made again from the rest.
+/// All files under `dir`, except those in [`MADE_AGAIN`].
 fn files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let kept = entries.filter(|path| !MADE_AGAIN.iter().any(|name| path.ends_with(name)));

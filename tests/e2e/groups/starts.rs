@@ -6,7 +6,7 @@ use super::{GROUP, Shell, lines, sorted};
 use crate::stage::{TOPIC, until};
 
 impl Shell {
-    /// One run of a job whose group began at the end.
+    /// Runs a batch job that consumes with `--from end` until the end of the topic.
     #[track_caller]
     fn run_job(&self, group: &str) -> Vec<String> {
         sorted(lines(self.run(&format!("consume {TOPIC} -g {group} --from end --until end"))))

@@ -1,4 +1,4 @@
-//! A member of the group, made of nothing but stubs: everything that it is told and does is on record.
+//! A group member built directly on the gRPC stubs. It records every response and action.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,34 +25,34 @@ use tonic::transport::Channel;
 use super::recorder::{Clock, Recorder};
 use super::{GROUP, TOPIC};
 
-/// Long enough that a member which a busy machine holds up is not taken for dead.
+/// The session timeout. Long enough that a busy machine does not expire a live member.
 const SESSION: Duration = Duration::from_secs(8);
 
-/// A member here does one thing at a time: a commit that waits for a leader must not keep it from the next
-/// sign of life. Whether it took effect is then unknown.
+/// The commit timeout. A member does one thing at a time, so a commit that waits for a leader must
+/// not delay the next heartbeat. After a timeout the outcome is unknown.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(1);
 
-/// One that sends no more signs of life waits for as long as a coordinator may be without a leader.
+/// The timeout once a member has stopped heartbeating. It covers a coordinator failover.
 const LAST_PATIENCE: Duration = Duration::from_secs(12);
 
-/// How long a zombie is silent: until it has been expired, with a broker's kill on the way too.
+/// How long a zombie is silent: long enough to expire even if a broker is killed meanwhile.
 const SILENCE: Duration = Duration::from_secs(14);
 
 const COMMIT_EVERY: Duration = Duration::from_millis(100);
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
-/// How a member ends.
+/// How a member stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// It gives everything up and says so.
+    /// It releases its partitions and leaves the group.
     Leave,
-    /// It is gone.
+    /// It stops without notifying the coordinator.
     Crash,
-    /// It sends no sign of life for longer than its session, then commits as if nothing had happened.
+    /// It stops heartbeating for longer than its session timeout, then commits anyway.
     Zombie,
 }
 
-/// A member at work.
+/// A handle to a running member.
 pub(super) struct Seat {
     id: String,
     end: watch::Sender<Option<End>>,
@@ -60,7 +60,7 @@ pub(super) struct Seat {
 }
 
 impl Seat {
-    /// Joins by one of the brokers.
+    /// Joins the group through one of the brokers.
     pub(super) fn start(bootstrap: &[String], clock: Clock, number: usize) -> Self {
         let (end, ended) = watch::channel(None);
         let id = format!("member-{number}");
@@ -72,7 +72,7 @@ impl Seat {
         &self.id
     }
 
-    /// Ends the member; gives what it has recorded.
+    /// Stops the member and returns its recorded events.
     pub(super) async fn end(self, end: End) -> Recorder {
         self.end.send_replace(Some(end));
         self.task.await.unwrap()
@@ -87,7 +87,7 @@ pub(super) fn groups(address: &str) -> GroupServiceClient<Channel> {
     GroupServiceClient::new(channel(address))
 }
 
-/// A partition that the member holds.
+/// A partition that the member owns.
 struct Held {
     granted: u32,
     next: i64,
@@ -101,11 +101,11 @@ impl Drop for Held {
     }
 }
 
-/// What was read: under which grant, from when on, and what.
+/// A fetch result: the partition, its assignment epoch, the invocation time, and the response.
 type Piece = (u32, u32, u64, FetchRecordsResponse);
 
 struct Member {
-    /// One to each broker.
+    /// One channel per broker.
     channels: Vec<Channel>,
     turn: usize,
     clock: Clock,
@@ -168,7 +168,7 @@ impl Member {
         self.recorder
     }
 
-    /// The next broker: whoever could not be reached is not asked again at once.
+    /// Switches to the next broker, so that an unreachable one is not retried immediately.
     fn next_broker(&mut self) -> Channel {
         self.turn += 1;
         self.channel()
@@ -178,7 +178,8 @@ impl Member {
         self.channels[self.turn % self.channels.len()].clone()
     }
 
-    /// Whether the error says that the membership is over; otherwise the next broker is tried.
+    /// Whether the error means that the membership has ended. Switches brokers on a transport
+    /// error.
     fn is_over(&mut self, status: &Status) -> bool {
         let error = Error::from_status(status);
         if error.is_none() {
@@ -187,7 +188,7 @@ impl Member {
         error.is_some_and(|error| error.error_code() == Ok(ErrorCode::UnknownMemberId))
     }
 
-    /// A sign of life that says all that is held.
+    /// Sends a heartbeat that lists all owned partitions.
     fn heartbeat(
         &self,
     ) -> impl Future<Output = (u64, Result<HeartbeatResponse, Status>)> + Send + 'static {
@@ -218,7 +219,7 @@ impl Member {
         }
     }
 
-    /// Gives up and takes up.
+    /// Applies a new assignment: releases revoked partitions and starts fetching new ones.
     async fn follow(&mut self, invoke: u64, answer: HeartbeatResponse) {
         if answer.revision == self.revision {
             return;
@@ -254,7 +255,7 @@ impl Member {
                 Some(GivenUp { topic: TOPIC.into(), partition: *partition, granted })
             };
             let partitions = lost.iter().filter_map(gone).collect();
-            // The next heartbeat says so; from here on the member counts it as gone.
+            // The member treats them as released from now on, and the next heartbeat reports it.
             self.recorder.record(&Event::Released(Released {
                 at: self.clock.since(now),
                 group: group.into(),
@@ -300,7 +301,8 @@ impl Member {
         held.next = read.next_offset;
     }
 
-    /// Commits what was delivered; tells whether the member is known. Once: what fails comes again.
+    /// Commits the delivered offsets, and returns whether the coordinator still knows the member.
+    /// Does not retry: the next commit covers any failure.
     async fn commit(&mut self, patience: Duration, which: impl Fn(u32) -> bool) -> bool {
         let due = self.held.iter().filter(|(partition, _)| which(**partition));
         let due = due.filter(|(_, held)| held.committed != Some(held.next));
@@ -324,7 +326,7 @@ impl Member {
         let mut client = GroupServiceClient::new(self.channel());
         let answer = timeout(patience, client.commit_offsets(request)).await;
         let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer yet")));
-        // What was not answered may take effect later still: its end is open.
+        // A commit without a response may still take effect after this span ends.
         let at = self.clock.since(invoke);
         let results = match answer {
             Ok(answer) => answer.into_inner().results.into_iter().map(|r| r.result).collect(),
@@ -344,7 +346,8 @@ impl Member {
                 }
                 Some(Kept::Error(error)) => {
                     known &= error.error_code() != Ok(ErrorCode::UnknownMemberId);
-                    // A refusal may follow a try that took effect, and then says so.
+                    // A rejection may follow an attempt that took effect, which `maybe_written`
+                    // indicates.
                     if error.maybe_written { Outcome::Unknown } else { Outcome::Refused }
                 }
                 None => Outcome::Unknown,
@@ -382,7 +385,7 @@ impl Member {
         self.recorder.record(&Event::Ended(Membership { at, group, member }));
     }
 
-    /// Sends no sign of life, goes on reading, and then commits, until it is told that it is nobody.
+    /// Acts as a zombie: keeps reading without heartbeats, then commits until it is fenced.
     async fn haunt(&mut self) {
         let silence = tokio::time::Instant::now() + SILENCE;
         loop {
@@ -393,8 +396,8 @@ impl Member {
             }
         }
         loop {
-            // One that has read nothing new has nothing to commit, and is a zombie all the same. It may
-            // be a member still: the session begins anew with each leader of the group.
+            // Force a commit even if nothing new was read. The member may not have expired yet,
+            // because each new coordinator leader restarts the session timer.
             self.held.values_mut().for_each(|held| held.committed = None);
             let invoke = self.clock.now();
             if self.held.is_empty() || !self.commit(LAST_PATIENCE, |_| true).await {
@@ -405,7 +408,7 @@ impl Member {
     }
 }
 
-/// Reads a partition from `next` on, by any broker, one piece after the other.
+/// Fetches a partition sequentially from `next`, through any broker.
 fn fetch(
     channels: Vec<Channel>,
     clock: Clock,

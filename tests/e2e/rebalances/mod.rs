@@ -1,10 +1,9 @@
-//! Groups that never come to rest: members join, leave, crash and turn into zombies, the broker that
-//! leads the group is killed again and again, and every event is judged by a checker that knows nothing
-//! of the product.
+//! Continuous rebalancing. Members join, leave, crash and become zombies while the coordinator's
+//! broker is repeatedly killed. The independent checker in `tests/checker` verifies every event.
 //!
-//! `TIDELOG_E2E_ROUNDS=110 cargo test -p tidelog --release --test e2e rebalances`: so many changes of
-//! the membership instead of 12, and a kill with every second: more than 50 kills, and many more than
-//! 500 rebalances, for a change of the membership moves partitions in several steps.
+//! `TIDELOG_E2E_ROUNDS=110 cargo test -p tidelog --release --test e2e rebalances` makes 110
+//! membership changes instead of 12. Every second change kills a broker, and each moves partitions
+//! in several steps, which gives over 50 kills and well over 500 rebalances.
 
 mod member;
 mod producer;
@@ -34,10 +33,10 @@ const MEMBERS: usize = 8;
 /// Records per second.
 const RATE: u64 = 5_000;
 
-/// Pause between two looks at the group.
+/// The interval for polling the group's state.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
-/// A kill comes with every so many changes.
+/// A broker is killed once per this many membership changes.
 const KILL_EVERY: u32 = 2;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,14 +100,14 @@ async fn rebalances_and_kills_skip_nothing_and_fence_zombies() {
     );
 }
 
-/// The group, as some broker describes it.
+/// Describes the group through the broker that `turn` selects.
 async fn describe(bootstrap: &[String], turn: usize) -> Option<DescribeGroupResponse> {
     let request = DescribeGroupRequest { group_id: GROUP.to_owned() };
     let mut client = groups(&bootstrap[turn % bootstrap.len()]);
     Some(client.describe_group(request).await.ok()?.into_inner())
 }
 
-/// Waits until the group is as it should be.
+/// Waits until `holds` is true for the group.
 async fn group_is(
     bootstrap: &[String],
     what: &str,
@@ -126,7 +125,7 @@ async fn group_is(
     unreachable!("the loop ends with the group or the deadline")
 }
 
-/// Waits until the members are those of `seats` and every partition is where it should be.
+/// Waits until the members are exactly `seats` and the rebalance is complete.
 async fn settled(bootstrap: &[String], seats: &[Seat]) {
     let wanted: BTreeSet<_> = seats.iter().map(Seat::id).collect();
     let holds = |group: &DescribeGroupResponse| {
@@ -137,7 +136,7 @@ async fn settled(bootstrap: &[String], seats: &[Seat]) {
     group_is(bootstrap, "the group settles", holds).await;
 }
 
-/// Waits until everything that was sent is committed.
+/// Waits until the group has committed all produced records.
 async fn drained(bootstrap: &[String], sent: &BTreeMap<u32, u64>) {
     let holds = |group: &DescribeGroupResponse| {
         let offset = |offset: &GroupOffset| {

@@ -1,4 +1,4 @@
-//! A steady load of numbered records, with every ack on record.
+//! A steady load of numbered records. Every ack is recorded.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,17 +14,17 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::TOPIC;
 use super::recorder::{Clock, Recorder};
 
-/// Records are sent in small heaps: a timer per record would measure the timer.
+/// Records are sent in small bursts, because a timer per record would limit the rate.
 const HEAPS_PER_SECOND: u64 = 50;
 
-/// A producer at work.
+/// A handle to a running producer.
 pub(super) struct Producing {
     stop: watch::Sender<bool>,
     task: JoinHandle<(Recorder, BTreeMap<u32, u64>)>,
 }
 
 impl Producing {
-    /// Sends `rate` records a second, round the partitions.
+    /// Sends `rate` records per second, round-robin across the partitions.
     pub(super) async fn start(client: &Client, clock: Clock, partitions: u32, rate: u64) -> Self {
         let (stop, mut stopped) = watch::channel(false);
         let producer = client.producer().build().await.unwrap();
@@ -66,7 +66,7 @@ impl Producing {
         Self { stop, task }
     }
 
-    /// Stops and waits for every ack; gives the ends of the partitions.
+    /// Stops and waits for every ack. Returns the recorded events and each partition's end offset.
     pub(super) async fn finish(self) -> (Recorder, BTreeMap<u32, u64>) {
         self.stop.send_replace(true);
         self.task.await.unwrap()

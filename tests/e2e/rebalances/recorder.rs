@@ -1,4 +1,4 @@
-//! What recorders write down: lines for the checker.
+//! Records events as JSON lines for the checker.
 
 use std::time::{Duration, Instant};
 
@@ -49,7 +49,7 @@ impl Recorder {
     }
 }
 
-/// Reads the committed offsets again and again, by one broker after the other, until told to stop.
+/// Polls the committed offsets through each broker in turn until stopped.
 pub(super) async fn read_offsets(
     bootstrap: Vec<String>,
     clock: Clock,

@@ -1,5 +1,5 @@
-//! Bits that flip in the files of sled. Nothing mends them, for all of it can be made anew: what counts is that the broker
-//! starts, and tells nothing but what it told before.
+//! Bit flips in the metadata view (the sled files). The view is rebuilt rather than repaired, so
+//! the broker must start and report the same metadata as before.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::stage::{PATIENCE, Stage, rounds, until};
 
 const TOPICS: usize = 8;
 
-/// The broker whose view rots.
+/// The broker whose view is corrupted.
 const ROTTING: u32 = 3;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -34,13 +34,13 @@ async fn a_view_in_which_a_bit_has_flipped_tells_what_it_told_before() {
     let view = stage.cluster.broker(ROTTING).data_dir().join("view");
     let mut flips = 0;
     for _ in 0..rounds(9) {
-        // What sled has not written yet is lost by the one and not by the other.
+        // A kill loses sled's unflushed writes and a clean stop does not, so test both.
         let broker = stage.cluster.broker_mut(ROTTING);
         match stage.rng.random_ratio(1, 4) {
             true => broker.kill().unwrap(),
             false => broker.stop(PATIENCE).await.unwrap(),
         }
-        // There are none if it ended while it made its view anew.
+        // There are no files if the broker stopped while rebuilding its view.
         let files = written(&view);
         let flip = match files.is_empty() {
             true => None,
@@ -58,7 +58,7 @@ fn names() -> impl Iterator<Item = String> {
     (0..TOPICS).map(|n| format!("topic-{n}"))
 }
 
-/// The topics as the broker that rots describes them, without who leads and who is alive.
+/// The topics as the corrupted broker describes them, without leaders and liveness.
 async fn described(stage: &Stage) -> Vec<v1::TopicDescription> {
     let address = stage.cluster.broker(ROTTING).ports().client_address();
     let channel = Channel::from_shared(format!("http://{address}")).unwrap().connect_lazy();
@@ -78,7 +78,7 @@ async fn described(stage: &Stage) -> Vec<v1::TopicDescription> {
     topics.map(lasting).collect()
 }
 
-/// The files at or below a path that hold anything, with their lengths but for the blank room at their ends.
+/// The non-empty files under `path`, with their lengths excluding trailing zeros.
 fn written(path: &Path) -> Vec<(PathBuf, u64)> {
     if path.is_dir() {
         let within = fs::read_dir(path).unwrap();

@@ -1,4 +1,4 @@
-//! What a broker accepts, corrects and refuses when a batch is produced.
+//! Which produced batches a broker accepts, corrects and rejects.
 
 use bytes::Bytes;
 use tidelog_broker::{Environment, Software};
@@ -13,7 +13,7 @@ use crate::records::{Produce, batch};
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 const MIB: usize = 1 << 20;
 
-/// A batch of `count` records with values of `bytes` zeros, 1 ms apart from `time` on.
+/// A batch of `count` records, each with `bytes` zeros as its value, 1 ms apart starting at `time`.
 fn zeros(codec: Codec, count: i64, bytes: usize, time: i64) -> Bytes {
     let (mut builder, value) = (Builder::new(), vec![0; bytes]);
     for timestamp in (time..time + count).map(Timestamp) {
@@ -24,7 +24,7 @@ fn zeros(codec: Codec, count: i64, bytes: usize, time: i64) -> Bytes {
     builder.finish(codec, None).unwrap()
 }
 
-/// `batch` with `field` at `at`, under a valid CRC.
+/// Overwrites `batch` with `field` at position `at`, and recomputes the CRC.
 fn patched(batch: &[u8], at: usize, field: &[u8]) -> Bytes {
     let mut batch = batch.to_vec();
     batch[at..at + field.len()].copy_from_slice(field);

@@ -1,4 +1,4 @@
-//! Brokers of a cluster in one process, over loopback, on ports that are free.
+//! A test cluster whose brokers run in this process on free loopback ports.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -19,10 +19,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::Channel;
 
-/// How long anything may take that is bound to happen.
+/// The timeout for anything that is expected to happen.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What a broker of a test is made of.
+/// A test broker's configuration, data directory and running instance.
 pub(crate) struct Seat {
     pub(crate) config: Config,
     pub(crate) broker: Option<Broker>,
@@ -34,13 +34,13 @@ pub(crate) struct Cluster {
     pub(crate) seats: Vec<Seat>,
 }
 
-/// Ports that are free now, for listeners that must be bound again later. Below those that the system
-/// gives to outgoing connections, one of which could have a port while its broker is down.
+/// Finds free ports for listeners that are bound again after a restart. They are below the
+/// ephemeral range, so an outgoing connection cannot take one while its broker is down.
 pub(crate) async fn free_ports(count: usize) -> Vec<u16> {
     const FROM: u32 = 10_000;
     const SPAN: u32 = 22_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    // Test processes that run side by side begin far apart.
+    // Parallel test processes start their search far apart.
     let start = std::process::id().wrapping_mul(7_919);
     let mut free = Vec::new();
     while free.len() < count {
@@ -57,7 +57,7 @@ fn local(port: u16) -> HostPort {
     HostPort { host: "127.0.0.1".to_owned(), port }
 }
 
-/// Configurations of `count` brokers that belong together.
+/// The configurations for a cluster of `count` brokers.
 pub(crate) async fn configs(count: u32, data: &[PathBuf]) -> Vec<Config> {
     let ports = free_ports(count as usize * 3).await;
     let port = |id: u32, listener: usize| local(ports[(id as usize - 1) * 3 + listener]);
@@ -84,13 +84,13 @@ pub(crate) async fn configs(count: u32, data: &[PathBuf]) -> Vec<Config> {
     (1..=count).map(config).collect()
 }
 
-/// Starts a broker on its own ports, which an earlier test process may just have given back.
+/// Starts a broker with the system environment.
 pub(crate) async fn start(config: &Config) -> Broker {
     Broker::start(config.clone(), Environment::system(config).unwrap()).await.unwrap()
 }
 
 impl Cluster {
-    /// Brokers that have their data and ports, none of them started.
+    /// Allocates data directories and ports without starting any broker.
     pub(crate) async fn prepare(count: u32) -> Self {
         let data: Vec<_> = (0..count).map(|_| TempDir::new().unwrap()).collect();
         let paths: Vec<_> = data.iter().map(|dir| dir.path().to_owned()).collect();
@@ -100,7 +100,7 @@ impl Cluster {
         Self { seats: seats.map(seat).collect() }
     }
 
-    /// All brokers started and ready.
+    /// Starts all brokers and waits until they are ready.
     pub(crate) async fn start(count: u32) -> Self {
         let mut cluster = Self::prepare(count).await;
         for id in 1..=count {
@@ -119,7 +119,7 @@ impl Cluster {
         seat.broker = Some(start(&seat.config).await);
     }
 
-    /// Starts a broker in a world of its own.
+    /// Starts a broker with a custom environment.
     pub(crate) async fn start_broker_in(&mut self, id: u32, env: Environment) {
         let seat = self.seat(id);
         seat.broker = Some(Broker::start(seat.config.clone(), env).await.unwrap());
@@ -146,14 +146,14 @@ impl Cluster {
         }
     }
 
-    /// A number that a broker shows among its metrics.
+    /// The value of one of a broker's metrics.
     pub(crate) async fn metric(&self, id: u32, name: &str) -> u64 {
         let page = self.metrics(id).await;
         let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.unwrap_or_else(|| panic!("no {name} in {page}")).parse().unwrap()
     }
 
-    /// All that a broker shows.
+    /// A broker's full metrics page.
     pub(crate) async fn metrics(&self, id: u32) -> String {
         let http = self.seats[id as usize - 1].config.listener.http.bind.to_string();
         let mut stream = TcpStream::connect(http).await.unwrap();
@@ -197,7 +197,7 @@ impl Cluster {
         }
     }
 
-    /// The broker that leads a partition, by its own word.
+    /// Returns a partition's leader once that broker itself confirms it.
     pub(crate) async fn leader(&self, by: u32, topic: &str, partition: u32) -> u32 {
         let begun = std::time::Instant::now();
         loop {
@@ -248,7 +248,7 @@ pub(crate) async fn channel(address: &str) -> Channel {
     endpoint.connect_lazy()
 }
 
-/// Asks again until `check` is content; panics with its last complaint.
+/// Polls until `check` succeeds. On timeout, panics with its last error.
 pub(crate) async fn until<T>(mut check: impl FnMut() -> Result<T, String>) -> T {
     let begun = std::time::Instant::now();
     loop {

@@ -1,4 +1,5 @@
-//! The limits of connections crossed: whoever is beyond one waits or is closed, and the broker goes on.
+//! Connection limits. A client that exceeds one is delayed or disconnected, and the broker keeps
+//! running.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,7 +23,7 @@ use tonic::metadata::MetadataValue;
 use crate::cluster::{Cluster, PATIENCE};
 use crate::raw::{GOAWAY, INITIAL_WINDOW_SIZE, PING, Raw, SETTINGS, WINDOW_BYTES, WINDOW_UPDATE};
 
-/// What proves that a call is held up: one that is not takes a few milliseconds.
+/// A call that takes this long is considered blocked. Normal calls take a few milliseconds.
 pub(crate) const A_WHILE: Duration = Duration::from_millis(500);
 
 async fn start(connections: u32) -> (Cluster, String, String) {
@@ -59,7 +60,7 @@ async fn http2_is_told_every_limit_and_what_crosses_one_is_closed() {
     };
     assert_eq!(window + WINDOW_BYTES as u32, limits::CONNECTION_WINDOW_BYTES);
 
-    // A frame above the largest.
+    // A frame that exceeds the maximum size.
     let mut large = Raw::open(&address).await;
     large.send_bytes(&[0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 1]).await;
     let frames = timeout(PATIENCE, large.until_closed()).await.unwrap();
@@ -81,7 +82,7 @@ async fn connections_and_streams_beyond_the_limit_wait_for_a_place() {
     let mut held = Vec::new();
     for _ in 0..16 {
         let mut raw = Raw::open(&address).await;
-        // Once it has answered, the connection has its place.
+        // The first frame shows that the broker has admitted the connection.
         raw.frame().await.unwrap();
         held.push(raw);
     }
@@ -98,7 +99,7 @@ async fn connections_and_streams_beyond_the_limit_wait_for_a_place() {
     timeout(PATIENCE, list).await.expect("a place is given on").unwrap();
     held.clear();
 
-    // The same within one connection.
+    // The stream limit of a single connection works the same way.
     let log = cluster.log(1).await;
     let mut streams = Vec::new();
     for _ in 0..limits::STREAMS_PER_CONNECTION_MAX {
@@ -114,8 +115,8 @@ async fn connections_and_streams_beyond_the_limit_wait_for_a_place() {
     cluster.stop_all().await;
 }
 
-/// TCP, and an internal listener that takes pipes too: twice 4096 sockets are more than many a system
-/// lets a process have.
+/// A TCP network whose internal listener also accepts in-memory pipes. Using 2 × 4096 sockets would
+/// exceed the open file limit on many systems.
 #[derive(Debug)]
 struct Piped(Mutex<Option<mpsc::UnboundedReceiver<DuplexStream>>>);
 
@@ -202,7 +203,7 @@ async fn http_connections_that_say_nothing_are_closed_and_make_room() {
     cluster.stop_all().await;
 }
 
-/// Takes as long as the limits do: nobody can be made to wait for a ping any faster.
+/// This test is slow because the keepalive timeouts are not configurable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_that_answers_no_ping_is_closed() {
     let (mut cluster, address, _) = start(64).await;
@@ -218,7 +219,7 @@ async fn connection_that_answers_no_ping_is_closed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn admin_calls_beyond_the_limit_are_told_to_come_back() {
     let mut cluster = Cluster::start(3).await;
-    // Without a quorum a change waits for its deadline.
+    // Without a quorum, a metadata change blocks until its deadline.
     for id in [2, 3] {
         drop(cluster.seat(id).broker.take());
     }

@@ -1,4 +1,4 @@
-//! Consumer groups, as a client with nothing but stubs sees them.
+//! Consumer groups through the raw gRPC stubs.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ impl Member {
         }
     }
 
-    /// Tells that it holds what it was told to hold, and nothing else.
+    /// Acknowledges the current assignment.
     async fn acknowledge(&mut self) {
         let partition = |a: &tidelog_proto::v1::AssignedPartition| TopicPartition {
             topic: a.topic.clone(),
@@ -153,7 +153,7 @@ async fn members_share_partitions_and_a_zombie_cannot_commit() {
     assert_eq!(first.partitions(), [0, 1, 2, 3]);
     assert_eq!(first.commit(0, 5).await, Ok(5));
 
-    // The second member gets nothing before the first has given it up.
+    // The second member gets no partitions until the first has released them.
     let mut second = Member::new(cluster.groups(2).await, "second", &["orders"]);
     second.join().await;
     assert_eq!(second.partitions(), [] as [u32; 0]);
@@ -169,7 +169,7 @@ async fn members_share_partitions_and_a_zombie_cannot_commit() {
     let started = second.last.assignment.iter().find(|a| a.partition == given_up).unwrap();
     assert_eq!(started.committed.as_ref().unwrap().offset, 3, "the next holder knows where");
 
-    // What is wrong with a commit is said.
+    // Invalid commits fail with a specific error code.
     let theirs = second.partitions()[0];
     assert_eq!(code(second.commit(theirs, 11).await), ErrorCode::OffsetOutOfRange);
     assert_eq!(code(second.commit(theirs, -1).await), ErrorCode::OffsetOutOfRange);
@@ -181,7 +181,7 @@ async fn members_share_partitions_and_a_zombie_cannot_commit() {
     let stranger = commit(&mut client, "nobody", epoch, theirs, 1).await;
     assert_eq!(code(stranger), ErrorCode::UnknownMemberId);
 
-    // The first one falls silent; the second gets all, and the first is a zombie.
+    // The first member stops heartbeating and becomes a zombie. The second gets all partitions.
     let begun = std::time::Instant::now();
     while second.partitions().len() < 4 {
         second.beat().await.unwrap();
@@ -248,7 +248,7 @@ async fn groups_are_listed_sought_and_deleted() {
     assert_eq!((listed[0].group_id.as_str(), listed[0].members), (GROUP, 1));
     assert_eq!(listed[0].state(), GroupState::Stable);
 
-    // A seek fences the member and takes it to the new place.
+    // A seek fences the member and moves it to the new offset.
     let target = |partition, offset| SeekTarget { topic: "orders".to_owned(), partition, offset };
     let request = SeekGroupRequest {
         group_id: GROUP.to_owned(),

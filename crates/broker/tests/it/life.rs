@@ -1,4 +1,4 @@
-//! Starting, forming, stopping, and what is refused.
+//! Broker startup, cluster bootstrap and shutdown, including starts that must fail.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ async fn a_cluster_forms_once_all_are_there_and_survives_a_restart() {
         assert!(begun.elapsed() < PATIENCE, "{text}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // The other broker finds out for itself, in its own time.
+    // The other broker detects the change asynchronously, so poll.
     let request = DescribeClusterRequest {};
     let begun = std::time::Instant::now();
     loop {
@@ -80,7 +80,7 @@ async fn a_cluster_forms_once_all_are_there_and_survives_a_restart() {
     cluster.stop_all().await;
 }
 
-/// Whoever restarts brokers in turn goes on to the next when this one is ready.
+/// A rolling restart moves on to the next broker as soon as this one reports ready.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_was_away_is_ready_only_once_it_shows_what_it_has_missed() {
     let mut cluster = Cluster::start(3).await;
@@ -106,7 +106,7 @@ async fn a_broker_that_was_away_is_ready_only_once_it_shows_what_it_has_missed()
     cluster.stop_all().await;
 }
 
-/// Whoever restarts what does not answer would restart it for ever.
+/// Otherwise a liveness probe would restart the broker forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_waits_for_its_id_answers_over_http() {
     let mut cluster = Cluster::prepare(2).await;
@@ -126,7 +126,7 @@ async fn a_broker_that_waits_for_its_id_answers_over_http() {
     }
     assert_eq!(get(&http, "/nothing").await.0, 404);
 
-    // Now there is one: the same listener goes on.
+    // Once the cluster exists, the broker gets its id and keeps the same listener.
     let first = &mut cluster.seat(1).config;
     first.initial_brokers.truncate(1);
     cluster.start_broker(1).await;
@@ -169,7 +169,7 @@ async fn damaged_votes_are_refused_with_what_to_do() {
     );
 }
 
-/// The broker that would form a cluster asks others that do not know yet what their cluster knows.
+/// The wiped broker tries to bootstrap while its peers have not yet loaded their metadata.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_disk_is_refused_when_all_start_together() {
     let mut cluster = Cluster::start(3).await;

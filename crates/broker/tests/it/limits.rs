@@ -1,4 +1,4 @@
-//! Each limit crossed: a typed answer, and the broker goes on.
+//! Exceeding a limit returns a specific error code, and the broker keeps running.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -193,7 +193,7 @@ async fn a_partition_without_quorum_blocks_neither_the_others_nor_their_budget()
     }
     cluster.ready().await;
     cluster.create_topic(1, "blocked", 1, 3).await;
-    // One replica each, so that at least one lies where the blocked partition is led.
+    // Use one replica per partition, so that at least one is on the blocked partition's leader.
     cluster.create_topic(1, "free", 3, 1).await;
     let leader = cluster.leader(1, "blocked", 0).await;
     let mut free = None;
@@ -206,7 +206,7 @@ async fn a_partition_without_quorum_blocks_neither_the_others_nor_their_budget()
     let mut produce = Produce::open(cluster.log(leader).await).await;
     produce.put("free", free, batch(&["x"], None)).await.unwrap();
 
-    // The others stop at once, so the leader stays what it is until it notices.
+    // Stop the followers abruptly, so that the leader keeps its role until it notices.
     let others: Vec<_> = (1..=3).filter(|id| *id != leader).collect();
     for id in &others {
         drop(cluster.seat(*id).broker.take());
@@ -249,7 +249,7 @@ async fn health_counts_every_partition_that_is_unwell_and_names_no_more_than_the
     env.lock_data_dir = false;
     cluster.start_broker_in(1, env).await;
     cluster.ready().await;
-    // From here on no replica can be made: each steps out.
+    // From now on, creating a replica fails and the replica is quarantined.
     let path = cluster.data(1).to_str().unwrap().to_owned();
     disk.fail(Fault { action: Action::Open, path, after: 0, times: u64::MAX });
     create_topic(&mut cluster.admin(1).await, "orders", PARTITIONS, 1).await.unwrap();
@@ -277,7 +277,7 @@ async fn nonsense_on_a_port_harms_nobody() {
         let mut stream = TcpStream::connect(&address).await.unwrap();
         tokio::io::AsyncWriteExt::write_all(&mut stream, nonsense).await.unwrap();
         let mut rest = Vec::new();
-        // An error is as good an end as a close.
+        // A connection reset is as acceptable as a clean close.
         let _ = stream.read_to_end(&mut rest).await;
     }
     cluster.create_topic(1, "orders", 1, 1).await;

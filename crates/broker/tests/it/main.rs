@@ -1,4 +1,4 @@
-//! Whole brokers in one process, over loopback.
+//! Integration tests that run complete brokers in one process, over loopback.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 

@@ -1,4 +1,4 @@
-//! What monitoring sees of a cluster.
+//! The metrics that a cluster exposes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -14,12 +14,12 @@ use crate::records::{Produce, batch, read_all};
 /// A sample: labels and value.
 type Sample = (BTreeMap<String, String>, f64);
 
-/// A page, taken apart: samples by name, those of histograms under the names of their parts.
+/// A parsed metrics page: samples by name. Each series of a histogram has its own name.
 #[derive(Debug, Default)]
 struct Page(BTreeMap<String, Vec<Sample>>);
 
 impl Page {
-    /// Takes a page apart, and fails on whatever is not in the text format.
+    /// Parses a page, and panics if it is not in the Prometheus text format.
     fn parse(text: &str) -> Self {
         let mut page = Self::default();
         let mut kinds = BTreeMap::new();
@@ -51,7 +51,7 @@ impl Page {
         page
     }
 
-    /// The samples that have these labels, whatever else.
+    /// The values of the samples that have at least these labels.
     fn samples(&self, name: &str, labels: &[(&str, &str)]) -> Vec<f64> {
         let has = |(found, _): &&Sample| {
             labels.iter().all(|(label, value)| found.get(*label).is_some_and(|it| it == value))
@@ -70,7 +70,7 @@ impl Cluster {
         Page::parse(&self.metrics(id).await)
     }
 
-    /// Waits until the page of a broker is as wanted.
+    /// Waits until a broker's page satisfies `wanted`.
     async fn until(&self, id: u32, wanted: impl Fn(&Page) -> bool) {
         let begun = std::time::Instant::now();
         loop {
@@ -83,7 +83,7 @@ impl Cluster {
         }
     }
 
-    /// The pages of all brokers, as soon as they are as wanted.
+    /// Waits until the pages of all brokers satisfy `wanted`, and returns them.
     async fn pages(&self, wanted: impl Fn(&[Page]) -> bool) -> Vec<Page> {
         let begun = std::time::Instant::now();
         loop {
@@ -102,7 +102,7 @@ fn all(pages: &[Page], name: &str, labels: &[(&str, &str)]) -> Vec<f64> {
     pages.iter().flat_map(|page| page.samples(name, labels)).collect()
 }
 
-/// Puts a group somewhere, which makes it.
+/// Sets a group's offsets, which creates the group.
 async fn place(cluster: &Cluster, group: &str, targets: &[(u32, i64)]) {
     let target = |(partition, offset): &(u32, i64)| SeekTarget {
         topic: "orders".to_owned(),
@@ -117,7 +117,7 @@ async fn place(cluster: &Cluster, group: &str, targets: &[(u32, i64)]) {
     GroupServiceClient::new(cluster.channel(1).await).seek_group(request).await.unwrap();
 }
 
-/// The metrics of the page in the repository, without what a process has.
+/// The metrics listed in `docs/metrics.md`, except the process metrics.
 fn documented() -> BTreeSet<String> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");
     let page = std::fs::read_to_string(page).unwrap();
@@ -145,7 +145,7 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     let billing = [("group", "billing"), ("topic", "orders")];
     let mail = [("group", "mail"), ("topic", "orders")];
     let records = "tidelog_group_lag_records";
-    // Changes of leaders are counted when a broker looks at them, and coordinators have just been made.
+    // Brokers count leader changes periodically and the coordinators are new, so wait.
     let settled = |pages: &[Page]| {
         let sum = |name| all(pages, name, &[]).iter().sum::<f64>();
         all(pages, records, &billing) == [6.0]
@@ -162,7 +162,7 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     assert_eq!(all(&pages, "tidelog_group_partitions_overrun", &billing), [0.0]);
     assert_eq!(all(&pages, "tidelog_consumer_groups", &[]).iter().sum::<f64>(), 2.0);
 
-    // Only the leader tells of a partition, all replicas of their logs.
+    // Only the leader reports partition metrics, but every replica reports its log.
     let first = [("topic", "orders"), ("partition", "0")];
     assert_eq!(all(&pages, "tidelog_partition_high_watermark", &first), [10.0]);
     assert_eq!(all(&pages, "tidelog_partition_log_start", &first), [0.0]);
@@ -199,7 +199,8 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     assert!(documented.len() > 50);
     assert_eq!(documented.iter().filter(is_shown).collect::<Vec<_>>(), Vec::<&String>::new());
 
-    // What is deleted before it was read is told, and the age of what was known stays known.
+    // Records deleted before they were consumed are reported, and the lag in seconds stays
+    // available.
     let item = TrimPartitionsItem { topic: "orders".to_owned(), partition: 0, before_offset: 6 };
     let trim = TrimPartitionsRequest { items: vec![item], timeout_ms: 0 };
     let trimmed = cluster.admin(leader).await.trim_partitions(trim).await.unwrap().into_inner();
@@ -210,11 +211,11 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     assert_eq!(all(&pages, records, &billing), [4.0], "deleted records are not lag");
     assert_eq!(all(&pages, "tidelog_group_lag_seconds", &billing).len(), 1);
 
-    // A follower that is gone is missed by the leaders.
+    // Leaders report under-replication when a follower is down.
     let under = |page: &Page| page.sum("tidelog_partitions_under_replicated") > 0.0;
     cluster.stop(other).await;
     cluster.until(leader, under).await;
-    // Alone a leader goes on as one, and serves nobody.
+    // A leader without a quorum keeps its Raft role but cannot serve, so it counts as leaderless.
     cluster.stop(other % 3 + 1).await;
     let is_alone = |page: &Page| {
         page.sum("tidelog_partitions_leaderless") == page.sum("tidelog_replicas")

@@ -1,4 +1,4 @@
-//! Records in and out, on the wire.
+//! Producing and fetching at the protocol level.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ async fn acked_records_are_read_back_in_order_and_bad_batches_are_refused() {
     }
     assert_eq!(produce.put("orders", 0, batch(&["z"], None)).await.unwrap().base_offset, 200);
 
-    // Whoever does not lead says who does, and where.
+    // A follower responds with the leader's id and address.
     let other = 1 + leader % 3;
     let mut elsewhere = Produce::open(cluster.log(other).await).await;
     let error = elsewhere.put("orders", 0, batch(&["x"], None)).await.unwrap_err();
@@ -112,13 +112,13 @@ async fn a_resent_batch_gets_its_first_offset_after_a_change_of_leader() {
     assert_eq!((resent.base_offset, resent.duplicate), (0, true));
     let next = produce.put("orders", 0, batch(&["c"], producer(2))).await.unwrap();
     assert_eq!((next.base_offset, next.duplicate), (2, false));
-    // Who has read the record before offset 3 under the first leader has read another log.
+    // A client that read offset 2 in the first leader's epoch has read a divergent log.
     for (epoch, offset, fits) in [
         (first.leader_epoch, 2, true),
         (next.leader_epoch, 3, true),
         (next.leader_epoch + 1, 3, true),
         (first.leader_epoch, 3, false),
-        // Of that epoch nothing is left here.
+        // The log has no entries from this epoch.
         (first.leader_epoch - 1, 1, false),
     ] {
         let open = FetchOpen { start_epoch: Some(epoch), ..from("orders", 0, offset, 0) };
@@ -128,7 +128,7 @@ async fn a_resent_batch_gets_its_first_offset_after_a_change_of_leader() {
     }
     let gap = produce.put("orders", 0, batch(&["e"], producer(9))).await.unwrap_err();
     assert_eq!(code(&gap), ErrorCode::OutOfOrderSequence);
-    // Without a quorum it cannot know that no other leader has filled the gap.
+    // Without a quorum, the leader cannot rule out that a newer leader has filled the sequence gap.
     for id in (1..=3).filter(|id| *id != to) {
         cluster.seat(id).broker.take().expect("it runs").abandon().await;
     }
@@ -149,7 +149,7 @@ async fn a_response_holds_no_more_than_the_credit_though_it_might() {
     for (credit_bytes, batches) in [(1, 2), (100_000, 3), (1 << 20, 8)] {
         let open = from("orders", 0, 0, credit_bytes);
         let (_credit, answers) = fetch(cluster.log(1).await, open).await.unwrap();
-        // The first one tells where it begins.
+        // Skip the first response, which only reports the start offset.
         let answer = answers.skip(1).next().await.unwrap().unwrap();
         assert_eq!(answer.batches.len(), batches, "with {credit_bytes} bytes of credit");
     }
@@ -287,7 +287,7 @@ async fn offsets_are_listed_by_bound_and_by_time() {
             Listed::Error(error) => Err(code(&error)),
         })
         .collect();
-    // A plain offset is answered with the leader's append time, which is not the record's.
+    // A lookup by offset returns the leader's append time, not the record's timestamp.
     let (_, appended) = found.remove(4).unwrap();
     assert!(appended > 1_767_225_600_000, "no time of 2026 or later: {appended}");
     let (out, invalid) = (Err(ErrorCode::OffsetOutOfRange), Err(ErrorCode::InvalidRequest));
@@ -297,8 +297,8 @@ async fn offsets_are_listed_by_bound_and_by_time() {
     cluster.stop_all().await;
 }
 
-/// All of a topic's first partition, from whoever leads it. Until an election is over brokers name who led last, even
-/// that one itself after a restart, so `by` is asked again after each refusal.
+/// Reads all of partition 0 from its leader. During an election, brokers still name the previous
+/// leader, even that broker itself after a restart. So this asks `by` again after each rejection.
 async fn read_from_leader(cluster: &Cluster, by: u32, topic: &str) -> Vec<(u64, String)> {
     let begun = std::time::Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! Rates that operators set: nothing goes faster, and nothing is lost by it.
+//! Configured rate limits are enforced without losing records.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::records::{Produce, batch, read_all};
 
 const VALUE_BYTES: usize = 64 << 10;
 
-/// The values of a batch each that the rate of a test allows in a second.
+/// How many single-value batches per second the test's rate limit allows.
 const VALUES_A_SECOND: u32 = 8;
 
 const RATE: ByteSize = ByteSize(VALUE_BYTES as u64 * VALUES_A_SECOND as u64);
@@ -19,7 +19,7 @@ fn value(number: u32) -> String {
     format!("{number:04}").repeat(VALUE_BYTES / 4)
 }
 
-/// The least time that so many take: the first one waits for none.
+/// The minimum time for `values` values. The first one is not delayed.
 fn time_of(values: usize) -> Duration {
     Duration::from_secs(values as u64 - 1) / VALUES_A_SECOND
 }
@@ -33,7 +33,8 @@ async fn a_partition_beyond_its_rate_acks_late_and_then_refuses_while_others_go_
     cluster.create_topic(1, "orders", 2, 1).await;
     let mut produce = Produce::open(cluster.log(1).await).await;
 
-    // One stream, so that the quiet partition gets its second's worth right behind the flood.
+    // Use one stream, so that one second of traffic for the quiet partition directly follows the
+    // flood.
     let (begun, hot, quiet) = (Instant::now(), 20 * VALUES_A_SECOND, VALUES_A_SECOND);
     for number in 0..hot + quiet {
         produce.send("orders", u32::from(number >= hot), batch(&[&value(number)], None)).await;
@@ -69,7 +70,7 @@ async fn consumers_share_the_rate_of_what_is_read_from_files() {
     cluster.ready().await;
     cluster.create_topic(1, "orders", 3, 1).await;
     let mut produce = Produce::open(cluster.log(1).await).await;
-    // What goes to the last partition drives the others out of the memory.
+    // The writes to the last partition evict the other partitions from the cache.
     for (partition, values) in [(0, 6), (1, 6), (2, 32)] {
         for number in 0..values {
             produce.put("orders", partition, batch(&[&value(number)], None)).await.unwrap();
@@ -80,7 +81,7 @@ async fn consumers_share_the_rate_of_what_is_read_from_files() {
     let (log, begun) = (cluster.log(1).await, Instant::now());
     let (first, second) =
         tokio::join!(read_all(log.clone(), "orders", 0), read_all(log, "orders", 1));
-    // The last read of either is paid for by nobody.
+    // A read delays only the next read, so the last one adds no time.
     assert!(begun.elapsed() >= time_of(11), "{:?}", begun.elapsed());
     let written: Vec<_> = (0..6).map(|number| (u64::from(number), value(number))).collect();
     assert!(first.unwrap() == written && second.unwrap() == written);

@@ -1,4 +1,4 @@
-//! HTTP/2 by hand, for clients that do not keep to it.
+//! A minimal HTTP/2 client that can violate the protocol.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,12 +12,12 @@ use crate::cluster::PATIENCE;
 /// What an HTTP/2 client sends first.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEAD_BYTES: usize = 9;
-/// The window of a connection before there is more: RFC 9113, 6.9.2.
+/// The initial window size of a connection: RFC 9113, 6.9.2.
 pub(crate) const WINDOW_BYTES: usize = 65_535;
-/// Data in one frame, as large as any peer must take.
+/// The largest DATA payload that every peer must accept.
 const DATA_BYTES: usize = 16 << 10;
 
-// Kinds of frames: RFC 9113, 6.
+// Frame types: RFC 9113, 6.
 pub(crate) const DATA: u8 = 0;
 pub(crate) const HEADERS: u8 = 1;
 pub(crate) const RST_STREAM: u8 = 3;
@@ -34,7 +34,7 @@ const ACK: u8 = 1;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// A frame as it came.
+/// A received frame.
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub(crate) kind: u8,
@@ -49,34 +49,34 @@ impl Frame {
         self.flags & END_STREAM != 0
     }
 
-    /// The number that the payload ends with: a window, or an error.
+    /// The last four bytes of the payload: a window increment or an error code.
     pub(crate) fn number(&self) -> u32 {
         let four = self.payload.last_chunk().expect("it ends with a number");
         u32::from_be_bytes(*four)
     }
 
-    /// The error of a GOAWAY, which stands behind the last stream's number.
+    /// The error code of a GOAWAY frame, which follows the last stream id.
     pub(crate) fn goodbye(&self) -> u32 {
         u32::from_be_bytes(self.payload[4..8].try_into().unwrap())
     }
 }
 
-/// A connection that keeps to nothing but the shape of frames.
+/// A connection that implements only HTTP/2 framing and enforces no other rules.
 pub(crate) struct Raw<S> {
     io: S,
-    /// What the windows have room for, by stream; that of the connection is stream 0.
+    /// The remaining send window of each stream. Stream 0 is the connection.
     room: HashMap<u32, usize>,
 }
 
 impl Raw<TcpStream> {
-    /// Connects, and sends no settings.
+    /// Connects with an empty SETTINGS frame.
     pub(crate) async fn open(address: &str) -> Self {
         Self::with(TcpStream::connect(address).await.unwrap(), &[]).await
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
-    /// Begins HTTP/2 with these settings.
+    /// Starts HTTP/2 with these settings.
     pub(crate) async fn with(mut io: S, settings: &[(u16, u32)]) -> Self {
         io.write_all(PREFACE).await.unwrap();
         let mut raw = Self { io, room: HashMap::from([(0, WINDOW_BYTES)]) };
@@ -96,18 +96,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         self.io.write_all(payload).await
     }
 
-    /// Sends bytes that are no frame.
+    /// Sends raw bytes without framing.
     pub(crate) async fn send_bytes(&mut self, bytes: &[u8]) {
         self.io.write_all(bytes).await.unwrap();
     }
 
-    /// Acknowledges the peer's settings: until then its windows are those of the RFC.
+    /// Acknowledges the peer's settings. Until then, the peer uses the RFC's default windows.
     pub(crate) async fn acknowledge(&mut self) {
         while self.frame().await.unwrap().kind != SETTINGS {}
         self.send(SETTINGS, ACK, 0, &[]).await.unwrap();
     }
 
-    /// Begins a gRPC call on a stream that has this window.
+    /// Starts a gRPC call on `stream`, whose send window is `window`.
     pub(crate) async fn call(&mut self, stream: u32, path: &str, window: usize) {
         let headers = [
             (":method", "POST"),
@@ -130,7 +130,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         self.send(DATA, END_STREAM, stream, &[0; 5]).await.unwrap();
     }
 
-    /// Sends data, whatever the windows say.
+    /// Sends data, ignoring flow control.
     pub(crate) async fn data(&mut self, stream: u32, bytes: &[u8]) {
         for frame in bytes.chunks(DATA_BYTES) {
             self.send(DATA, 0, stream, frame).await.unwrap();
@@ -141,8 +141,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         }
     }
 
-    /// Sends as much as the windows have room for, until the peer has dealt with all of it and makes
-    /// no more room. Gives how much that was.
+    /// Sends data until the windows are exhausted and the peer stops extending them. Returns the
+    /// number of bytes sent.
     pub(crate) async fn fill(&mut self, streams: &[u32]) -> usize {
         let mut sent = 0;
         loop {
@@ -160,13 +160,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         }
     }
 
-    /// What a window has room for.
+    /// The remaining send window of `stream`.
     pub(crate) fn room(&self, stream: u32) -> usize {
         self.room[&stream]
     }
 
-    /// Waits until the peer has dealt with all that was sent; gives what came meanwhile. An answer to
-    /// a ping overtakes what else there is to say, so it takes a second one to be sure of that.
+    /// Waits until the peer has processed everything sent, and returns the frames received
+    /// meanwhile. Uses two pings, because a ping response can overtake other queued frames.
     pub(crate) async fn settle(&mut self) -> Vec<Frame> {
         let mut others = Vec::new();
         for ping in [b"settled?", b"and now?"] {

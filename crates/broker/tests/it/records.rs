@@ -1,4 +1,4 @@
-//! Producing and reading, as a client that knows only the wire.
+//! Helpers that produce and fetch through the raw gRPC stubs.
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -45,7 +45,7 @@ impl Produce {
         Self { requests, answers, next: 0 }
     }
 
-    /// Sends a batch without waiting; gives its correlation id.
+    /// Sends a batch without waiting, and returns its correlation id.
     pub(crate) async fn send(&mut self, topic: &str, partition: u32, batch: Bytes) -> u64 {
         self.next += 1;
         let request = ProduceRequest {
@@ -60,7 +60,7 @@ impl Produce {
         self.next
     }
 
-    /// The next answer, whatever it is to.
+    /// Returns the next response and its correlation id.
     pub(crate) async fn answer(&mut self) -> (u64, Result<Appended, Error>) {
         let answer = self.answers.next().await.expect("an answer").expect("no status");
         let result = match answer.result.unwrap() {
@@ -70,7 +70,7 @@ impl Produce {
         (answer.correlation_id, result)
     }
 
-    /// Sends a batch and waits for its answer.
+    /// Sends a batch and waits for its response.
     pub(crate) async fn put(
         &mut self,
         topic: &str,
@@ -95,7 +95,7 @@ pub(crate) async fn fetch(
     Ok((requests, answers))
 }
 
-/// A fetch of everything that is there now.
+/// A fetch from the start of a partition to its current end.
 pub(crate) fn all(topic: &str, partition: u32) -> FetchOpen {
     FetchOpen {
         topic: topic.to_owned(),
@@ -107,7 +107,7 @@ pub(crate) fn all(topic: &str, partition: u32) -> FetchOpen {
     }
 }
 
-/// A fetch from an offset, without end.
+/// An unbounded fetch starting at `offset`.
 pub(crate) fn from(topic: &str, partition: u32, offset: i64, credit_bytes: u64) -> FetchOpen {
     FetchOpen {
         start: Some(Spec::Offset(offset).into()),

@@ -44,7 +44,7 @@ async fn a_retry_with_the_same_sequence_is_written_once_through_any_broker() {
         request(vec![record; 2], Some(ProducerSequence { producer, base_sequence }))
     };
 
-    // Each broker gets a first attempt once, and retries of the others.
+    // In each round a different broker gets the first attempt, and the others get retries.
     for (round, base) in [0, 2, 4].into_iter().enumerate() {
         for broker in (1..=3).cycle().skip(round).take(3) {
             let offsets = vec![i64::from(base), i64::from(base) + 1];

@@ -1,4 +1,4 @@
-//! Subscriptions: a client with nothing but stubs is a member of a group.
+//! `Subscribe`: group membership for clients that have only the gRPC stubs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use tonic::Streaming;
 
 use crate::cluster::{Cluster, PATIENCE};
 
-/// What proves that nothing comes: what does come takes a few milliseconds.
+/// How long to wait before concluding that no message will arrive. Delivery normally takes
+/// milliseconds.
 const A_WHILE: Duration = Duration::from_millis(500);
 
 struct Subscriber {
@@ -52,7 +53,7 @@ impl Subscriber {
         next.unwrap().expect("the stream goes on").response.unwrap()
     }
 
-    /// The next records, as (partition, offset); acknowledged when `done`.
+    /// Returns the next records as (partition, offset), and acknowledges them if `done`.
     async fn records(&mut self, done: bool) -> Vec<(u32, i64)> {
         loop {
             let News::Records(records) = self.news().await else { continue };
@@ -111,7 +112,7 @@ async fn what_is_not_acknowledged_comes_again_and_nothing_is_skipped() {
     produce(&cluster, 1, 100).await;
     let all: BTreeSet<_> = (0..2).flat_map(|p| (0..100).map(move |offset| (p, offset))).collect();
 
-    // Credit bounds what comes.
+    // Credit limits how many records are delivered.
     let mut first = Subscriber::open(&cluster, 1, 30).await;
     assert!(matches!(first.news().await, News::Opened(_)));
     let mut done = BTreeSet::new();
@@ -127,7 +128,7 @@ async fn what_is_not_acknowledged_comes_again_and_nothing_is_skipped() {
     }
     drop(first);
 
-    // Whoever comes next begins behind what is done, and gets the rest.
+    // The next subscriber starts after the acknowledged records and gets the rest.
     let mut second = Subscriber::open(&cluster, 2, 10_000).await;
     let mut again = BTreeSet::new();
     while done.union(&again).count() < all.len() {
@@ -136,7 +137,7 @@ async fn what_is_not_acknowledged_comes_again_and_nothing_is_skipped() {
     assert!(lost.is_subset(&again), "what was not acknowledged comes again");
     assert!(done.is_disjoint(&again), "what was acknowledged was committed at the farewell");
 
-    // A third one shares the partitions.
+    // A third subscriber shares the partitions with the second.
     let mut third = Subscriber::open(&cluster, 3, 10_000).await;
     loop {
         match third.news().await {
@@ -226,7 +227,7 @@ async fn records_are_read_for_credit_only_and_sent_in_pieces_that_any_client_tak
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_that_wait_at_another_broker_hold_up_nobody_else() {
-    // More than there may be calls with records, and streams of one connection.
+    // Exceed both the limit on concurrent record calls and a connection's stream limit.
     const IDLE: usize = 600;
     const PER_CONNECTION: usize = 200;
     let mut cluster = Cluster::start(3).await;
@@ -261,7 +262,7 @@ async fn reads_that_wait_at_another_broker_hold_up_nobody_else() {
     while let Some(read) = timeout(PATIENCE, reads.next()).await.expect("all are answered") {
         match read {
             Ok(read) => got += read.into_inner().records.len(),
-            // All of them want a place at the same moment.
+            // All reads need a permit at the same moment, so some are rejected.
             Err(status) => {
                 let code = Error::from_status(&status).unwrap().error_code();
                 assert_eq!(code, Ok(ErrorCode::ResourceExhausted));
@@ -318,11 +319,11 @@ async fn a_subscription_that_is_given_up_while_it_joins_leaves_no_member() {
         let mut open = opening(&format!("g{ms}"), 1, &["orders"]);
         open.subscription.as_mut().unwrap().session_timeout_ms = 600_000;
         let request = SubscribeRequest { request: Some(Ask::Open(open)) };
-        // HTTP/2 gives the call up once its requests have ended too.
+        // HTTP/2 cancels the call only once its request stream has ended too.
         let (requests, stream) = mpsc::channel(1);
         requests.send(request).await.unwrap();
         let call = client.subscribe(ReceiverStream::new(stream));
-        // Whether it was opened by then does not matter.
+        // It does not matter whether the stream opened before the timeout.
         let _ = timeout(Duration::from_millis(ms), call).await;
         drop(requests);
     }

@@ -1,4 +1,4 @@
-//! Topics: created, described, listed, configured, deleted, through any broker.
+//! Creating, describing, listing, configuring and deleting topics through any broker.
 
 use tidelog_proto::v1::{
     AlterConfigsRequest, ConfigSource, ConfigValue, DeleteTopicsRequest,
@@ -14,7 +14,7 @@ async fn topics_are_changed_and_seen_through_any_broker() {
     let mut cluster = Cluster::start(3).await;
     for (by, name) in [(1, "a"), (2, "b"), (3, "c")] {
         cluster.create_topic(by, name, 2, 3).await;
-        // Whoever was asked to create it shows it at once.
+        // The broker that handled the creation shows the topic immediately.
         let request =
             DescribeTopicsRequest { topics: vec![name.to_owned()], include_configs: true };
         let answer = cluster.metadata(by).await.describe_topics(request).await.unwrap();
@@ -97,7 +97,8 @@ async fn topics_are_changed_and_seen_through_any_broker() {
     cluster.stop_all().await;
 }
 
-/// A broker that has no news says so: that a topic does not exist is said only by one that knows.
+/// A broker that cannot refresh its metadata must report that, rather than claim that a topic does
+/// not exist.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_without_news_calls_no_topic_unknown() {
     let mut cluster = Cluster::start(3).await;
@@ -125,7 +126,7 @@ async fn a_broker_without_news_calls_no_topic_unknown() {
     cluster.stop_all().await;
 }
 
-/// What broker 3 says about a topic.
+/// Describes a topic through broker 3.
 async fn described(
     cluster: &Cluster,
     topic: &str,

@@ -1,4 +1,4 @@
-//! Calls that wait for a disk that does not answer: as many as there are places for, and no more.
+//! Backpressure: the number of requests waiting for a stalled disk is bounded.
 
 use std::sync::{Arc, Mutex};
 
@@ -19,12 +19,12 @@ use crate::cluster::{Cluster, PATIENCE};
 use crate::connections::A_WHILE;
 use crate::records::{Produce, batch};
 
-/// So many that no partition's own queue is full first.
+/// Enough partitions that no per-partition queue fills up first.
 const PARTITIONS: u32 = 8;
-/// The deadline of what waits: far beyond a test.
+/// The timeout of the blocked requests, which is much longer than the test.
 const TIMEOUT_MS: u32 = 120_000;
 
-/// A flusher that can be held back.
+/// A flusher that can be paused.
 #[derive(Debug)]
 struct Valve {
     threads: ThreadFlusher,
@@ -41,7 +41,7 @@ impl std::fmt::Debug for Held {
 }
 
 impl Valve {
-    /// From now on nothing is written or synced.
+    /// Pauses all writes and syncs.
     fn hold(&self) {
         self.held.lock().unwrap().0.get_or_insert_default();
     }
@@ -61,7 +61,7 @@ impl Flusher for Valve {
     }
 }
 
-/// A broker with a topic, whose disk can be made to stand still.
+/// Starts a broker with one topic and a flusher that can be paused.
 async fn start() -> (Cluster, Arc<Valve>) {
     let mut cluster = Cluster::prepare(1).await;
     let mut env = Environment::system(&cluster.seat(1).config).unwrap();
@@ -71,7 +71,7 @@ async fn start() -> (Cluster, Arc<Valve>) {
     cluster.start_broker_in(1, env).await;
     cluster.ready().await;
     cluster.create_topic(1, "orders", PARTITIONS, 1).await;
-    // A leader serves only with an entry of its own on disk, so each has to be there before.
+    // A leader serves only after an entry of its term is durable, so write to each partition first.
     let mut log = cluster.log(1).await;
     for partition in 0..PARTITIONS {
         let answer = log.produce_records(one_record(partition)).await.unwrap().into_inner();
@@ -115,7 +115,7 @@ async fn produce_stream_is_not_read_while_too_many_of_its_batches_are_unanswered
     let taken = cluster.metric(1, "tidelog_in_flight_bytes").await / batch.len() as u64;
     assert_eq!(taken, MOST, "of {sent} that were sent");
 
-    // Others get on.
+    // Other clients are not blocked.
     cluster.metadata(1).await.list_topics(ListTopicsRequest::default()).await.unwrap();
     let mut other = Produce::open(cluster.log(1).await).await;
     other.requests.send(request(0)).await.unwrap();
@@ -125,7 +125,7 @@ async fn produce_stream_is_not_read_while_too_many_of_its_batches_are_unanswered
     .await
     .expect("another stream is read");
 
-    // And the rest is only late: everything is answered, in order.
+    // The blocked requests were only delayed: all of them get responses, in order.
     valve.release();
     let mut next: Vec<u64> = (0..u64::from(PARTITIONS)).collect();
     for _ in 0..sent {

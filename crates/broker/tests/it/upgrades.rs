@@ -1,4 +1,5 @@
-//! Feature levels: brokers of several ranges in one cluster, and who is refused.
+//! Feature levels: clusters of brokers with different supported ranges, and which brokers are
+//! rejected.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::cluster::{Cluster, PATIENCE, free_ports};
 
-/// A build that supports these levels.
+/// The environment of a build that supports levels `min` to `max`.
 fn build(config: &Config, min: u32, max: u32) -> Environment {
     let levels = FeatureLevels { min: FeatureLevel(min), max: FeatureLevel(max) };
     let software = Software::new(&format!("0.{max}.0"), "4f2a", levels);
@@ -25,7 +26,7 @@ async fn start(cluster: &mut Cluster, id: u32, (min, max): (u32, u32)) {
     cluster.start_broker_in(id, env).await;
 }
 
-/// A cluster of brokers with these ranges.
+/// Starts a cluster whose brokers support these ranges of levels.
 async fn formed(ranges: [(u32, u32); 3]) -> Cluster {
     let mut cluster = Cluster::prepare(3).await;
     for (id, range) in (1..).zip(ranges) {
@@ -35,7 +36,7 @@ async fn formed(ranges: [(u32, u32); 3]) -> Cluster {
     cluster
 }
 
-/// Stops a broker and starts it as another build.
+/// Restarts a broker as a build that supports `range`.
 async fn roll(cluster: &mut Cluster, id: u32, range: (u32, u32)) {
     cluster.stop(id).await;
     start(cluster, id, range).await;
@@ -73,7 +74,7 @@ async fn finalize(
         .map_err(|status| Error::from_status(&status).expect("a typed error"))
 }
 
-/// What a broker says that does not stay.
+/// Waits for a broker to exit, and returns its error message.
 async fn reason(broker: &Broker) -> String {
     let end = timeout(PATIENCE, broker.wait()).await.expect("it gives up");
     let reason = end.unwrap_err().to_string();
@@ -90,12 +91,12 @@ async fn the_level_is_raised_once_every_broker_supports_it_and_not_before() {
     assert_eq!(refused.error_code(), Ok(ErrorCode::FeatureUpdateFailed));
     let named = "not supported by broker 3 (tidelog 0.1.0 (4f2a): 1)";
     assert!(refused.message.contains(named), "{}", refused.message);
-    // Without a level it stays where it is, and nothing is proposed.
+    // Without a target level, the cluster stays at its current level and proposes nothing.
     let newest = finalize(&cluster, 0, false).await.unwrap();
     assert_eq!((newest.previous_level, newest.level), (1, 1));
 
     roll(&mut cluster, 3, (1, 2)).await;
-    // One goes back, and the others know.
+    // Roll one broker back. The cluster must notice.
     roll(&mut cluster, 1, (1, 1)).await;
     let refused = finalize(&cluster, 2, true).await.unwrap_err();
     assert!(refused.message.contains("broker 1 (tidelog 0.1.0"), "{}", refused.message);
@@ -142,12 +143,12 @@ async fn a_broker_that_went_back_behind_the_level_is_refused_and_serves_nothing(
         cluster.stop(3).await;
         start(&mut cluster, 3, range).await;
         let broker = cluster.seat(3).broker.as_ref().unwrap();
-        // It finds out by itself, or is told as it registers, whichever is first.
+        // The broker either detects the mismatch itself or is rejected when it registers.
         let said = reason(broker).await;
         assert!(said.contains(expected), "{said}");
         assert!(broker.not_ready().is_some(), "it serves nothing");
     }
-    // Nobody is there to ask: its own metadata tell.
+    // With no peers running, the broker detects the mismatch from its own metadata.
     cluster.stop_all().await;
     start(&mut cluster, 3, (1, 1)).await;
     let said = reason(cluster.seat(3).broker.as_ref().unwrap()).await;
@@ -178,7 +179,7 @@ async fn a_broker_that_does_not_support_the_level_cannot_join() {
     let said = reason(&broker).await;
     assert!(said.contains("at feature level 2, but broker 4 supports 1"), "{said}");
     broker.stop(Duration::from_secs(5)).await;
-    // Ids are given above that level.
+    // Automatic id assignment needs a higher feature level.
     config.broker_id = None;
     let said = Broker::start(config.clone(), build(&config, 1, 3)).await.unwrap_err().to_string();
     assert!(said.contains("joining without a broker_id needs feature level 3"), "{said}");

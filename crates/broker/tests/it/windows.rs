@@ -1,5 +1,5 @@
-//! The windows of HTTP/2 crossed: of what nobody reads a broker takes a window and no more, and whoever
-//! sends beyond it is cut off.
+//! HTTP/2 flow control. The broker buffers at most one window of unread data, and resets a stream
+//! or connection that exceeds its window.
 
 use prost::Message;
 use tidelog_broker::limits;
@@ -14,9 +14,8 @@ use crate::records::{Produce, batch};
 const STREAM: usize = limits::STREAM_WINDOW_BYTES as usize;
 const CONNECTION: usize = limits::CONNECTION_WINDOW_BYTES as usize;
 
-/// A client that takes no byte of any answer. Each of its streams begins with a batch that is refused,
-/// and goes on with the beginning of another: with an answer that it cannot pass on, the broker does
-/// not read the stream either.
+/// A client that accepts no response data. Each stream sends one batch that is rejected, then the
+/// start of another. The broker cannot send the rejection, so it stops reading the stream.
 async fn deaf(address: &str, streams: &[u32]) -> Raw<TcpStream> {
     let refused = ProduceRequest { timeout_ms: u32::MAX, ..ProduceRequest::default() };
     let refused = refused.encode_to_vec();
@@ -27,7 +26,7 @@ async fn deaf(address: &str, streams: &[u32]) -> Raw<TcpStream> {
     raw.acknowledge().await;
     for stream in streams {
         raw.call(*stream, "/tidelog.v1.LogService/Produce", STREAM).await;
-        // The head of the answer needs no window: the call is with its service.
+        // Response headers need no window, and show that the service has received the call.
         while raw.frame().await.unwrap().kind != HEADERS {}
         raw.data(*stream, &begin).await;
     }
@@ -40,7 +39,7 @@ async fn client_that_never_reads_fills_its_windows_and_is_cut_off_beyond_them() 
     cluster.create_topic(1, "orders", 1, 1).await;
     let address = cluster.seat(1).config.listener.client.bind.to_string();
 
-    // Up to the last byte of a stream's window, and not one more.
+    // The broker accepts exactly one stream window.
     let mut raw = deaf(&address, &[1]).await;
     let sent = raw.fill(&[1]).await;
     assert!(sent <= 2 * STREAM, "{sent} bytes were taken of a stream that stands still");
@@ -50,7 +49,7 @@ async fn client_that_never_reads_fills_its_windows_and_is_cut_off_beyond_them() 
     let reset = frames.iter().find(|frame| frame.kind == RST_STREAM).expect("it is cut off");
     assert_eq!((reset.stream, reset.number()), (1, FLOW_CONTROL_ERROR));
 
-    // Streams that keep to their windows, and cross that of their connection.
+    // These streams respect their own windows but together exceed the connection's.
     let streams = [1, 3, 5];
     let mut greedy = deaf(&address, &streams).await;
     let sent = greedy.fill(&streams).await;
@@ -62,7 +61,7 @@ async fn client_that_never_reads_fills_its_windows_and_is_cut_off_beyond_them() 
     let goodbye = frames.iter().find(|frame| frame.kind == GOAWAY).expect("with a reason");
     assert_eq!(goodbye.goodbye(), FLOW_CONTROL_ERROR);
 
-    // Nobody else notices, not even on the connection of which one stream only was cut off.
+    // Other calls are unaffected, even on the connection where only one stream was reset.
     raw.settle().await;
     drop(raw);
     cluster.metadata(1).await.list_topics(ListTopicsRequest::default()).await.unwrap();
