@@ -53,6 +53,7 @@ mod names;
 mod positions;
 #[cfg(tidelog_faults)]
 pub mod repeats;
+pub mod sync;
 
 pub use durability::Durability;
 pub use error_code::{ErrorCode, Kind};
