@@ -1,6 +1,7 @@
 //! The openraft setup: its type configuration, log entry type and settings.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -191,14 +192,6 @@ pub(crate) fn raft_vote(vote: &log::Vote) -> Option<Vote> {
     })
 }
 
-/// openraft's timers. They are only a fallback: the node's probes detect most failures sooner.
-#[derive(Clone, Debug)]
-pub(crate) struct Timings {
-    pub(crate) heartbeat: Duration,
-    pub(crate) election_min: Duration,
-    pub(crate) election_max: Duration,
-}
-
 /// The maximum number of entries in one append request. The log reader limits their size.
 const PAYLOAD_ENTRIES_MAX: u64 = 256;
 
@@ -209,15 +202,16 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 /// own.
 pub(crate) fn raft_settings(
     name: String,
-    timings: &Timings,
+    heartbeat: Duration,
+    election: Range<Duration>,
     elects: bool,
 ) -> Arc<openraft::Config> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     Arc::new(openraft::Config {
         cluster_name: name,
-        heartbeat_interval: millis(timings.heartbeat),
-        election_timeout_min: millis(timings.election_min),
-        election_timeout_max: millis(timings.election_max),
+        heartbeat_interval: millis(heartbeat),
+        election_timeout_min: millis(election.start),
+        election_timeout_max: millis(election.end),
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
         // Our snapshots are the checkpoints that the log writes when a segment rolls. Log cleaning

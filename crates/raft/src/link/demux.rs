@@ -7,10 +7,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures_util::TryFutureExt;
 use futures_util::stream::BoxStream;
 use openraft::EntryPayload;
 use openraft::errors::Fatal;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest};
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteResponse,
+};
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftRequest, RaftResponse};
@@ -108,12 +111,8 @@ impl Demux {
         // slow: there each request renews the leader's lease.
         let many = Arc::strong_count(&pending) > CALLS_PER_GROUP_MAX + 1;
         if many && self.groups.is_full() && !self.streams.contains_key(&stream) {
-            self.respond(
-                stream,
-                ResponseBody::Unavailable(format!(
-                    "the replica of {group} is blocked by a full or hanging disk"
-                )),
-            );
+            let reason = format!("the replica of {group} is blocked by a full or hanging disk");
+            self.respond(stream, ResponseBody::Unavailable(reason));
             return Ok(());
         }
         self.dispatch(handler, stream, body, pending).map_err(|err| err.to_string())
@@ -138,43 +137,30 @@ impl Demux {
                 // Also accept entries that we already have, which the leader uses to find where our
                 // log ends.
                 Ok(append) if self.lacks_space_for(&append, &handler) => {
-                    self.streams.remove(&stream);
-                    let reason = "the follower's disk is nearly full".to_owned();
-                    self.respond(stream, ResponseBody::Unavailable(reason));
+                    self.close_stream(stream, "the follower's disk is nearly full");
                 }
                 Ok(append) => self.append(&handler, stream, append, pending),
                 // A corrupt message closes only this Raft group's append stream.
-                Err(err) => {
-                    self.streams.remove(&stream);
-                    self.respond(stream, ResponseBody::Unavailable(err.to_string()));
-                }
+                Err(err) => self.close_stream(stream, &err.to_string()),
             },
             RequestBody::Vote(vote) => {
                 let reply = handler.vote(wire::vote_request_in(vote)?);
-                self.call(stream, pending, async {
-                    reply.await.map(|reply| ResponseBody::Vote(wire::vote_reply_out(&reply)))
-                });
+                self.call(stream, pending, reply.map_ok(vote_response));
             }
             RequestBody::PreVote(vote) => {
                 let reply = handler.pre_vote(wire::vote_request_in(vote)?);
-                self.call(stream, pending, async {
-                    reply.await.map(|reply| ResponseBody::Vote(wire::vote_reply_out(&reply)))
-                });
+                self.call(stream, pending, reply.map_ok(vote_response));
             }
             RequestBody::Transfer(transfer) => {
                 let from = wire::vote_in(transfer.from)?;
                 let to = NodeId::from_u64(transfer.to);
                 let last = transfer.last.map(wire::log_id_in);
                 let reply = handler.transfer(TransferLeaderRequest::new(from, to, last));
-                self.call(stream, pending, async {
-                    Ok(ResponseBody::Transfer(transfer_reply(reply.await)))
-                });
+                self.call(stream, pending, async { Ok(transfer_response(reply.await)) });
             }
             RequestBody::Campaign(_) => {
                 let reply = handler.campaign();
-                self.call(stream, pending, async {
-                    Ok(ResponseBody::Transfer(transfer_reply(reply.await)))
-                });
+                self.call(stream, pending, async { Ok(transfer_response(reply.await)) });
             }
             RequestBody::End(_) | RequestBody::Probe(_) | RequestBody::Beat(_) => {}
         }
@@ -221,6 +207,11 @@ impl Demux {
         append.entries.iter().any(is_rejected)
     }
 
+    fn close_stream(&mut self, stream: u64, reason: &str) {
+        self.streams.remove(&stream);
+        self.respond(stream, ResponseBody::Unavailable(reason.to_owned()));
+    }
+
     fn respond(&self, stream: u64, body: ResponseBody) {
         // This fails only if the caller has disconnected.
         let _ = self.responses.send(RaftResponse { stream, body: Some(body) });
@@ -261,11 +252,7 @@ impl Demux {
         // If the queue is full, the caller exceeded its window. If it is closed, the caller has not
         // yet seen the error that ended the stream. Either way, tell it that the stream is closed.
         if sender.try_send(request).is_err() {
-            self.streams.remove(&stream);
-            self.respond(
-                stream,
-                ResponseBody::Unavailable("the append stream is closed".to_owned()),
-            );
+            self.close_stream(stream, "the append stream is closed");
         }
     }
 }
@@ -286,6 +273,10 @@ async fn respond_to_appends(
     }
 }
 
-fn transfer_reply(result: Result<(), String>) -> v1::TransferReply {
-    v1::TransferReply { refusal: result.err().unwrap_or_default() }
+fn vote_response(reply: VoteResponse<TypeConfig>) -> ResponseBody {
+    ResponseBody::Vote(wire::vote_reply_out(&reply))
+}
+
+fn transfer_response(result: Result<(), String>) -> ResponseBody {
+    ResponseBody::Transfer(v1::TransferReply { refusal: result.err().unwrap_or_default() })
 }

@@ -234,7 +234,7 @@ impl NetSnapshot<TypeConfig> for Link {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let send = async {
-            let channel = self.connection().map_err(streaming)?.channel;
+            let channel = self.connection()?.channel;
             let bytes = snapshot.snapshot.encode();
             let header = v1::SnapshotHeader {
                 hello: Some(self.peer.hello()),
@@ -252,16 +252,16 @@ impl NetSnapshot<TypeConfig> for Link {
             let mut client = v1::raft_service_client::RaftServiceClient::new(channel);
             let reply = timeout(option.hard_ttl(), client.install_snapshot(requests))
                 .await
-                .map_err(|_| streaming(unreachable("snapshot transfer timed out".to_owned())))?
-                .map_err(|status| streaming(unreachable(status.message().to_owned())))?;
+                .map_err(|_| unreachable("snapshot transfer timed out".to_owned()))?
+                .map_err(|status| unreachable(status.message().to_owned()))?;
             let vote = wire::vote_in(reply.into_inner().vote)
-                .map_err(|err| streaming(unreachable(err.to_string())))?;
-            Ok(SnapshotResponse::new(vote))
+                .map_err(|err| unreachable(err.to_string()))?;
+            Ok::<_, RpcError>(SnapshotResponse::new(vote))
         };
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = send => sent,
+            sent = send => sent.map_err(streaming),
         }
     }
 }

@@ -3,10 +3,9 @@
 //! The node detects a failure sooner than an election timeout would. A crashed process closes its
 //! connections and refuses new ones. A frozen or partitioned process stops responding to probes.
 
-use std::borrow::Cow;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tidelog_proto::v1::raft_request::Body as RequestBody;
@@ -99,58 +98,49 @@ pub(crate) struct Peer {
     connection: watch::Sender<Option<Connection>>,
     status: watch::Sender<PeerStatus>,
     address: watch::Sender<Option<String>>,
+    observed: Mutex<Observed>,
+    sinks: Arc<Sinks>,
+}
+
+/// Where all peers report what they observe.
+#[derive(Debug)]
+pub(super) struct Sinks {
+    /// Receives every failure. A watch channel could miss one if the peer returns immediately.
+    pub(super) deaths: mpsc::UnboundedSender<NodeId>,
+    /// Receives the reason if a peer has fenced this node.
+    pub(super) fenced_by_peer: watch::Sender<Option<String>>,
+    /// Incremented when a peer's clock jumps or the set of brokers changes.
+    pub(super) clock_changes: AtomicU64,
+    pub(super) reachability: Arc<Reachability>,
+}
+
+/// What this node has learned about a peer.
+#[derive(Debug, Default)]
+struct Observed {
     /// The address that the peer advertised when it connected to this node.
-    advertised: Mutex<Option<String>>,
-    /// Whether the peer reported that its disk is nearly full.
-    low_on_space: AtomicBool,
-    /// Whether the peer reported that its clock may be skewed.
-    clock_in_doubt: AtomicBool,
+    advertised: Option<String>,
     /// When the peer was last found dead or restarted.
-    lost: Mutex<Option<Instant>>,
+    lost: Option<Instant>,
     /// The peer's last reported wall clock, and when it was received.
-    clock: Mutex<Option<(Timestamp, Instant)>>,
-    /// Incremented whenever a peer's clock jumps. All peers share it.
-    clock_changes: Arc<AtomicU64>,
+    clock: Option<(Timestamp, Instant)>,
     /// Whether the peer supports coalesced heartbeats. `None` until it reports that on the current
     /// connection.
-    supports_coalescing: Mutex<Option<bool>>,
-    /// Receives the reason if the peer has fenced this node.
-    fenced_by_peer: watch::Sender<Option<String>>,
-    /// Receives every failure. A watch channel could miss one if the peer returns immediately.
-    deaths: mpsc::UnboundedSender<NodeId>,
-    reachability: Arc<Reachability>,
-    /// Whether its last probe reply said that it cannot connect to this node.
-    cannot_reach_us: AtomicBool,
+    coalesces: Option<bool>,
+    low_on_space: bool,
+    clock_in_doubt: bool,
+    cannot_reach_us: bool,
 }
 
 impl Peer {
     /// Creates a peer that is not connected yet. [`Peer::run`] connects it.
-    pub(crate) fn new(
-        hello: StreamHello,
-        node: NodeId,
-        deaths: mpsc::UnboundedSender<NodeId>,
-        fenced_by_peer: watch::Sender<Option<String>>,
-        clock_changes: Arc<AtomicU64>,
-        reachability: Arc<Reachability>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            hello,
-            node,
-            connection: watch::Sender::new(None),
-            status: watch::Sender::new(PeerStatus::Unknown),
-            address: watch::Sender::new(None),
-            advertised: Mutex::new(None),
-            low_on_space: AtomicBool::new(false),
-            clock_in_doubt: AtomicBool::new(false),
-            lost: Mutex::default(),
-            clock: Mutex::default(),
-            clock_changes,
-            supports_coalescing: Mutex::default(),
-            fenced_by_peer,
-            deaths,
-            reachability,
-            cannot_reach_us: AtomicBool::new(false),
-        })
+    pub(super) fn new(hello: StreamHello, node: NodeId, sinks: Arc<Sinks>) -> Arc<Self> {
+        let (connection, address, observed) = Default::default();
+        let status = watch::Sender::new(PeerStatus::Unknown);
+        Arc::new(Self { hello, node, connection, status, address, observed, sinks })
+    }
+
+    fn observed(&self) -> MutexGuard<'_, Observed> {
+        self.observed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The peer's node id.
@@ -170,31 +160,23 @@ impl Peer {
             connection.control.close();
             connection.appends.close();
         }
-        self.set_connection(None);
+        self.connection.send_replace(None);
     }
 
     /// Sets the peer's registered address. `None` stops connection attempts.
     pub(crate) fn set_address(&self, address: Option<String>) {
-        self.address.send_if_modified(|known| {
-            let changed = *known != address;
-            *known = address;
-            changed
-        });
+        self.address.send_if_modified(|known| std::mem::replace(known, address) != *known);
     }
 
     /// Records the address that the peer advertised.
     pub(crate) fn set_advertised(&self, address: &str) {
-        *self.advertised.lock().unwrap_or_else(PoisonError::into_inner) = Some(address.to_owned());
+        self.observed().advertised = Some(address.to_owned());
     }
 
     /// Picks the address for a connection attempt, alternating between the registered and the
     /// advertised address.
-    fn pick_address<'a>(&self, registered: &'a str, tries: u32) -> Cow<'a, str> {
-        let advertised = self.advertised.lock().unwrap_or_else(PoisonError::into_inner);
-        match &*advertised {
-            Some(advertised) if tries % 2 == 1 => Cow::Owned(advertised.clone()),
-            _ => Cow::Borrowed(registered),
-        }
+    fn pick_address(&self, registered: String, tries: u32) -> String {
+        self.observed().advertised.clone().filter(|_| tries % 2 == 1).unwrap_or(registered)
     }
 
     /// Watches the peer's liveness.
@@ -212,10 +194,6 @@ impl Peer {
         self.connection.subscribe().wait_for(Option::is_some).await.ok()?.clone()
     }
 
-    fn set_connection(&self, connection: Option<Connection>) {
-        self.connection.send_replace(connection);
-    }
-
     /// Connects, probes the connection until it breaks, and reconnects. Runs until dropped.
     pub(crate) async fn run(self: Arc<Self>, connector: Arc<dyn Connector>, probing: Probing) {
         let mut addresses = self.address.subscribe();
@@ -228,14 +206,14 @@ impl Peer {
                     // The peer was fenced or removed.
                     self.set_status(PeerStatus::Dead);
                 }
-                self.reachability.set_unreachable(self.node, false);
+                self.sinks.reachability.set_unreachable(self.node, false);
                 // `self` owns the sender, so this returns only when the address changes.
                 if addresses.changed().await.is_err() {
                     return;
                 }
                 continue;
             };
-            let address = self.pick_address(&address, tries);
+            let address = self.pick_address(address, tries);
             tries += 1;
             match timeout(probing.missed, self.dial(&*connector, &address)).await {
                 // The peer was fenced or moved while we were connecting.
@@ -255,11 +233,9 @@ impl Peer {
                 }
                 Ok(Err(err)) => {
                     if let DialError::Fenced(reason) = &err {
-                        let reason = format!(
-                            "broker {} rejected the connection: {reason}",
-                            self.node.broker
-                        );
-                        self.fenced_by_peer.send_replace(Some(reason));
+                        let broker = self.node.broker;
+                        let reason = format!("broker {broker} rejected the connection: {reason}");
+                        self.sinks.fenced_by_peer.send_replace(Some(reason));
                     }
                     debug!(node = %self.node, %address, %err, "cannot connect to peer");
                     self.set_status(PeerStatus::Dead);
@@ -288,14 +264,14 @@ impl Peer {
         let control = Arc::clone(&connection.control);
         let appends = Arc::clone(&connection.appends);
         // The peer may have restarted with another version.
-        *self.supports_coalescing.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        self.set_connection(Some(connection));
+        self.observed().coalesces = None;
+        self.connection.send_replace(Some(connection));
         self.set_status(PeerStatus::Live);
 
         let silence = async {
             loop {
                 let asked = Instant::now();
-                let probe = Probe { reachability: Some(self.reachability.own_report()) };
+                let probe = Probe { reachability: Some(self.sinks.reachability.own_report()) };
                 let probe = control.call(Vec::new(), RequestBody::Probe(probe));
                 match timeout(probing.missed, probe).await {
                     Ok(Ok(response)) => self.record_probe(&response, run),
@@ -320,7 +296,7 @@ impl Peer {
             () = appends.ended() => debug!(node = %self.node, "append stream ended"),
             () = silence => self.set_status(PeerStatus::Dead),
         }
-        self.set_connection(None);
+        self.connection.send_replace(None);
         control.close();
         appends.close();
         // A broken connection doesn't prove that the peer is dead. The next connection attempt
@@ -329,24 +305,24 @@ impl Peer {
 
     /// Whether the peer's last probe response reported a nearly full disk.
     pub(crate) fn is_low_on_space(&self) -> bool {
-        self.low_on_space.load(Ordering::Relaxed)
+        self.observed().low_on_space
     }
 
     /// Whether the peer reported a nearly full disk or a possibly skewed clock.
     pub(crate) fn is_unfit_to_lead(&self) -> bool {
-        self.is_low_on_space() || self.clock_in_doubt.load(Ordering::Relaxed)
+        self.is_low_on_space() || self.observed().clock_in_doubt
     }
 
     /// Estimates the peer's wall clock from its last report, if any.
     pub(crate) fn clock(&self) -> Option<Timestamp> {
-        let (reported, at) = (*self.clock.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let (reported, at) = self.observed().clock?;
         Some(Timestamp(reported.0.saturating_add(at.elapsed().as_millis() as i64)))
     }
 
     /// Whether the peer supports coalesced heartbeats. `None` unless it is live and has reported
     /// that on the current connection.
     pub(crate) fn supports_coalescing(&self) -> Option<bool> {
-        let support = *self.supports_coalescing.lock().unwrap_or_else(PoisonError::into_inner);
+        let support = self.observed().coalesces;
         support.filter(|_| *self.status.borrow() == PeerStatus::Live)
     }
 
@@ -354,28 +330,29 @@ impl Peer {
     /// failure however brief it was.
     fn record_probe(&self, response: &RaftResponse, run: &mut Option<u64>) {
         let Some(ResponseBody::Probe(reply)) = &response.body else { return };
-        self.low_on_space.store(reply.low_on_space, Ordering::Relaxed);
-        self.clock_in_doubt.store(reply.clock_in_doubt, Ordering::Relaxed);
+        self.observed().low_on_space = reply.low_on_space;
+        self.observed().clock_in_doubt = reply.clock_in_doubt;
         let before = self.clock();
         let clock = (reply.clock_ms > 0).then(|| (Timestamp(reply.clock_ms), Instant::now()));
-        *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = clock;
+        self.observed().clock = clock;
         let is_steady = match (before, clock) {
             (Some(before), Some((now, _))) => (now.0 - before.0).abs() < CLOCK_JUMP_MS,
             (before, now) => before.is_none() && now.is_none(),
         };
         if !is_steady {
-            self.clock_changes.fetch_add(1, Ordering::Relaxed);
+            self.sinks.clock_changes.fetch_add(1, Ordering::Relaxed);
         }
-        *self.supports_coalescing.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(reply.beats);
+        self.observed().coalesces = Some(reply.beats);
         if run.replace(reply.run).is_some_and(|before| before != reply.run) {
             info!(node = %self.node, "peer restarted");
             self.report_death();
         }
-        self.reachability.record(self.node, reply.reachability.as_ref());
-        let cannot_reach_us = self.reachability.reported_us_unreachable(self.node).is_some();
+        self.sinks.reachability.record(self.node, reply.reachability.as_ref());
+        let cannot_reach_us = self.sinks.reachability.reported_us_unreachable(self.node).is_some();
         // A leader that cannot connect to its followers is as good as dead to them.
-        if !self.cannot_reach_us.swap(cannot_reach_us, Ordering::Relaxed) && cannot_reach_us {
+        let could_reach_us =
+            !std::mem::replace(&mut self.observed().cannot_reach_us, cannot_reach_us);
+        if could_reach_us && cannot_reach_us {
             debug!(node = %self.node, "peer cannot connect to this broker");
             self.report_death();
         }
@@ -385,7 +362,7 @@ impl Peer {
     /// leader, or has been silent for `wait_max`.
     pub(crate) fn is_gone(&self, heard: Option<Instant>, wait_max: Duration) -> bool {
         let is_dead = *self.status.borrow() == PeerStatus::Dead;
-        let lost = *self.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        let lost = self.observed().lost;
         // Messages that the peer sent before it died can arrive after we detect the death.
         let grace = if is_dead { DEATH_GRACE } else { Duration::ZERO };
         let has_died = lost.is_some_and(|lost| match heard {
@@ -396,26 +373,21 @@ impl Peer {
             let last = connection.control.last_heard().max(connection.appends.last_heard());
             last.elapsed() >= wait_max
         };
-        let is_cut_off = self.reachability.reported_us_unreachable(self.node) > heard;
+        let is_cut_off = self.sinks.reachability.reported_us_unreachable(self.node) > heard;
         // If there is no connection, the attempt in progress will soon show whether the peer is
         // dead.
         has_died || is_cut_off || self.connection().is_some_and(is_silent)
     }
 
     fn report_death(&self) {
-        *self.lost.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        self.observed().lost = Some(Instant::now());
         // This fails only while the node is stopping.
-        let _ = self.deaths.send(self.node);
+        let _ = self.sinks.deaths.send(self.node);
     }
 
     fn set_status(&self, status: PeerStatus) {
-        self.reachability.set_unreachable(self.node, status == PeerStatus::Dead);
-        let changed = self.status.send_if_modified(|known| {
-            let changed = *known != status;
-            *known = status;
-            changed
-        });
-        if changed {
+        self.sinks.reachability.set_unreachable(self.node, status == PeerStatus::Dead);
+        if self.status.send_if_modified(|known| std::mem::replace(known, status) != status) {
             info!(node = %self.node, ?status, "peer status changed");
             if status == PeerStatus::Dead {
                 self.report_death();

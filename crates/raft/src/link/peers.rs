@@ -1,7 +1,7 @@
 //! The set of other brokers that this node connects to.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tidelog_proto::v1::StreamHello;
@@ -11,7 +11,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use super::fence::Fence;
-use super::peer::{Peer, PeerStatus, Probing};
+use super::peer::{Peer, PeerStatus, Probing, Sinks};
 use super::reachability::Reachability;
 use crate::environment::connector::Connector;
 use crate::throttle::learners::LearnerThrottle;
@@ -36,13 +36,9 @@ pub(crate) struct Peers {
     pub(crate) reachability: Arc<Reachability>,
     known: Mutex<Known>,
     liveness: watch::Sender<Liveness>,
-    deaths: mpsc::UnboundedSender<NodeId>,
+    sinks: Arc<Sinks>,
     /// The nodes that were declared lost. This node never connects to them.
     fence: Arc<Fence>,
-    /// The reason, if a peer has fenced this node.
-    fenced_by_peer: watch::Sender<Option<String>>,
-    /// Incremented when a peer's clock jumps or the set of brokers changes.
-    clock_changes: Arc<AtomicU64>,
 }
 
 #[derive(Debug, Default)]
@@ -76,7 +72,10 @@ impl Peers {
         // A peer sends at most a few events per probe or reconnect, and the receiver handles each
         // without awaiting, so the queue stays about as short as the list of peers.
         let (deaths, died) = mpsc::unbounded_channel();
-        let fenced_by_peer = watch::Sender::new(None);
+        // A live node reports with every probe, so this spans several reports.
+        let reachability = Arc::new(Reachability::new(me, probing.every + probing.missed));
+        let (fenced_by_peer, clock_changes) = Default::default();
+        let sinks = Arc::new(Sinks { deaths, fenced_by_peer, clock_changes, reachability });
         let peers = Self {
             me,
             cluster_id,
@@ -84,14 +83,11 @@ impl Peers {
             connector,
             probing,
             learner_throttle,
-            // A live node reports with every probe, so this spans several reports.
-            reachability: Arc::new(Reachability::new(me, probing.every + probing.missed)),
+            reachability: Arc::clone(&sinks.reachability),
             known,
             liveness,
-            deaths,
+            sinks,
             fence,
-            fenced_by_peer,
-            clock_changes: Arc::default(),
         };
         (Arc::new(peers), died)
     }
@@ -108,14 +104,7 @@ impl Peers {
             to: node.to_u64(),
             address: self.address.clone(),
         };
-        let peer = Peer::new(
-            hello,
-            node,
-            self.deaths.clone(),
-            self.fenced_by_peer.clone(),
-            Arc::clone(&self.clock_changes),
-            Arc::clone(&self.reachability),
-        );
+        let peer = Peer::new(hello, node, Arc::clone(&self.sinks));
         peer.set_address(self.address(&known, node));
         known.peers.insert(node, Arc::clone(&peer));
         known.tasks.spawn(Arc::clone(&peer).run(Arc::clone(&self.connector), self.probing));
@@ -142,7 +131,7 @@ impl Peers {
         {
             let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
             known.addresses = addresses;
-            self.clock_changes.fetch_add(1, Ordering::Relaxed);
+            self.sinks.clock_changes.fetch_add(1, Ordering::Relaxed);
             for (node, peer) in &known.peers {
                 peer.set_address(self.address(&known, *node));
             }
@@ -169,7 +158,7 @@ impl Peers {
 
     /// Watches for a peer to report that it has fenced this node, and gives the reason.
     pub(crate) fn fenced_by_peer(&self) -> watch::Receiver<Option<String>> {
-        self.fenced_by_peer.subscribe()
+        self.sinks.fenced_by_peer.subscribe()
     }
 
     /// Records the address that a calling node advertised. It is tried in addition to the
@@ -235,7 +224,7 @@ impl Peers {
 
     /// Returns a counter that changes when [`Peers::clocks`] changes by more than the elapsed time.
     pub(crate) fn clock_changes(&self) -> u64 {
-        self.clock_changes.load(Ordering::Relaxed)
+        self.sinks.clock_changes.load(Ordering::Relaxed)
     }
 
     /// Returns whether each live peer supports coalesced heartbeats, for those that have reported
@@ -264,9 +253,7 @@ async fn follow(
 ) {
     loop {
         let now = *status.borrow_and_update();
-        all.send_modify(|liveness| {
-            liveness.insert(node, now);
-        });
+        all.send_modify(|liveness| _ = liveness.insert(node, now));
         if status.changed().await.is_err() {
             return;
         }

@@ -20,7 +20,6 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use super::{Kind, Shared};
-use crate::environment::executor;
 use crate::link::read_log::LogStream;
 use crate::partition::Partition;
 use crate::partition::settings::LatestConfigs;
@@ -216,7 +215,7 @@ impl Shared {
                 let stepped = pass.step(STEP_BYTES);
                 (pass, stepped)
             };
-            let stepped = executor::run(&*self.env.executor, step).await;
+            let stepped = self.blocking(step).await;
             let (back, stepped) = stepped.map_err(log::Error::io("compact", "log"))?;
             pass = back;
             match stepped? {
@@ -259,7 +258,7 @@ pub(super) async fn roll(shared: &Shared, partition: &Partition, now: Timestamp)
         return;
     }
     let roll = move || log.roll_after(age, now);
-    let rolled = executor::run(&*shared.env.executor, roll).await;
+    let rolled = shared.blocking(roll).await;
     if let Err(err) = rolled.and_then(|rolled| rolled.map_err(io::Error::other)) {
         debug!(group = %partition.group(), %err, "cannot roll the active segment");
     }

@@ -63,7 +63,7 @@ struct Lists {
     /// The list id.
     list: u64,
     /// The tracker's change count before the lists were built.
-    change_count: u64,
+    changes: u64,
     support: Support,
     /// For each peer that got a list, whether its last response said that all listed Raft groups
     /// are quiesced.
@@ -73,30 +73,26 @@ struct Lists {
 
 impl Lists {
     /// Whether rebuilding the lists would produce the same ones.
-    fn holds(&self, change_count: u64, support: &Support) -> bool {
+    fn holds(&self, changes: u64, support: &Support) -> bool {
         self.repeats < REPEATS_MAX
-            && self.change_count == change_count
+            && self.changes == changes
             && self.support == *support
             && self.quiesced.values().all(|quiesced| *quiesced)
     }
 
     /// Returns what to send to each peer: a new list, or an empty one to repeat the previous list.
     fn next(&mut self, shared: &Shared) -> BTreeMap<NodeId, Due> {
-        let (change_count, support) =
+        let (changes, support) =
             (shared.heartbeats.change_count(), shared.peers.coalescing_support());
-        if !self.holds(change_count, &support)
+        if !self.holds(changes, &support)
             || (self.repeats + 1).is_multiple_of(SCAN_EVERY_HEARTBEATS)
         {
             let idle_groups = scan(shared, &support);
             // The scan may have quiesced or woken some Raft groups.
             if !self.holds(shared.heartbeats.change_count(), &support) {
                 let beats = build_lists(idle_groups, &support);
-                *self = Self {
-                    list: self.list.wrapping_add(1),
-                    change_count,
-                    support,
-                    ..Self::default()
-                };
+                *self =
+                    Self { list: self.list.wrapping_add(1), changes, support, ..Self::default() };
                 return beats;
             }
         }

@@ -315,7 +315,7 @@ impl Node {
         self.shared.stopped.send_replace(true);
         self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
         self.shared.peers.close();
-        self.shared.groups.write().unwrap_or_else(PoisonError::into_inner).clear();
+        self.shared.groups_mut().clear();
     }
 
     /// Stops without notifying the peers, as in a crash. For tests.
@@ -371,6 +371,18 @@ impl Shared {
 
     fn groups(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<GroupId, Arc<Hosted>>> {
         self.groups.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn groups_mut(&self) -> std::sync::RwLockWriteGuard<'_, BTreeMap<GroupId, Arc<Hosted>>> {
+        self.groups.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs blocking work on the node's executor.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> std::io::Result<T> {
+        executor::run(&*self.env.executor, work).await
     }
 
     fn latest_configs(&self) -> LatestConfigs {

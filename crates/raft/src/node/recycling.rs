@@ -10,7 +10,6 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::Shared;
-use crate::environment::executor;
 use crate::store::disk_space::DiskSpace;
 
 /// How long to wait for the files to be removed. The removal continues in the background, and the
@@ -45,7 +44,7 @@ async fn keep(shared: &Shared, log: Arc<Log>, max: usize) {
         return;
     }
     let group = log.group();
-    let dropped = executor::run(&*shared.env.executor, move || log.drop_spares());
+    let dropped = shared.blocking(move || log.drop_spares());
     let Ok(dropped) = timeout(TIMEOUT, dropped).await else { return };
     if let Err(err) = dropped.and_then(|dropped| dropped.map_err(io::Error::other)) {
         warn!(%group, %err, "cannot remove recycled segment files");

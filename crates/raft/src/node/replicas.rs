@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 use futures_util::future::BoxFuture;
 use openraft::Raft;
@@ -18,9 +18,8 @@ use super::error::Error;
 use super::recovery::repair::RepairGuard;
 use super::recovery::scrub;
 use super::{CAMPAIGN_TIMEOUT, Hosted, Kind, Node};
-use crate::config::{Timings, TypeConfig, raft_settings};
+use crate::config::{TypeConfig, raft_settings};
 use crate::coordinator::Coordinator;
-use crate::environment::executor;
 use crate::link::network::Network;
 use crate::link::rejections::PreVoteRejections;
 use crate::metadata::Metadata;
@@ -211,7 +210,7 @@ impl Node {
             // A directory without a vote record is unexpected and is handled below.
             let (disk, data) = (Arc::clone(&env.disk), env.data.clone());
             let dir = data.join(group.to_string());
-            if !executor::run(&*self.shared.env.executor, move || disk.exists(&dir)).await?? {
+            if !self.shared.blocking(move || disk.exists(&dir)).await?? {
                 return Ok(());
             }
         }
@@ -219,7 +218,7 @@ impl Node {
         let (done, deleted) = completion::channel();
         self.shared.votes.give_up(group, released, done);
         deleted.await?;
-        let delete = executor::run(&*self.shared.env.executor, move || Log::delete(&env, group));
+        let delete = self.shared.blocking(move || Log::delete(&env, group));
         delete.await?.map_err(|source| Error::Log { what: group.to_string(), source })
     }
 
@@ -242,21 +241,18 @@ impl Node {
         // truncate it.
         let env = self.log_env();
         let mark = move || Log::mark_damaged(&env, group);
-        let marked = executor::run(&*self.shared.env.executor, mark).await?;
+        let marked = self.shared.blocking(mark).await?;
         marked.map_err(|source| Error::Log { what: group.to_string(), source })?;
         Ok(true)
     }
 
     async fn close_group(&self, group: GroupId) {
-        let hosted = {
-            let mut groups = self.shared.groups.write().unwrap_or_else(PoisonError::into_inner);
-            groups.remove(&group)
-        };
+        let hosted = self.shared.groups_mut().remove(&group);
         let Some(hosted) = hosted else { return };
         hosted.replica.stop().await;
         // Wait for any compaction or repair to release the files before they can be reopened.
         let log = hosted.log();
-        if let Err(err) = executor::run(&*self.shared.env.executor, move || log.retire()).await {
+        if let Err(err) = self.shared.blocking(move || log.retire()).await {
             warn!(%group, %err, "cannot close the log cleanly");
         }
     }
@@ -264,9 +260,7 @@ impl Node {
     /// Registers a replica so that peers can reach it, and starts an election if needed.
     fn host(&self, replica: &Replica, kind: Kind, bootstrap: Bootstrap) {
         let hosted = Hosted { replica: Arc::new(replica.clone()), kind };
-        let mut groups = self.shared.groups.write().unwrap_or_else(PoisonError::into_inner);
-        let previous = groups.insert(replica.group, Arc::new(hosted));
-        drop(groups);
+        let previous = self.shared.groups_mut().insert(replica.group, Arc::new(hosted));
         debug_assert!(previous.is_none(), "the replica of {} is open twice", replica.group);
         // Pause the timers during a bootstrap. A leader is usually elected long before any timeout.
         replica.quiescence.pause_timers(bootstrap != Bootstrap::Over);
@@ -328,12 +322,7 @@ impl Node {
         );
         let opening = store.clone();
         let applier = move || Applier::open(opening, machine);
-        let applier = executor::run(&*shared.env.executor, applier).await??;
-        let timings = Timings {
-            heartbeat: shared.config.heartbeat,
-            election_min: shared.config.election_min,
-            election_max: shared.config.election_max,
-        };
+        let applier = shared.blocking(applier).await??;
         let rejections = Arc::<PreVoteRejections>::default();
         let network = Network {
             group,
@@ -344,7 +333,9 @@ impl Node {
         let record = shared.votes.get(group).unwrap_or_default();
         let torn_in = is_torn.then(|| record.vote.map_or(Term(0), |vote| vote.term));
         let barrier = CatchUpBarrier::new(record.owed, torn_in);
-        let settings = raft_settings(group.to_string(), &timings, barrier.may_campaign(&log));
+        let (config, elects) = (&shared.config, barrier.may_campaign(&log));
+        let election = config.election_min..config.election_max;
+        let settings = raft_settings(group.to_string(), config.heartbeat, election, elects);
         let (damage, timers) = (store.damage(), Arc::clone(&store.timers));
         let raft: Raft<TypeConfig, Applier> =
             Raft::new(me, settings, network, store, applier).await.map_err(|err| {
@@ -383,7 +374,7 @@ impl Node {
         let opened = if self.holds(group) {
             let open =
                 move || (Log::open(env.clone(), group, config), Log::has_torn_marker(&env, group));
-            let (opened, has_marker) = executor::run(&*shared.env.executor, open).await?;
+            let (opened, has_marker) = shared.blocking(open).await?;
             opened.map(|opened| {
                 // If the marker cannot be read, assume that it is there: that is always safe.
                 let is_torn = opened.torn_bytes > 0 || has_marker.unwrap_or(true);

@@ -19,7 +19,6 @@ use tracing::{info, warn};
 
 use super::repair::{RepairError, RepairStats};
 use crate::config::Members;
-use crate::environment::executor;
 use crate::link::peer::Peer;
 use crate::link::read_log::LogStream;
 use crate::node::Node;
@@ -88,7 +87,7 @@ impl Node {
             }
             Ok(behind)
         };
-        let begun = executor::run(&*self.shared.env.executor, begin).await?;
+        let begun = self.shared.blocking(begin).await?;
         match begun.map_err(|source| Error::Log { what: "the node".to_owned(), source })? {
             0 => {}
             groups => warn!(
@@ -108,7 +107,7 @@ impl Node {
         let (disk, path) =
             (Arc::clone(&self.shared.env.disk), self.shared.config.data_dir.join(BOOT_FILE));
         let note = move || log::disk::replace(&*disk, &path, STOPPED);
-        if let Err(err) = executor::run(&*self.shared.env.executor, note).await.and_then(|it| it) {
+        if let Err(err) = self.shared.blocking(note).await.and_then(|it| it) {
             info!(%err, "cannot record the clean shutdown");
         }
     }
@@ -138,7 +137,7 @@ impl Node {
                 self.close_catch_up_log(group).await?;
                 let env = self.log_env();
                 let mark = move || Log::mark_damaged(&env, group);
-                executor::run(&*self.shared.env.executor, mark).await??;
+                self.shared.blocking(mark).await??;
                 let reason =
                     "the leader has purged the missing entries, so its whole log will be copied"
                         .to_owned();
@@ -187,7 +186,7 @@ impl Node {
             }
             Ok(members)
         };
-        let members = executor::run(&*self.shared.env.executor, find).await??;
+        let members = self.shared.blocking(find).await??;
         Ok(members.map(|members| members.get_joint_config().clone()).filter(|all| !all.is_empty()))
     }
 
@@ -204,7 +203,7 @@ impl Node {
                 _ => None,
             })
         };
-        let opened = executor::run(&*self.shared.env.executor, open).await??;
+        let opened = self.shared.blocking(open).await??;
         let log = opened
             .ok_or_else(|| RepairError::NoHelp("the local log is also corrupt".to_owned()))?;
         self.shared.behind.logs().insert(group, Arc::clone(&log));
@@ -217,7 +216,7 @@ impl Node {
             return Ok(());
         }
         let shared = Arc::clone(&self.shared);
-        executor::run(&*self.shared.env.executor, move || shared.behind.close(group)).await
+        self.shared.blocking(move || shared.behind.close(group)).await
     }
 
     /// Appends another replica's entries after our last one, up to `until`, and marks the log as
@@ -250,7 +249,7 @@ impl Node {
                 first.clear();
                 let (cut, last) = (Arc::clone(log), from.0.checked_sub(1).map(LogIndex));
                 let cut = move || cut.truncate_after(last);
-                executor::run(&*self.shared.env.executor, cut).await??;
+                self.shared.blocking(cut).await??;
             }
         }
         if until.is_some_and(|until| reading.end != until) {
@@ -272,7 +271,7 @@ impl Node {
 
     async fn finish(&self, log: &Arc<Log>) -> Result<(), RepairError> {
         let whole = Arc::clone(log);
-        executor::run(&*self.shared.env.executor, move || whole.finish_salvage()).await??;
+        self.shared.blocking(move || whole.finish_salvage()).await??;
         Ok(self.close_catch_up_log(log.group()).await?)
     }
 

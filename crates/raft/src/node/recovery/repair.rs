@@ -20,7 +20,6 @@ use tonic::{Code, Status};
 use tracing::{debug, info};
 
 use crate::config::{Vote, stored_vote};
-use crate::environment::executor;
 use crate::link::read_log::LogStream;
 use crate::node::{Kind, Node, Shared};
 use crate::store::completion;
@@ -87,7 +86,7 @@ impl Node {
             let env = env.clone();
             move || Log::is_behind(&env, group)
         };
-        if executor::run(&*shared.env.executor, is_behind).await?? {
+        if shared.blocking(is_behind).await?? {
             return self.catch_up(group, voters).await;
         }
         if voters.iter().all(|voter| *voter == self.id()) {
@@ -98,7 +97,7 @@ impl Node {
             let (env, config) = (env.clone(), config.clone());
             move || Log::salvage(&env, group, &config)
         };
-        let salvaged = executor::run(&*shared.env.executor, salvage).await??;
+        let salvaged = shared.blocking(salvage).await??;
         let mut problem = String::new();
         for voter in voters.iter().filter(|voter| **voter != self.id()) {
             let from = match &salvaged {
@@ -123,7 +122,7 @@ impl Node {
             };
             let (env, config) = (env.clone(), config.clone());
             let begin = move || Log::begin_again(&env, group, &config, start.as_ref());
-            let log = executor::run(&*shared.env.executor, begin).await??;
+            let log = shared.blocking(begin).await??;
             return self.fill(&log, reading, voters).await;
         }
         Err(RepairError::NoHelp(problem))
@@ -168,7 +167,7 @@ impl Node {
     ) -> Result<RepairStats, RepairError> {
         let filled = self.complete(log, reading, voters).await;
         let over = Arc::clone(log);
-        executor::run(&*self.shared.env.executor, move || over.retire()).await?;
+        self.shared.blocking(move || over.retire()).await?;
         filled
     }
 
@@ -189,7 +188,7 @@ impl Node {
         }
         mended?;
         let (whole, group) = (Arc::clone(log), log.group());
-        executor::run(&*self.shared.env.executor, move || whole.finish_salvage()).await??;
+        self.shared.blocking(move || whole.finish_salvage()).await??;
         self.shared.scrubber.counters.repaired();
         info!(%group, entries = copied.entries, bytes = copied.bytes, "replica repaired");
         Ok(copied)
@@ -238,7 +237,7 @@ impl Node {
     async fn forget_before(&self, log: &Arc<Log>, first: LogIndex) -> Result<(), RepairError> {
         let Some(upto) = first.0.checked_sub(1).map(LogIndex) else { return Ok(()) };
         let log = Arc::clone(log);
-        Ok(executor::run(&*self.shared.env.executor, move || log.purge(upto)).await??)
+        Ok(self.shared.blocking(move || log.purge(upto)).await??)
     }
 
     /// Scrubs the whole log and repairs corruption in the segments that recovery doesn't read.
@@ -253,7 +252,7 @@ impl Node {
                 let stepped = pass.step(SCRUB_BYTES);
                 (pass, stepped)
             };
-            let (back, stepped) = executor::run(&*self.shared.env.executor, step).await?;
+            let (back, stepped) = self.shared.blocking(step).await?;
             pass = back;
             match stepped? {
                 Scrubbed::Clean(_) | Scrubbed::Blanked(_) => {}
@@ -261,7 +260,7 @@ impl Node {
                 Scrubbed::Damaged(Damage { segment, place: DamagedFile::Start, .. }) => {
                     let log = Arc::clone(log);
                     let forget = move || log.forget_start(segment);
-                    executor::run(&*self.shared.env.executor, forget).await??;
+                    self.shared.blocking(forget).await??;
                 }
                 Scrubbed::Damaged(Damage {
                     segment,
@@ -283,7 +282,7 @@ impl Node {
     async fn discard(&self, log: &Arc<Log>) -> Result<(), RepairError> {
         let (env, group) = (self.log_env(), log.group());
         let discard = move || Log::set_aside(&env, group);
-        Ok(executor::run(&*self.shared.env.executor, discard).await??)
+        Ok(self.shared.blocking(discard).await??)
     }
 }
 
@@ -336,7 +335,7 @@ impl Shared {
                 let log = Arc::clone(log);
                 move || log.mend(segment)
             };
-            let mending = executor::run(&*self.env.executor, begin).await??;
+            let mending = self.blocking(begin).await??;
             match self.repair_segment_from(mending, log.group(), *voter).await {
                 Ok(aside) => return Ok(aside),
                 // Report "deleted" only if every voter says so. Another voter may still have the
@@ -362,7 +361,7 @@ impl Shared {
             self.check_source_compacted(&mending, group, voter, &reading)?;
             while let Some(entries) = reading.next().await? {
                 let push = move || mending.push(&entries).map(|()| mending);
-                mending = executor::run(&*self.env.executor, push).await??;
+                mending = self.blocking(push).await??;
             }
             if mending.wanted() == wanted {
                 return Err(RepairError::NoHelp(format!(
@@ -371,7 +370,7 @@ impl Shared {
                 )));
             }
         }
-        Ok(executor::run(&*self.env.executor, move || mending.finish()).await??)
+        Ok(self.blocking(move || mending.finish()).await??)
     }
 
     /// Rejects a source replica that is not compacted far enough. Its entries could bring back keys

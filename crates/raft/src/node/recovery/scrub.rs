@@ -12,7 +12,6 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
 
-use crate::environment::executor;
 use crate::node::Shared;
 use crate::sources::with_sources;
 use crate::store::suspect::Suspect;
@@ -240,7 +239,7 @@ impl Shared {
     /// Verifies the vote journal, and rewrites it from memory if it is corrupt.
     async fn scrub_votes(&self, report: &mut ScrubReport) {
         let votes = Arc::clone(&self.votes);
-        let scrubbed = executor::run(&*self.env.executor, move || votes.scrub()).await;
+        let scrubbed = self.blocking(move || votes.scrub()).await;
         match scrubbed.and_then(|scrubbed| scrubbed) {
             Ok(None) => {}
             Ok(Some(damage)) => {
@@ -327,7 +326,7 @@ impl Shared {
     /// Scrubs the next chunk. Returns `None` if the read fails.
     async fn step(&self, group: GroupId, mut pass: Scrub) -> Option<(Scrub, Scrubbed)> {
         let step = move || pass.step(STEP_BYTES).map(|scrubbed| (pass, scrubbed));
-        let stepped = match executor::run(&*self.env.executor, step).await {
+        let stepped = match self.blocking(step).await {
             Ok(stepped) => stepped.map_err(|err| with_sources(&err)),
             Err(err) => Err(err.to_string()),
         };
@@ -374,7 +373,7 @@ impl Shared {
             DamagedFile::Start => {
                 let log = Arc::clone(log);
                 let forget = move || log.forget_start(segment);
-                let forgotten = executor::run(&*self.env.executor, forget).await;
+                let forgotten = self.blocking(forget).await;
                 forgotten.map_err(|err| err.to_string()).and_then(|forgotten| {
                     forgotten.map(|()| reason.clone()).map_err(|err| err.to_string())
                 })
