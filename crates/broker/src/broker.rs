@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tidelog_core::auth::{AllowAll, Authorizer};
 use tidelog_core::config::{Config, HostPort};
 use tidelog_core::{Core, DataDir, Environment, Listener, ListenerName, RunError, StartError};
+use tidelog_types::sync::MutexExt;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -209,7 +210,7 @@ impl Broker {
     }
 
     fn take_main_task(&self) -> Option<JoinHandle<Result<(), RunError>>> {
-        self.main_task.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.main_task.locked().take()
     }
 }
 

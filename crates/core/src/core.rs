@@ -20,7 +20,7 @@ use crate::environment::Environment;
 use crate::limits;
 use crate::limits::budget::Budget;
 use crate::metrics::counters::Counters;
-use crate::peer::raft::SwitchingRaft;
+
 use crate::{GaugeGuard, metrics};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
@@ -30,7 +30,8 @@ pub struct Core {
     pub(crate) env: Environment,
     pub(crate) authorizer: Arc<dyn Authorizer>,
     pub(crate) handshake: Arc<Handshake>,
-    pub(crate) raft: SwitchingRaft,
+    /// Serves other brokers: only the handshake at first, and all Raft traffic once the node runs.
+    pub(crate) raft: watch::Sender<RaftServer>,
     pub(crate) counters: Counters,
     /// The sessions of consumer group members.
     pub(crate) sessions: Sessions,
@@ -82,7 +83,7 @@ impl Core {
             config,
             env,
             authorizer,
-            raft: SwitchingRaft::new(RaftServer::unformed(Arc::clone(&handshake) as _)),
+            raft: watch::Sender::new(RaftServer::unformed(Arc::clone(&handshake) as _)),
             handshake,
             counters: Counters::default(),
             sessions: Sessions::default(),

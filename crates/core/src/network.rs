@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
 use tidelog_raft::BoxedIo;
+use tidelog_types::sync::MutexExt;
 use tokio::net::TcpListener;
 
 use crate::config::HostPort;
@@ -117,7 +118,7 @@ impl Network for BoundNetwork {
         name: ListenerName,
         _address: &'a HostPort,
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        let listener = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
+        let listener = self.0.locked().remove(&name);
         let taken = || io::Error::new(io::ErrorKind::AddrInUse, "listener is already in use");
         Box::pin(std::future::ready(listener.ok_or_else(taken)))
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_raft::{Leadership, Partition, Read, ReadError, ReadPause, Role, View};
+use tidelog_raft::{Leadership, Partition, Read, ReadError, ReadPause, Role, Watermarks};
 use tidelog_types::batch::Info;
 use tidelog_types::{ErrorCode, GroupId, Offset, Term};
 use tokio::sync::watch;
@@ -44,9 +44,9 @@ pub struct Reader {
     pub(super) replica: Arc<Replica>,
     partition: Partition,
     leadership: watch::Receiver<Leadership>,
-    changes: watch::Receiver<View>,
+    changes: watch::Receiver<Watermarks>,
     /// The watermarks as of the last read.
-    view: View,
+    view: Watermarks,
     next: Offset,
     until: Option<Offset>,
     /// Delays reads from disk, so that they yield to foreground writes.
@@ -116,7 +116,7 @@ impl Reader {
             cluster,
             replica,
             leadership: partition.leadership(),
-            changes: partition.view(),
+            changes: partition.watch_watermarks(),
             partition,
             view,
             next,
@@ -243,7 +243,7 @@ impl Reader {
         let core = &self.session.core;
         let memory = core.fetched.reserve_up_to(bytes_max, READ_BYTES_MIN);
         let began = Instant::now();
-        let read = self.partition.read_giving_way(&mut self.pause, self.next, memory.bytes()).await;
+        let read = self.partition.read_throttled(&mut self.pause, self.next, memory.bytes()).await;
         core.counters.fetch_read_times.record(began.elapsed());
         let mut read = read.map_err(|err| read_error(&err))?;
         if let Some(until) = self.until {

@@ -11,7 +11,7 @@ use tidelog_proto::v1::{
     Error, ListOffsetsItem, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsResult,
     ListedOffset, OffsetBound, OffsetSpec,
 };
-use tidelog_raft::{Partition, View};
+use tidelog_raft::{Partition, Watermarks};
 use tidelog_types::{BrokerId, ErrorCode, GroupId, Offset, Timestamp};
 use tokio::time::{Instant, sleep};
 
@@ -28,7 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 const CONCURRENCY_MAX: usize = 32;
 
 /// A partition that this broker leads, with its watermarks as of the call.
-type Confirmed = Result<(Partition, View), Error>;
+type Confirmed = Result<(Partition, Watermarks), Error>;
 
 pub(crate) async fn list(
     session: &Session,
@@ -158,7 +158,7 @@ async fn confirm(
     let fresh = async {
         let partition = serving(cluster, group, None)?.1;
         let view = match unconfirmed {
-            true => partition.now(),
+            true => partition.watermarks(),
             false => fresh_view(session, cluster, &partition).await?,
         };
         Ok((partition, view))
@@ -168,7 +168,7 @@ async fn confirm(
 
 async fn look_up(
     partition: &Partition,
-    view: View,
+    view: Watermarks,
     item: &ListOffsetsItem,
 ) -> Result<ListedOffset, Error> {
     let leader_epoch = partition.leadership().borrow().term.to_leader_epoch();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, OffsetBound};
-use tidelog_raft::{Partition, ReadError, View};
+use tidelog_raft::{Partition, ReadError, Watermarks};
 use tidelog_types::{ErrorCode, GroupId, Offset, Timestamp};
 use tokio::time::timeout;
 
@@ -37,13 +37,13 @@ pub(super) async fn fresh_view(
     session: &Session,
     cluster: &Cluster,
     partition: &Partition,
-) -> Result<View, Error> {
+) -> Result<Watermarks, Error> {
     let group = partition.group();
     let fresh = async {
         let confirmed = partition.linearize().await;
         confirmed.map_err(|err| propose_error(session, cluster, group, &err))?;
         // Records become visible before openraft learns that their entry was applied.
-        Ok(partition.now())
+        Ok(partition.watermarks())
     };
     let timed_out = |_| cluster.not_leader(group);
     timeout(limits::LINEARIZE_TIMEOUT, fresh).await.map_err(timed_out)?
@@ -52,7 +52,7 @@ pub(super) async fn fresh_view(
 /// Resolves `spec` to an offset between the log start and the high watermark.
 pub(super) async fn resolve(
     partition: &Partition,
-    view: View,
+    view: Watermarks,
     spec: &Spec,
 ) -> Result<Offset, Error> {
     let progress = view.progress;
@@ -88,10 +88,10 @@ pub(super) async fn resolve(
 /// waits until they are on this replica's own disk.
 pub(super) async fn find_time(
     partition: &Partition,
-    view: View,
+    view: Watermarks,
     time: Timestamp,
 ) -> Result<Option<(Offset, Timestamp)>, Error> {
-    let here = |now: &View| now.readable >= view.progress.high_watermark;
+    let here = |now: &Watermarks| now.readable >= view.progress.high_watermark;
     let timed_out = || {
         Error::new(
             ErrorCode::OffsetNotAvailable,
@@ -99,7 +99,7 @@ pub(super) async fn find_time(
         )
         .with_retry_after(limits::RETRY_AFTER)
     };
-    let mut changes = partition.view();
+    let mut changes = partition.watch_watermarks();
     match timeout(limits::LINEARIZE_TIMEOUT, changes.wait_for(here)).await {
         Ok(Ok(_)) => {}
         _ => return Err(timed_out()),

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_raft::{Introduction, introduce};
+use tidelog_raft::{PeerIdentity, handshake};
 use tidelog_state::metadata::check_levels;
 use tidelog_types::{BrokerId, FeatureLevel, Incarnation, NodeId, canary};
 use tokio::time::{Instant, sleep};
@@ -67,7 +67,7 @@ pub(crate) struct Bootstrapped {
 }
 
 /// The handshake response of each other initial broker.
-type Responses = BTreeMap<BrokerId, Result<Introduction, String>>;
+type Responses = BTreeMap<BrokerId, Result<PeerIdentity, String>>;
 
 /// What to do after a round of handshakes.
 #[derive(Debug, PartialEq, Eq)]
@@ -100,12 +100,12 @@ pub(crate) async fn bootstrap(
     if let Some(identity) = identity {
         let answers = ask(config, env, handshake).await;
         check_same_cluster(&identity, &answers)?;
-        let others: Vec<Introduction> = match config.seeds.is_empty() {
+        let others: Vec<PeerIdentity> = match config.seeds.is_empty() {
             true => answers.into_values().flatten().collect(),
             false => others(config, env, handshake).await,
         };
         check_not_removed(&others)?;
-        let same = |other: &&Introduction| other.cluster_id.as_ref() == Some(&identity.cluster_id);
+        let same = |other: &&PeerIdentity| other.cluster_id.as_ref() == Some(&identity.cluster_id);
         check_feature_level(config, handshake, others.iter().filter(same))?;
         let initialize = identity.forming.then(|| initial_nodes(config));
         return Ok(Bootstrapped { identity, initialize });
@@ -196,7 +196,7 @@ async fn ask(config: &Config, env: &Environment, handshake: &Handshake) -> Respo
         let me = &me;
         async move {
             let address = one.address.to_string();
-            let answer = introduce(&*env.node.connector, &address, me).await;
+            let answer = handshake(&*env.node.connector, &address, me).await;
             (one.id, answer.map_err(|err| err.to_string()))
         }
     });
@@ -213,7 +213,7 @@ pub(crate) async fn others(
     config: &Config,
     env: &Environment,
     handshake: &Handshake,
-) -> Vec<Introduction> {
+) -> Vec<PeerIdentity> {
     if config.seeds.is_empty() {
         return ask(config, env, handshake).await.into_values().flatten().collect();
     }
@@ -223,7 +223,7 @@ pub(crate) async fn others(
 
 /// Fails if a peer reports that this broker was removed. A broker that was down at the time has no
 /// other way to find out.
-pub(crate) fn check_not_removed(others: &[Introduction]) -> Result<(), FormationError> {
+pub(crate) fn check_not_removed(others: &[PeerIdentity]) -> Result<(), FormationError> {
     match others.iter().find(|other| other.removed) {
         None => Ok(()),
         Some(other) => Err(FormationError::Refused(format!(
@@ -239,7 +239,7 @@ pub(crate) fn check_not_removed(others: &[Introduction]) -> Result<(), Formation
 pub(crate) fn check_feature_level<'a>(
     config: &Config,
     handshake: &Handshake,
-    others: impl IntoIterator<Item = &'a Introduction>,
+    others: impl IntoIterator<Item = &'a PeerIdentity>,
 ) -> Result<(), FormationError> {
     let mut levels = others.into_iter().filter_map(|other| other.feature_level);
     let check = |level| check_levels(level, handshake.levels(), config.broker());
@@ -351,7 +351,7 @@ fn decide(config: &Config, answers: &Responses) -> Decision {
 
 fn check_same_cluster(identity: &Identity, answers: &Responses) -> Result<(), FormationError> {
     for (id, answer) in answers {
-        let Ok(Introduction { cluster_id: Some(cluster), broker, .. }) = answer else { continue };
+        let Ok(PeerIdentity { cluster_id: Some(cluster), broker, .. }) = answer else { continue };
         if broker == id && *cluster != identity.cluster_id {
             return Err(FormationError::Refused(format!(
                 "data directory belongs to cluster {}, but broker {id} belongs to cluster \

@@ -6,12 +6,13 @@
 //! wait for it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use tidelog_proto::v1;
-use tidelog_raft::{Introduce, Introduction};
+use tidelog_raft::{Introduce, PeerIdentity};
 use tidelog_state::metadata::{Machine, check_levels};
+use tidelog_types::sync::RwLockExt;
 use tidelog_types::{BrokerId, FeatureLevels, NodeId, canary};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -75,19 +76,19 @@ impl Handshake {
 
     /// Records that the broker has just joined a cluster.
     pub(crate) fn join(&self, identity: &Identity) {
-        let mut phase = self.phase.write().unwrap_or_else(PoisonError::into_inner);
+        let mut phase = self.phase.write_locked();
         (phase.identity, phase.named) = (Some(identity.clone()), true);
     }
 
     /// Records that the broker has caught up with the metadata.
     pub(crate) fn caught_up(&self) {
-        let mut phase = self.phase.write().unwrap_or_else(PoisonError::into_inner);
+        let mut phase = self.phase.write_locked();
         (phase.named, phase.caught_up) = (true, true);
     }
 
     /// Records the feature levels that another initial broker supports.
-    pub(crate) fn hear(&self, said: &Introduction) {
-        let mut heard = self.heard.write().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn hear(&self, said: &PeerIdentity) {
+        let mut heard = self.heard.write_locked();
         heard.insert(said.broker, said.levels);
     }
 
@@ -96,7 +97,7 @@ impl Handshake {
         if broker == self.broker {
             return Some(self.levels);
         }
-        self.heard.read().unwrap_or_else(PoisonError::into_inner).get(&broker).copied()
+        self.heard.read_locked().get(&broker).copied()
     }
 
     /// The feature levels that this broker supports.
@@ -106,20 +107,20 @@ impl Handshake {
 
     /// Supplies the metadata that later responses are based on.
     pub(crate) fn follow(&self, machine: watch::Receiver<Arc<Machine>>) {
-        self.phase.write().unwrap_or_else(PoisonError::into_inner).machine = Some(machine);
+        self.phase.write_locked().machine = Some(machine);
     }
 
     /// Builds a handshake request. Unlike a response, it includes the cluster id before catching
     /// up.
-    pub(crate) fn question(&self) -> Introduction {
-        let phase = self.phase.read().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn question(&self) -> PeerIdentity {
+        let phase = self.phase.read_locked();
         let cluster_id = phase.identity.as_ref().map(|identity| identity.cluster_id.clone());
         drop(phase);
-        Introduction { cluster_id, ..self.introduction() }
+        PeerIdentity { cluster_id, ..self.introduction() }
     }
 
-    fn introduction(&self) -> Introduction {
-        let phase = self.phase.read().unwrap_or_else(PoisonError::into_inner);
+    fn introduction(&self) -> PeerIdentity {
+        let phase = self.phase.read_locked();
         // Initial brokers are in the metadata from the start. Only a registered address shows that
         // a broker has run, and so had state to lose.
         let registered = |machine: &Machine| {
@@ -127,7 +128,7 @@ impl Handshake {
             brokers.map(|broker| broker.id).collect()
         };
         let named = phase.identity.as_ref().filter(|_| phase.named);
-        Introduction {
+        PeerIdentity {
             broker: self.broker,
             incarnation: phase.identity.as_ref().map(|identity| identity.node().incarnation),
             cluster_id: named.map(|identity| identity.cluster_id.clone()),
@@ -153,7 +154,7 @@ impl Handshake {
 
     /// Whether the requesting broker was removed from this broker's cluster.
     fn has_removed(&self, request: &v1::IntroduceRequest) -> bool {
-        let phase = self.phase.read().unwrap_or_else(PoisonError::into_inner);
+        let phase = self.phase.read_locked();
         let (Some(identity), Some(machine)) = (&phase.identity, &phase.machine) else {
             return false;
         };
@@ -206,8 +207,8 @@ pub(crate) async fn catch_up(
 /// Completes when the broker should confirm its metadata with a quorum again.
 async fn wait_for_next_quorum_check(cluster: &Cluster) {
     for _ in 0..LOCAL_CHECKS_MAX {
-        cluster.node.cadence().tick(CHECK_INTERVAL).await;
-        if !cluster.metadata.is_led() {
+        cluster.node.ticker().tick(CHECK_INTERVAL).await;
+        if !cluster.metadata.has_leader() {
             return;
         }
     }

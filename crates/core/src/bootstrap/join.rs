@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_raft::{Introduction, introduce};
+use tidelog_raft::{PeerIdentity, handshake};
 use tidelog_state::metadata::{Command, Outcome, decode_reply};
 use tidelog_types::{BrokerId, ErrorCode, Incarnation, NodeId};
 use tokio::time::sleep;
@@ -120,7 +120,7 @@ pub(crate) async fn known(
     handshake: &Handshake,
 ) -> BTreeMap<NodeId, String> {
     let answers = ask(config, env, handshake).await;
-    let node = |(address, answer): (String, Result<Introduction, String>)| {
+    let node = |(address, answer): (String, Result<PeerIdentity, String>)| {
         let answer = answer.ok()?;
         let incarnation: Incarnation = answer.incarnation?;
         Some((NodeId { broker: answer.broker, incarnation }, address))
@@ -132,7 +132,7 @@ fn seeds(config: &Config) -> String {
     config.seeds.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-type Responses = Vec<(String, Result<Introduction, String>)>;
+type Responses = Vec<(String, Result<PeerIdentity, String>)>;
 
 pub(crate) async fn ask(config: &Config, env: &Environment, handshake: &Handshake) -> Responses {
     let me = handshake.question();
@@ -140,7 +140,7 @@ pub(crate) async fn ask(config: &Config, env: &Environment, handshake: &Handshak
         let me = &me;
         async move {
             let address = seed.to_string();
-            let answer = introduce(&*env.node.connector, &address, me).await;
+            let answer = handshake(&*env.node.connector, &address, me).await;
             (address, answer.map_err(|err| err.to_string()))
         }
     });

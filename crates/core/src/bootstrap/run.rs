@@ -8,7 +8,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tidelog_log::OpenError;
 use tidelog_raft::{
-    BulkLimits, Compacting, Error as RaftError, Metadata, Node, NodeConfig, Scrubbing, with_sources,
+    BackgroundLimits, CompactionConfig, Error as RaftError, Metadata, Node, NodeConfig,
+    ScrubConfig, with_sources,
 };
 use tidelog_types::{GroupId, NodeId};
 use tokio::sync::watch;
@@ -69,7 +70,7 @@ async fn run(core: Arc<Core>, advertised: Vec<(ListenerName, HostPort)>) -> Resu
     }
     let (config, env) = (core.config.clone(), core.env.clone());
     tasks.spawn(handshake::catch_up(Arc::clone(&cluster), config, env, Arc::clone(&handshake)));
-    tasks.spawn(fail_if_declared_lost(cluster.node.cast_out()));
+    tasks.spawn(fail_if_declared_lost(cluster.node.fenced_by_peer()));
     let node = cluster.node.clone();
     tasks.spawn(async move { Err(node.panicked().await) });
     let restarted = Arc::clone(&cluster);
@@ -141,7 +142,7 @@ async fn open_cluster(
     };
     let initial_nodes: Vec<NodeId> = first.keys().copied().collect();
     node.set_addresses(first);
-    core.raft.switch(node.service(Arc::clone(handshake) as _));
+    core.raft.send_replace(node.service(Arc::clone(handshake) as _));
     let metadata = open_metadata(&node, &initial_nodes, initialize).await;
     let metadata = metadata.map_err(|err| failed(&err))?;
     registry::check_level_not_newer(&metadata.view().borrow(), handshake.levels(), config.broker())
@@ -187,10 +188,10 @@ async fn open_metadata(
             opened => return opened,
         }
         loop {
-            node.call_back();
+            node.connect_to_callers();
             let others: BTreeSet<NodeId> = first.iter().copied().chain(node.live()).collect();
             let others: Vec<NodeId> = others.into_iter().collect();
-            let Err(err) = node.refill(GroupId::METADATA, &others).await else { break };
+            let Err(err) = node.repair(GroupId::METADATA, &others).await else { break };
             warn!(err = with_sources(&err), "failed to repair the metadata replica, retrying");
             sleep(REPAIR_RETRY_DELAY).await;
         }
@@ -204,17 +205,17 @@ fn node_config(config: &Config, identity: &Identity) -> NodeConfig {
         commands_segment_bytes: config.storage.commands_segment.0,
         clean_every: config.storage.clean_every.0,
         spares_max: config.storage.spares_max as usize,
-        scrubbing: Scrubbing {
+        scrubbing: ScrubConfig {
             every: config.storage.scrub_every.0,
             rate_max: config.storage.scrub_rate_max.0,
         },
-        compacting: Compacting {
+        compacting: CompactionConfig {
             rate_max: config.storage.compact_rate_max.0,
             keys_bytes_max: config.storage.compact_keys.bytes(),
         },
         learn_rate_max: config.replicas.move_rate_max.0,
         read_rate_max: config.storage.read_rate_max.0,
-        bulk: BulkLimits {
+        bulk: BackgroundLimits {
             read_percent: config.storage.read_percent,
             write_bytes: config.limits.bulk_write_bytes.bytes(),
         },

@@ -25,7 +25,7 @@ pub(crate) async fn log_changes(cluster: Arc<Cluster>) {
         tokio::select! {
             biased;
             changed = liveness.changed() => if changed.is_err() { return },
-            () = cluster.node.cadence().tick(POLL_INTERVAL) => {}
+            () = cluster.node.ticker().tick(POLL_INTERVAL) => {}
         }
     }
 }

@@ -9,11 +9,12 @@
 
 use std::borrow::Cow;
 use std::io::{self, Write};
-use std::sync::{Arc, LazyLock, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock, RwLock};
 
 use regex_lite::{Captures, Regex};
 use tidelog_state::metadata::Machine;
 use tidelog_types::GroupId;
+use tidelog_types::sync::RwLockExt;
 
 /// The metadata to look names up in. It is global because the logger is.
 static METADATA: RwLock<Option<Arc<Machine>>> = RwLock::new(None);
@@ -26,8 +27,7 @@ static PARTITION_ID: LazyLock<Regex> = LazyLock::new(|| {
 
 /// Makes the log use the topic names in `machine`.
 pub(crate) fn publish(machine: &Arc<Machine>) {
-    let previous =
-        METADATA.write().unwrap_or_else(PoisonError::into_inner).replace(Arc::clone(machine));
+    let previous = METADATA.write_locked().replace(Arc::clone(machine));
     // Freeing the metadata of a large cluster takes time, so do it after releasing the lock.
     drop(previous);
 }
@@ -39,7 +39,7 @@ pub struct WithTopicNames<W>(pub W);
 
 impl<W: Write> Write for WithTopicNames<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let machine = METADATA.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let machine = METADATA.read_locked().clone();
         match (machine, str::from_utf8(bytes)) {
             (Some(machine), Ok(line)) => {
                 let named = replace_ids(line, |partition| machine.partition_name(partition));

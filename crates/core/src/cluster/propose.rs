@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tidelog_proto::v1::{CommandRequest, CommandResponse, Error};
 use tidelog_raft::Progress;
-use tidelog_state::metadata::{Command, Outcome, Refusal, decode_reply};
+use tidelog_state::metadata::{Command, Outcome, Rejection, decode_reply};
 use tidelog_types::{ErrorCode, LogIndex};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
@@ -150,7 +150,7 @@ impl Cluster {
 }
 
 /// Converts the metadata's rejection of a command to the error for the client.
-pub(crate) fn rejected(refusal: Refusal) -> Error {
+pub(crate) fn rejected(refusal: Rejection) -> Error {
     Error::new(refusal.code, refusal.message)
 }
 

@@ -17,7 +17,7 @@ mod variables;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
-use tidelog_raft::BulkLimits;
+use tidelog_raft::BackgroundLimits;
 use tidelog_types::BrokerId;
 
 use crate::network::ListenerName;
@@ -191,7 +191,7 @@ impl Default for Config {
             bind: HostPort { host: "127.0.0.1".to_owned(), port },
             advertised: None,
         };
-        let bulk = BulkLimits::default();
+        let bulk = BackgroundLimits::default();
         Self {
             broker_id: None,
             data_dir: PathBuf::new(),

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tidelog_raft::Role;
 use tidelog_state::metadata::{
-    Broker, Command, Grounds, Machine, Partition, Plan, REPLICATION_FACTOR_DEFAULT_MAX, evacuate,
-    widen,
+    Broker, Command, Machine, Partition, Plan, PlanInputs, REPLICATION_FACTOR_DEFAULT_MAX,
+    evacuate, widen,
 };
 use tidelog_types::{BrokerId, GroupId, NodeId, TopicId};
 use tokio::time::Instant;
@@ -35,7 +35,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
     let rebuild_after = Some(config.replicas.rebuild_after.0).filter(|after| !after.is_zero());
     loop {
-        cluster.node.cadence().tick(POLL_INTERVAL).await;
+        cluster.node.ticker().tick(POLL_INTERVAL).await;
         let now = *cluster.metadata.leadership().borrow();
         if now.role != Role::Leader || !now.ready {
             cluster.down_brokers.send_replace(None);
@@ -76,7 +76,7 @@ async fn widen_coordinators(
     {
         return;
     }
-    let plan = |machine: &Machine, _: &BTreeSet<BrokerId>, grounds: Grounds<'_>| {
+    let plan = |machine: &Machine, _: &BTreeSet<BrokerId>, grounds: PlanInputs<'_>| {
         widen(machine, TopicId::CONSUMER_GROUPS, replicas, grounds)
     };
     move_some(cluster, live, lost, "replicate group coordinators", plan).await;
@@ -98,7 +98,7 @@ async fn mark_draining(cluster: &Cluster, declared_lost: &BTreeSet<BrokerId>) {
             continue;
         }
         let command = Command::DrainBroker { broker, draining: true };
-        if machine.rehearse(&command, cluster.node.now()).is_err() {
+        if machine.dry_run(&command, cluster.node.now()).is_err() {
             continue;
         }
         match cluster.propose(&command, Instant::now() + PROPOSE_TIMEOUT).await {
@@ -127,7 +127,7 @@ async fn move_some(
     live: &BTreeSet<BrokerId>,
     lost: &BTreeSet<BrokerId>,
     purpose: &str,
-    plan: impl Fn(&Machine, &BTreeSet<BrokerId>, Grounds<'_>) -> Plan,
+    plan: impl Fn(&Machine, &BTreeSet<BrokerId>, PlanInputs<'_>) -> Plan,
 ) {
     let machine = cluster.machine();
     let draining = from(&machine, &declared_lost(cluster));
@@ -137,7 +137,7 @@ async fn move_some(
     let stay = machine.live_partitions().filter(|(_, partition)| !may_leave(partition)).count();
     let moves_max = free_move_slots(&machine, &from, live);
     let bytes = BTreeMap::new();
-    let grounds = Grounds { takers: &takers, bytes: &bytes, moves_max: moves_max + stay };
+    let grounds = PlanInputs { takers: &takers, bytes: &bytes, moves_max: moves_max + stay };
     let mut moves = plan(&machine, &from, grounds).moves;
     moves.retain(|one| machine.partition(one.group).is_some_and(may_leave));
     moves.truncate(moves_max);
@@ -217,5 +217,5 @@ pub(crate) fn eligible_brokers(
     let could = |broker: &&Broker| {
         !broker.addresses.is_empty() && live.contains(&broker.id) && !low.contains(&broker.node())
     };
-    machine.takers().filter(could).map(|broker| broker.id).collect()
+    machine.eligible_brokers().filter(could).map(|broker| broker.id).collect()
 }

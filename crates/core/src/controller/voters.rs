@@ -55,7 +55,7 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
             biased;
             // An error means that the metadata replica has stopped.
             changed = changes.changed() => if changed.is_err() { return },
-            () = cluster.node.cadence().tick(POLL_INTERVAL) => {}
+            () = cluster.node.ticker().tick(POLL_INTERVAL) => {}
         }
     }
 }

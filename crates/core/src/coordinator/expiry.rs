@@ -44,7 +44,7 @@ pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
     let mut resolved: BTreeMap<GroupId, Resolved> = BTreeMap::new();
     loop {
         let slept = Instant::now();
-        cluster.node.cadence().tick(CHECK_INTERVAL).await;
+        cluster.node.ticker().tick(CHECK_INTERVAL).await;
         if slept.elapsed() > STALL_THRESHOLD {
             core.sessions.reset_timeouts();
         }

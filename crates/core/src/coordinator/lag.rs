@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tidelog_proto::v1::list_offsets_result::Result as Listed;
@@ -11,6 +11,7 @@ use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
     ListOffsetsItem, ListOffsetsRequest, ListOffsetsResult, ListedOffset, OffsetBound, OffsetSpec,
 };
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{GroupId, GroupName, NodeId, Offset, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -107,11 +108,11 @@ impl Lags {
     /// Returns the latest measurement, and keeps measuring active for `IDLE_TIMEOUT`.
     pub(crate) fn latest(&self) -> Arc<Measured> {
         self.scraped.send_replace(Some(Instant::now()));
-        Arc::clone(&self.measured.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.measured.locked())
     }
 
     fn set(&self, measured: Measured) {
-        *self.measured.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(measured);
+        *self.measured.locked() = Arc::new(measured);
     }
 
     fn wanted(scraped: Option<Instant>) -> bool {

@@ -3,9 +3,10 @@
 //! session timeout.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{GroupId, GroupName, MemberId, Term, Timestamp};
 use tokio::time::Instant;
 
@@ -33,7 +34,7 @@ impl Sessions {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, Session>> {
         // Ignore poisoning: each change is a single insertion, so a panic leaves the map
         // consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// Records that this broker leads the coordinator in `term`. Returns whether the term is new.

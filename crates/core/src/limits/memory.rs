@@ -7,7 +7,7 @@ use super::{
 };
 use crate::config::Config;
 use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
-use tidelog_raft::COMPACT_INFLATE_BYTES_MAX;
+use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
 
 /// The memory of an idle broker, in bytes.
 pub(super) const MEMORY_BASE: u64 = 64 << 20;
@@ -44,7 +44,7 @@ pub(super) const FETCH_STREAM_BYTES: u64 = 128 << 10;
 
 /// The memory that compaction needs in addition to its keys, in bytes: a decompressed batch, its
 /// retained records and a log entry.
-pub(super) const COMPACT_BYTES: u64 = 3 * COMPACT_INFLATE_BYTES_MAX as u64;
+pub(super) const COMPACT_BYTES: u64 = 3 * COMPACT_DECOMPRESS_BYTES_MAX as u64;
 
 /// The most bytes that all subscriptions hold: their shared budget, plus the minimum that each
 /// chunk may hold beyond it.

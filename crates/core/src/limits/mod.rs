@@ -129,7 +129,7 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// The most bytes that a batch for a compacted topic may decompress to. Compaction must be able to
 /// read it.
-pub const COMPACTED_DECOMPRESSED_BYTES_MAX: usize = tidelog_raft::COMPACT_INFLATE_BYTES_MAX;
+pub const COMPACTED_DECOMPRESSED_BYTES_MAX: usize = tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
 
 /// A batch that decompresses to at most this many bytes is small: several are validated at once.
 pub const SMALL_BATCH_BYTES_MAX: usize = 4 << 20;

@@ -8,7 +8,7 @@ use super::memory::{
     OPEN_FILES_BASE, SUBSCRIPTIONS_BYTES, decompressed_bytes,
 };
 use super::*;
-use tidelog_raft::COMPACT_INFLATE_BYTES_MAX;
+use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
 use tidelog_types::batch::{HEADERS_MAX, RECORDS_MAX};
 
 use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
@@ -204,7 +204,7 @@ fn rows() -> Vec<Row> {
         ),
         row(
             "decompressed size of a batch during compaction",
-            size(COMPACT_INFLATE_BYTES_MAX),
+            size(COMPACT_DECOMPRESS_BYTES_MAX),
             "the batch is not compacted",
         ),
         row(

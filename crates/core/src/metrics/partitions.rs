@@ -1,6 +1,6 @@
 //! Metrics of the hosted replicas: totals, and per-partition values up to a limit.
 
-use tidelog_raft::{Leadership, Partition, Role, View};
+use tidelog_raft::{Leadership, Partition, Role, Watermarks};
 use tidelog_types::{Offset, Term};
 
 use super::catalogue as m;
@@ -93,7 +93,7 @@ impl Row {
 
 fn row(replica: &Replica, partition: &Partition, bytes: u64, serves: Option<Leadership>) -> Row {
     let led = serves.map(|Leadership { term, .. }| {
-        let View { progress, .. } = partition.now();
+        let Watermarks { progress, .. } = partition.watermarks();
         Led { log_start: progress.log_start, high_watermark: progress.high_watermark, epoch: term }
     });
     Row {

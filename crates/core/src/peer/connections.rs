@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tidelog_raft::Connector;
+use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, timeout};
 use tonic::transport::{Channel, Endpoint};
 
@@ -59,7 +60,7 @@ impl Peers {
 
     /// A connection to `address`. Long polls take turns on connections of their own.
     pub(super) fn channel(&self, address: &str, is_long_poll: bool) -> io::Result<Channel> {
-        let mut all = self.lock();
+        let mut all = self.links.locked();
         if !all.contains_key(address) {
             let long_polls = (0..LONG_POLL_CONNECTIONS).map(|_| self.open(address));
             let long_polls = long_polls.collect::<io::Result<_>>()?;
@@ -78,11 +79,7 @@ impl Peers {
 
     /// Drops the connections to addresses that no longer belong to a broker.
     pub(crate) fn retain(&self, known: impl Fn(&str) -> bool) {
-        self.lock().retain(|address, _| known(address));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Links>> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+        self.links.locked().retain(|address, _| known(address));
     }
 
     fn open(&self, address: &str) -> io::Result<Channel> {

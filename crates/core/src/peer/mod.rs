@@ -1,20 +1,22 @@
 //! Calls between brokers. This is the only part of the crate that uses gRPC.
 //!
 //! A broker sends a request to another broker through `forward`, over the pooled `connections`. It
-//! serves two services that only brokers call: `raft` and `controller`. A forwarded client request
+//! serves two services that only brokers call: `RaftService` and `controller`. A forwarded client request
 //! arrives at the ordinary public service on the internal listener.
 
 pub(crate) mod connections;
 pub(crate) mod controller;
 pub(crate) mod forward;
-pub(crate) mod raft;
 
 use std::sync::Arc;
 
 use tidelog_proto::framing::EXCHANGE;
 use tidelog_proto::v1::controller_service_server::ControllerServiceServer;
-use tidelog_proto::v1::raft_service_server::RaftServiceServer;
+use tidelog_proto::v1::raft_service_server::{RaftServiceServer, SERVICE_NAME};
+use tonic::body::Body;
+use tonic::codegen::http::Request;
 use tonic::service::Routes;
+use tower::ServiceExt;
 
 use crate::Core;
 use crate::limits::{MESSAGE_BYTES_MAX, RAFT_MESSAGE_BYTES_MAX};
@@ -24,20 +26,26 @@ impl Core {
     /// they authorize nothing.
     #[must_use]
     pub fn add_peer_services(self: &Arc<Self>, routes: Routes) -> Routes {
-        let raft = self.raft.clone();
+        // Each call looks up the current server, which changes when the Raft node starts.
+        let (for_exchange, for_others) = (self.raft.subscribe(), self.raft.subscribe());
         let exchange = EXCHANGE.served_by(RAFT_MESSAGE_BYTES_MAX, move |requests| {
-            let server = raft.server();
-            async move { server.converse(requests).await }
+            let server = for_exchange.borrow().clone();
+            async move { server.serve_exchange(requests).await }
         });
-        let raft = RaftServiceServer::new(self.raft.clone())
-            .max_decoding_message_size(RAFT_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(RAFT_MESSAGE_BYTES_MAX);
+        let raft = tower::service_fn(move |request: Request<_>| {
+            RaftServiceServer::new(for_others.borrow().clone())
+                .max_decoding_message_size(RAFT_MESSAGE_BYTES_MAX)
+                .max_encoding_message_size(RAFT_MESSAGE_BYTES_MAX)
+                .oneshot(request.map(Body::new))
+        });
         let controller = ControllerServiceServer::new(controller::Controller(Arc::clone(self)))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         // The exact path takes precedence over the generated service, which would copy the entries.
-        let routes =
-            Routes::from(routes.into_axum_router().route_service(EXCHANGE.path(), exchange));
-        routes.add_service(raft).add_service(controller)
+        let router = routes
+            .into_axum_router()
+            .route_service(EXCHANGE.path(), exchange)
+            .route_service(&format!("/{SERVICE_NAME}/{{*method}}"), raft);
+        Routes::from(router).add_service(controller)
     }
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use tidelog_raft::{
     Coordinator, Leadership, MemberError, MemberStep, Partition, RaftStatus, ReadPause, Role,
     Target, Throttle, TransferError,
 };
+use tidelog_types::sync::RwLockExt;
 use tidelog_types::{GroupId, NodeId, Term, TopicName};
 use tokio::sync::watch;
 
@@ -181,11 +182,11 @@ pub(crate) struct Hosted {
 
 impl Hosted {
     pub(crate) fn find(&self, group: GroupId) -> Option<Arc<Replica>> {
-        self.replicas.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
+        self.replicas.read_locked().get(&group).cloned()
     }
 
     pub(crate) fn put(&self, replica: Arc<Replica>) {
-        let mut map = self.replicas.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.replicas.write_locked();
         map.insert(replica.group, replica);
         self.additions.send_replace(());
     }
@@ -196,10 +197,10 @@ impl Hosted {
     }
 
     pub(crate) fn remove(&self, group: GroupId) {
-        self.replicas.write().unwrap_or_else(PoisonError::into_inner).remove(&group);
+        self.replicas.write_locked().remove(&group);
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Replica>> {
-        self.replicas.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+        self.replicas.read_locked().values().cloned().collect()
     }
 }

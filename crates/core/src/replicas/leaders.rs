@@ -208,7 +208,7 @@ pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
 /// disk is nearly full or its clock is skewed. A partition without a healthy replica stays here.
 pub(crate) async fn shed_leadership(core: Arc<Core>, cluster: Arc<Cluster>) {
     loop {
-        cluster.node.cadence().tick(FITNESS_CHECK_INTERVAL).await;
+        cluster.node.ticker().tick(FITNESS_CHECK_INTERVAL).await;
         if *core.stopping.borrow() {
             return;
         }

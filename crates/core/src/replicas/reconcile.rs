@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
-use tidelog_raft::{Configs, Error as RaftError, Founding, PartitionConfig, with_sources};
+use tidelog_raft::{Bootstrap, Configs, Error as RaftError, PartitionConfig, with_sources};
 use tidelog_state::metadata::{Command, Machine, Partition, TopicState};
 use tidelog_types::{GroupId, LogIndex, NodeId, PartitionId, TopicId, TopicName, canary};
 use tokio::time::{Instant, sleep};
@@ -78,7 +78,7 @@ struct Wanted {
     voters: Vec<NodeId>,
     config: PartitionConfig,
     takes: BatchRules,
-    founding: Founding,
+    founding: Bootstrap,
 }
 
 /// Runs one reconciliation. Returns `false` if it is incomplete and must be retried.
@@ -176,8 +176,8 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
 fn followers_first(wanted: Vec<Wanted>) -> impl Iterator<Item = Wanted> {
     let mut placed: Vec<_> = wanted.into_iter().enumerate().collect();
     placed.sort_by_key(|(position, wanted)| match wanted.founding {
-        Founding::Leads => position + FIRST_LEADER_DELAY,
-        Founding::Follows | Founding::Over => *position,
+        Bootstrap::Leads => position + FIRST_LEADER_DELAY,
+        Bootstrap::Follows | Bootstrap::Over => *position,
     });
     placed.into_iter().map(|(_, wanted)| wanted)
 }
@@ -189,11 +189,11 @@ fn is_settled(partition: &Partition) -> bool {
     voters == target && partition.leaving.iter().all(|leaving| leaving.released)
 }
 
-fn founding(partition: &Partition, me: NodeId) -> Founding {
+fn founding(partition: &Partition, me: NodeId) -> Bootstrap {
     match partition.is_creating() {
-        false => Founding::Over,
-        true if partition.initializer == me => Founding::Leads,
-        true => Founding::Follows,
+        false => Bootstrap::Over,
+        true if partition.initializer == me => Bootstrap::Leads,
+        true => Bootstrap::Follows,
     }
 }
 
@@ -285,7 +285,7 @@ async fn leave(cluster: &Arc<Cluster>, groups: Vec<(GroupId, LogIndex)>) -> bool
 /// removed this node.
 async fn delete_replica(cluster: &Cluster, group: GroupId, released: LogIndex) -> bool {
     cluster.hosted.remove(group);
-    match cluster.node.give_up(group, released).await {
+    match cluster.node.delete_replica(group, released).await {
         Ok(()) => true,
         Err(err) => {
             let err = with_sources(&err);

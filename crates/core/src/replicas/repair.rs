@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_raft::{SteppedOut, with_sources};
+use tidelog_raft::{QuarantineRequest, with_sources};
 use tidelog_state::metadata::Command;
 use tidelog_types::GroupId;
 use tokio::time::{Instant, sleep};
@@ -23,8 +23,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Raft node stops.
 pub(crate) async fn quarantine_corrupt(cluster: Arc<Cluster>) {
     // The receiver can be taken only once, and this task takes it at startup.
-    let Some(mut outs) = cluster.node.stepping_out() else { return };
-    while let Some(SteppedOut { group, reason, .. }) = outs.recv().await {
+    let Some(mut outs) = cluster.node.quarantine_requests() else { return };
+    while let Some(QuarantineRequest { group, reason, .. }) = outs.recv().await {
         if group == GroupId::METADATA {
             // The metadata log is repaired when its next entry is written, so propose a no-op.
             let no_op = Command::ReportDeleted { node: cluster.me, topics: Vec::new() };
@@ -33,7 +33,7 @@ pub(crate) async fn quarantine_corrupt(cluster: Arc<Cluster>) {
             }
             continue;
         }
-        match cluster.node.step_out(group).await {
+        match cluster.node.quarantine(group).await {
             Ok(true) => {}
             // The replica is already quarantined.
             Ok(false) => continue,
@@ -67,7 +67,7 @@ pub(crate) async fn repair_replica(cluster: Arc<Cluster>, group: GroupId) {
             warn!(%group, "cannot repair a replica until its current voters are known, retrying");
             continue;
         };
-        match cluster.node.refill(group, &voters).await {
+        match cluster.node.repair(group, &voters).await {
             Ok(refilled) => {
                 info!(%group, ?refilled, "repaired a quarantined replica");
                 cluster.hosted.remove(group);

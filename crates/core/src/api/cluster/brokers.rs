@@ -94,9 +94,9 @@ async fn shrink_coordinators(
     deadline: Instant,
 ) -> Result<(), Error> {
     let machine = cluster.machine();
-    let others: Vec<BrokerId> = machine.takers_without(broker).collect();
+    let others: Vec<BrokerId> = machine.eligible_brokers_without(broker).collect();
     let (own, of_users): (Vec<_>, Vec<_>) = machine
-        .stuck_without(broker)
+        .partitions_blocking_drain(broker)
         .partition(|(group, _)| group.topic == TopicId::CONSUMER_GROUPS);
     if own.is_empty() || !of_users.is_empty() || others.is_empty() {
         return Ok(());

@@ -94,7 +94,7 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
         }
     }
     let ids = |nodes: BTreeSet<NodeId>| nodes.iter().map(|node| node.broker.0).collect::<Vec<_>>();
-    let (low, off) = (ids(cluster.node.low_on_space()), ids(cluster.node.clocks_off()));
+    let (low, off) = (ids(cluster.node.low_on_space()), ids(cluster.node.skewed_clocks()));
     let controller = cluster.controller().filter(|node| live.contains(&node.broker));
     let one_way = one_way_links(cluster);
     let has_broker_problem = !dead.is_empty() || !low.is_empty() || !off.is_empty();

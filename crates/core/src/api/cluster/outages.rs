@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tidelog_proto::v1::{ClusterHealthRequest, ClusterHealthResponse, DeadBroker, RebuiltOn};
-use tidelog_state::metadata::{Outlook, outlook};
+use tidelog_state::metadata::{RebuildForecast, forecast_rebuild};
 use tidelog_types::BrokerId;
 use tracing::debug;
 
@@ -73,8 +73,8 @@ fn outages(
 ) -> Vec<DeadBroker> {
     let (machine, live) = (cluster.machine(), cluster.live_brokers());
     let takers = eligible_brokers(cluster, &machine, &live);
-    let outlooks = outlook(&machine, dead, &live, &takers);
-    let one = |(id, outlook): (BrokerId, Outlook)| {
+    let outlooks = forecast_rebuild(&machine, dead, &live, &takers);
+    let one = |(id, outlook): (BrokerId, RebuildForecast)| {
         let gone = down.down_for(id);
         let draining = machine.broker(id).is_some_and(|broker| broker.is_draining);
         let left = gone.filter(|_| !rebuild_after.is_zero());

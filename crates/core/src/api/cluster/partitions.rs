@@ -123,7 +123,7 @@ impl Session {
             }
         };
         let status = partition.raft_status();
-        let progress = partition.view().borrow().progress;
+        let progress = partition.watch_watermarks().borrow().progress;
         let index = |at: tidelog_types::LogPosition| at.index.0;
         Ok(PartitionRaft {
             broker_id: self.core.config.broker().0,

@@ -10,7 +10,7 @@ use tidelog_proto::v1::{
     DescribeReplicasRequest, Error, HostedReplica, PlannedLoad, PlannedMove,
     RebalancePartitionsRequest, RebalancePartitionsResponse,
 };
-use tidelog_state::metadata::{Command, Grounds, Load, Machine, PartitionMove, rebalance};
+use tidelog_state::metadata::{Command, Load, Machine, PartitionMove, PlanInputs, rebalance};
 use tidelog_types::{BrokerId, GroupId, PartitionId};
 use tracing::{info, warn};
 
@@ -43,7 +43,7 @@ impl Session {
         let of = Arc::clone(&machine);
         // Planning scans all partitions for each move, so keep it off the async workers.
         let planned = self.core.env.blocking(move || {
-            let plan = rebalance(&of, Grounds { takers: &takers, bytes: &bytes, moves_max });
+            let plan = rebalance(&of, PlanInputs { takers: &takers, bytes: &bytes, moves_max });
             (plan, bytes)
         });
         let (plan, bytes) = planned.await.map_err(task_failed)?;

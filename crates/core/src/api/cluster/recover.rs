@@ -15,7 +15,7 @@ use futures_util::stream;
 use tidelog_proto::v1::{
     Error, RecoveredGroup, TopicPartition, UnsafeRecoverRequest, UnsafeRecoverResponse,
 };
-use tidelog_raft::{RecoverError, Standing};
+use tidelog_raft::{LogStatus, RecoverError};
 use tidelog_state::metadata::{Command, Machine, MembersReport};
 use tidelog_types::{BrokerId, GroupId, LogPosition, NodeId, Term};
 use tokio::time::{Instant, timeout_at};
@@ -32,7 +32,7 @@ use crate::replicas::reassignment::format_ids;
 const CONCURRENCY_MAX: usize = 16;
 
 /// The status of each other broker's replicas, by Raft group.
-type PeerReplicas = BTreeMap<NodeId, BTreeMap<GroupId, Standing>>;
+type PeerReplicas = BTreeMap<NodeId, BTreeMap<GroupId, LogStatus>>;
 
 impl Session {
     pub(crate) async fn handle_unsafe_recover(
@@ -59,7 +59,7 @@ impl Session {
             false => {
                 let within = deadline.saturating_duration_since(Instant::now());
                 let rejected = |err: RecoverError| invalid(err.to_string());
-                let _turn = cluster.node.take_turn(within).map_err(rejected)?;
+                let _turn = cluster.node.lock_recovery(within).map_err(rejected)?;
                 info!(
                     lost = format_ids(&lost),
                     partitions = groups.len(),
@@ -109,7 +109,7 @@ async fn fence_and_recover(
 ) -> Result<Vec<RecoveredGroup>, Error> {
     let within = deadline.saturating_duration_since(Instant::now());
     let others = survey(cluster, lost, Some(within), &groups).await?;
-    cluster.node.shut_out(lost).await.map_err(|err| invalid(err.to_string()))?;
+    cluster.node.fence_nodes(lost).await.map_err(|err| invalid(err.to_string()))?;
     Ok(recover_groups(cluster, groups, lost, &others, Some(deadline)).await)
 }
 
@@ -195,7 +195,7 @@ fn groups(
     let find = |asked: &TopicPartition| {
         let group = cluster.find(&asked.topic, asked.partition, "")?;
         let name = format!("{}/{}", asked.topic, asked.partition);
-        if node.standing(group).is_none() {
+        if node.log_status(group).is_none() {
             let me = cluster.me.broker;
             return Err(invalid(format!("broker {me} has no replica of {name}")));
         }
@@ -236,7 +236,7 @@ async fn recover_group(
     others: &PeerReplicas,
     deadline: Option<Instant>,
 ) -> RecoveredGroup {
-    let here = cluster.node.standing(group).unwrap_or_default();
+    let here = cluster.node.log_status(group).unwrap_or_default();
     let mut result = describe(cluster, group);
     if let Some(obstacle) = obstacle(cluster, group, &here, lost, others) {
         result.refusal = obstacle;
@@ -274,9 +274,9 @@ async fn report(cluster: &Cluster, group: GroupId, at: LogPosition, deadline: In
 
 /// Describes this broker's replica of a Raft group.
 fn describe(cluster: &Cluster, group: GroupId) -> RecoveredGroup {
-    let here = cluster.node.standing(group).unwrap_or_default();
+    let here = cluster.node.log_status(group).unwrap_or_default();
     let high_watermark = cluster.hosted.find(group).and_then(|replica| {
-        replica.partition().map(|partition| partition.now().progress.high_watermark)
+        replica.partition().map(|partition| partition.watermarks().progress.high_watermark)
     });
     RecoveredGroup {
         topic: topic_name(&cluster.machine(), group),
@@ -293,7 +293,7 @@ fn describe(cluster: &Cluster, group: GroupId) -> RecoveredGroup {
 fn obstacle(
     cluster: &Cluster,
     group: GroupId,
-    here: &Standing,
+    here: &LogStatus,
     lost: &BTreeSet<NodeId>,
     others: &PeerReplicas,
 ) -> Option<String> {

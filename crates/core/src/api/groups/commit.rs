@@ -284,7 +284,7 @@ async fn store_offsets(
     }
     let mut done = match led.coordinator.propose(&command(offsets)).await? {
         Outcome::Committed(results) => {
-            let wire = |rejection: tidelog_state::group::Refusal| {
+            let wire = |rejection: tidelog_state::group::Rejection| {
                 Error::new(rejection.code, rejection.message)
             };
             let kept = results.into_iter().map(move |result| {

@@ -181,7 +181,7 @@ async fn offsets(
 
 fn member(group: &Group, id: &MemberId, member: &Member) -> GroupMember {
     let holding = |((topic, partition), holding): (&(TopicId, PartitionId), &_)| {
-        let tidelog_state::group::Holding { granted, revoking } = *holding;
+        let tidelog_state::group::Ownership { granted, revoking } = *holding;
         let topic = group.topic_name(*topic)?.to_string();
         Some(GroupHolding { topic, partition: partition.0, granted_epoch: granted, revoking })
     };

@@ -242,7 +242,7 @@ impl QueuedBatch {
         counters.produce_bytes.add(info.bytes.into());
         replica.traffic.produced_bytes.add(info.bytes.into());
         let partition = replica.partition();
-        let log_start = partition.map(|one| one.view().borrow().progress.log_start);
+        let log_start = partition.map(|one| one.watch_watermarks().borrow().progress.log_start);
         let term = replica.leadership().map(|leadership| leadership.term);
         if let Some(ack_at) = ack_at {
             // Delay by at most half the timeout, so that the ack arrives before the producer gives

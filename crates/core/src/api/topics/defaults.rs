@@ -9,7 +9,7 @@ use tidelog_proto::v1::{
     DescribeTopicDefaultsRequest, DescribeTopicDefaultsResponse, Error,
     SetReplicationFactorRequest, SetReplicationFactorResponse,
 };
-use tidelog_state::metadata::{Command, ConfigScope, Grounds, change_replication_factor};
+use tidelog_state::metadata::{Command, ConfigScope, PlanInputs, change_replication_factor};
 use tracing::info;
 
 use super::{config_changes, format_changes};
@@ -47,7 +47,7 @@ impl Session {
         let snapshot = Arc::clone(&machine);
         // Planning visits every partition of the cluster, so keep it off the async workers.
         let planned = self.core.env.blocking(move || {
-            let grounds = Grounds { takers: &takers, bytes: &bytes, moves_max: usize::MAX };
+            let grounds = PlanInputs { takers: &takers, bytes: &bytes, moves_max: usize::MAX };
             (change_replication_factor(&snapshot, &topic, factor, &live, grounds), bytes)
         });
         let (plan, bytes) = planned.await.map_err(task_failed)?;

@@ -82,7 +82,7 @@ impl Session {
 
     /// Applies the command to a copy of the metadata state machine and returns its outcome.
     pub(crate) fn rehearse(&self, machine: &Machine, command: &Command) -> Result<Outcome, Error> {
-        let outcome = machine.rehearse(command, self.core.env.node.clock.now());
+        let outcome = machine.dry_run(command, self.core.env.node.clock.now());
         outcome.map_err(rejected)
     }
 

@@ -58,7 +58,7 @@ impl Session {
         let partition = replica.partition();
         let partition = partition.ok_or_else(|| cluster.not_leader(group))?;
         let (name, number) = (&item.topic, item.partition);
-        let before = partition.now().progress;
+        let before = partition.watermarks().progress;
         let to = match item.before_offset {
             ALL => before.high_watermark,
             offset => Offset::from_wire(offset).ok_or_else(|| {
@@ -79,6 +79,6 @@ impl Session {
             trimmed.map_err(|err| propose_error(self, cluster, group, &err))?;
             info!(topic = name, partition = number, from = %before.log_start, %to, "trimmed a partition");
         }
-        Ok(partition.now().progress.log_start)
+        Ok(partition.watermarks().progress.log_start)
     }
 }

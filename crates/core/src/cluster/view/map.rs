@@ -5,7 +5,9 @@ use std::fmt;
 use std::io;
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
+
+use tidelog_types::sync::RwLockExt;
 
 /// A key and its new value; `None` removes it.
 pub type Put = (Vec<u8>, Option<Vec<u8>>);
@@ -56,13 +58,13 @@ pub struct MemoryMap(RwLock<BTreeMap<Vec<u8>, Vec<u8>>>);
 
 impl Map for MemoryMap {
     fn find(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.0.read().unwrap_or_else(PoisonError::into_inner).get(key).cloned())
+        Ok(self.0.read_locked().get(key).cloned())
     }
 
     fn page(&self, prefix: &[u8], after: &[u8], count: usize) -> io::Result<Vec<Pair>> {
         let from = Bound::Excluded(after.max(prefix).to_vec());
         // No key equals a bare prefix, so the exclusive bound skips nothing.
-        let map = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let map = self.0.read_locked();
         Ok(map
             .range((from, Bound::Unbounded))
             .take_while(|(key, _)| key.starts_with(prefix))
@@ -72,7 +74,7 @@ impl Map for MemoryMap {
     }
 
     fn apply(&self, changes: Vec<Put>) -> io::Result<()> {
-        let mut map = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.0.write_locked();
         for (key, value) in changes {
             match value {
                 Some(value) => map.insert(key, value),

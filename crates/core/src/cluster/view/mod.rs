@@ -16,12 +16,13 @@ mod sled_map;
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use prost::Message;
 use tidelog_proto::v1;
 use tidelog_state::metadata::Machine;
+use tidelog_types::sync::RwLockExt;
 use tidelog_types::{LogIndex, LogPosition, Term};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -123,7 +124,7 @@ impl View {
         &self,
         read: impl Fn(&dyn Map) -> io::Result<T> + Clone + Send + 'static,
     ) -> io::Result<T> {
-        let map = Arc::clone(&self.map.read().unwrap_or_else(PoisonError::into_inner));
+        let map = Arc::clone(&self.map.read_locked());
         let from_map = read.clone();
         match self.env.blocking(move || from_map(&*map)).await.and_then(|found| found) {
             Ok(found) => Ok(found),
@@ -274,12 +275,12 @@ impl Writer {
     }
 
     fn current_map(&self) -> Arc<dyn Map> {
-        Arc::clone(&self.view.map.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.view.map.read_locked())
     }
 
     /// Makes `map`, which reflects `machine`, visible to readers. Returns the previous map.
     fn publish(&self, map: Arc<dyn Map>, machine: &Machine) -> Arc<dyn Map> {
-        let mut current_map = self.view.map.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current_map = self.view.map.write_locked();
         let old = std::mem::replace(&mut *current_map, map);
         drop(current_map);
         // Wake the callers of `reach` only now that readers see the new map.
