@@ -10,12 +10,12 @@ use smallvec::SmallVec;
 use tidelog_types::batch::Info;
 use tidelog_types::{GroupId, LogIndex};
 
+use crate::checkpoint::{MalformedStart, StartPoint};
 use crate::disk::{self, Disk, File};
 use crate::entry::{Header, Kind};
 use crate::error::OpenError;
-use crate::frontier::Frontier;
+use crate::log_tail::Frontier;
 use crate::segment::{Head, HeadError, ScanError, Scanned, Scanner, torn_bytes};
-use crate::start::{MalformedStart, StartPoint};
 use crate::votes::{self, GroupRecord};
 
 /// How much of a segment is read at a time.

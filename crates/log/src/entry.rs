@@ -7,7 +7,7 @@ use tidelog_types::{LogIndex, LogPosition, Offset, Term, Timestamp};
 
 use crate::envelope::Part;
 use crate::error::Error;
-use crate::frontier::Frontier;
+use crate::log_tail::Frontier;
 use crate::segment::SegmentSlice;
 
 /// The type of an entry. These numbers are stored on disk. 4 is used there for compacted records,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tidelog_types::{GroupId, LogIndex, Offset, Term};
 
 use crate::disk;
-use crate::room::Failure;
+use crate::full_disk::Failure;
 
 /// How a caller should react to an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,11 +5,11 @@
 //! Future formats must therefore keep the magic, version and checksum at the same positions.
 
 use crate::segment::Head;
-use crate::{start, votes};
+use crate::{checkpoint, votes};
 
 /// The format version of segments (`.log` files).
 pub const SEGMENT: u32 = Head::FORMAT;
 /// The format version of checkpoints (`.start` files).
-pub const START_POINT: u32 = start::FORMAT;
+pub const START_POINT: u32 = checkpoint::FORMAT;
 /// The format version of the votes file (`votes.log`).
 pub const VOTES: u32 = votes::FORMAT;

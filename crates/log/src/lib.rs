@@ -96,6 +96,7 @@
 //!   metrics.
 
 pub mod cache;
+mod checkpoint;
 pub mod disk;
 pub mod dump;
 mod entry;
@@ -103,30 +104,29 @@ mod envelope;
 mod error;
 pub mod flusher;
 pub mod formats;
-mod frontier;
+mod full_disk;
 mod histogram;
 mod log;
-mod room;
+mod log_tail;
 mod segment;
 pub mod sim;
-mod start;
 mod stats;
 pub mod votes;
 mod wire;
 
 pub use cache::CacheBudget;
+pub use checkpoint::{MalformedStart, StartPoint};
 pub use entry::{Body, Entry, Header, Kind, NewEntry};
 pub use envelope::Part;
 pub use error::{Error, ErrorKind, OpenError};
-pub use frontier::Frontier;
+pub use full_disk::{Room, is_full};
 pub use histogram::{Distribution, Histogram};
 pub use log::{
     CompactLimits, CompactReport, CompactStep, Compacted, Compaction, Config, Damage, DamagedFile,
     Done, Env, Generations, Listener, Log, Mending, NewLog, Opened, Read, SPARE_ROUNDS, Salvaged,
     Scrub, Scrubbed, SegmentInfo,
 };
-pub use room::{Room, is_full};
+pub use log_tail::Frontier;
 pub use segment::SegmentSlice;
-pub use start::{MalformedStart, StartPoint};
 pub use stats::Stats;
 pub use votes::{GroupRecord, Vote, VotesLog};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 
-use crate::room::is_full;
+use crate::full_disk::is_full;
 
 /// Why a data directory could not be locked.
 #[derive(Debug, thiserror::Error)]

@@ -16,7 +16,7 @@ pub use lock::{DataLock, LockError};
 pub use os::OsDisk;
 pub use timed::TimedDisk;
 
-use crate::room::Failure;
+use crate::full_disk::Failure;
 
 /// The chunk size in which [`rewrite`] copies a file onto itself.
 const REWRITE_BYTES: usize = 1024 * 1024;

@@ -9,7 +9,7 @@ use super::env::Done;
 use super::state::{Held, State};
 use crate::entry::{Header, NewEntry};
 use crate::error::Error;
-use crate::frontier::{Frontier, Inspected, Placed};
+use crate::log_tail::{Frontier, Inspected, Placed};
 use crate::segment::Head;
 
 impl Log {

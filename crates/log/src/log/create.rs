@@ -13,13 +13,13 @@ use tidelog_types::{GroupId, LogIndex};
 use super::env::{Config, Env};
 use super::state::State;
 use super::{Log, directory, file_name};
+use crate::checkpoint::StartPoint;
 use crate::disk;
 use crate::entry::NewEntry;
 use crate::error::OpenError;
-use crate::frontier::Frontier;
-use crate::room::Failure;
+use crate::full_disk::Failure;
+use crate::log_tail::Frontier;
 use crate::segment::{Head, Segment};
-use crate::start::StartPoint;
 
 /// A log that is built and synced but not yet installed. If it is dropped or the broker crashes,
 /// the Raft group still has no log.

@@ -16,7 +16,7 @@ use super::{Log, file_name, lock};
 use crate::entry::{Kind, NewEntry};
 use crate::envelope;
 use crate::flusher::FlushJob;
-use crate::room::Failure;
+use crate::full_disk::Failure;
 use crate::segment::{Head, Segment};
 
 /// The maximum number of slices in one vectored write.

@@ -2,28 +2,28 @@
 //!
 //! Lock order: the maintenance lock, the flush lock, the sync lock, then the state lock.
 
-mod ahead;
 mod append;
+mod checkpoints;
 mod compact;
 mod compacted;
 mod create;
-mod cut;
+mod deferred_sync;
 mod describe;
 mod env;
 mod flush;
-mod look;
-mod mend;
+mod lookup;
+mod page_cache;
 mod read;
 mod recover;
 mod recycle;
+mod repair;
 mod rewrite;
 mod roll;
 mod salvage;
 mod scrub;
-mod starts;
 mod state;
 mod torn;
-mod uncache;
+mod truncate;
 
 use std::fmt;
 use std::io;
@@ -33,20 +33,20 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tidelog_types::{GroupId, LogIndex};
 
-use ahead::Ahead;
 pub use compact::{CompactLimits, CompactReport, CompactStep, Compaction};
 pub use compacted::Compacted;
 pub use create::NewLog;
+use deferred_sync::Ahead;
 pub use env::{Config, Done, Env, Generations, Listener, Opened, Read, SegmentInfo};
-pub use mend::Mending;
 pub use recycle::SPARE_ROUNDS;
+pub use repair::Mending;
 pub use salvage::Salvaged;
 pub use scrub::{Damage, DamagedFile, Scrub, Scrubbed};
 use state::State;
 
 use crate::error::Error;
 use crate::flusher::Submitted;
-use crate::room::Failure;
+use crate::full_disk::Failure;
 use crate::segment::Segment;
 
 /// The log of one Raft group, stored as `<data>/<group>/<first index>.log | .idx | .start`.

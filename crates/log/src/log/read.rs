@@ -10,7 +10,7 @@ use tidelog_types::{Offset, Term, Timestamp};
 
 use super::Log;
 use super::env::Read;
-use super::look::{CHUNK_BYTES_MAX, Room};
+use super::lookup::{CHUNK_BYTES_MAX, Room};
 use super::state::State;
 use crate::error::Error;
 use crate::segment::{CHUNK_BYTES, Segment, newest_in_batch};

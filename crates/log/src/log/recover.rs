@@ -31,13 +31,13 @@ use super::rewrite::REWRITTEN;
 use super::salvage::UNFINISHED;
 use super::state::State;
 use super::{Log, directory, file_name, torn};
+use crate::checkpoint::{MalformedStart, StartPoint};
 use crate::disk::{self, Open};
 use crate::entry::Kind;
 use crate::envelope::Flaw;
 use crate::error::OpenError;
-use crate::frontier::Frontier;
+use crate::log_tail::Frontier;
 use crate::segment::{self, Head, HeadError, Index, SPARE, ScanError, Scanner, Segment};
-use crate::start::{MalformedStart, StartPoint};
 
 /// How much of a segment is read at a time.
 const CHUNK_BYTES: usize = 1024 * 1024;

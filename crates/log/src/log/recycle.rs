@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::{Log, lock};
 use crate::disk;
 use crate::error::Error;
-use crate::room::Failure;
+use crate::full_disk::Failure;
 use crate::segment::{Head, SPARE, Segment};
 
 /// The number of rounds after which a deleted segment's data is gone from disk. Fewer: only the

@@ -17,7 +17,7 @@ use super::{Log, lock};
 use crate::disk::{self, File};
 use crate::entry::NewEntry;
 use crate::error::Error;
-use crate::frontier::{Frontier, Inspected, Placed};
+use crate::log_tail::{Frontier, Inspected, Placed};
 use crate::segment::{Head, Index, Segment};
 
 /// The extension of the temporary file, `<first index>.<generation>.rewritten`. The generation

@@ -18,16 +18,16 @@ use tidelog_types::{GroupId, LogIndex};
 
 use super::compacted::Compacted;
 use super::env::{Config, Env};
-use super::mend::{ROTTEN, keep_aside};
 use super::recover::Purpose;
+use super::repair::{ROTTEN, keep_aside};
 use super::state::State;
 use super::{Log, directory, file_name, lock};
+use crate::checkpoint::StartPoint;
 use crate::disk::{self, Open};
 use crate::error::{Error, OpenError};
-use crate::frontier::Frontier;
-use crate::room::Failure;
+use crate::full_disk::Failure;
+use crate::log_tail::Frontier;
 use crate::segment::{Head, Segment};
-use crate::start::StartPoint;
 
 /// The marker file of a log that may have lost entries and must catch up.
 pub(super) const UNFINISHED: &str = "unfinished";

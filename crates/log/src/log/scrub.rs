@@ -8,7 +8,7 @@ use tidelog_types::LogIndex;
 
 use super::{Log, lock};
 use crate::error::Error;
-use crate::frontier::Frontier;
+use crate::log_tail::Frontier;
 use crate::segment::{Head, Scanner, Segment};
 
 /// Corruption that a scrub found in one segment.

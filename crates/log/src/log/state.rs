@@ -12,11 +12,11 @@ use tidelog_types::{LogIndex, Timestamp};
 use super::compacted::Compacted;
 use super::env::{Done, Listener};
 use super::recycle::Spares;
+use crate::checkpoint::StartPoint;
 use crate::entry::{Body, Entry, Header};
 use crate::envelope::Table;
-use crate::frontier::Frontier;
+use crate::log_tail::Frontier;
 use crate::segment::{Head, Segment, newest_in_batch};
-use crate::start::StartPoint;
 
 /// A queue is never shrunk below this capacity.
 const QUEUE_ROOM_MIN: usize = 16;

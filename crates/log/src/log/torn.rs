@@ -14,7 +14,7 @@ use tidelog_types::GroupId;
 use super::env::Env;
 use super::{Log, directory, lock};
 use crate::disk::{self, Disk, Open};
-use crate::room::Failure;
+use crate::full_disk::Failure;
 
 /// The name of the marker file.
 const TORN: &str = "torn";

@@ -5,7 +5,7 @@ use std::io::{self, IoSlice};
 use tidelog_types::GroupId;
 
 use crate::disk::File;
-use crate::frontier::{FRONTIER_BYTES, Frontier};
+use crate::log_tail::{FRONTIER_BYTES, Frontier};
 use crate::wire::Reader;
 
 /// The header of a segment file. It is written once, before any entry.

@@ -1,13 +1,13 @@
 //! Segments: the files that hold a log's entries, in index order.
 
-mod blank;
 mod head;
 mod index;
+mod page_cache;
+mod preallocate;
+mod recycle;
 mod scan;
 mod slice;
-mod spare;
 mod timestamps;
-mod uncache;
 
 use std::io;
 use std::path::PathBuf;
@@ -16,18 +16,18 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tidelog_types::{LogIndex, Offset, Timestamp, canary};
 
-pub(crate) use blank::torn_bytes;
 pub(crate) use head::{Head, HeadError};
 pub(crate) use index::{Index, Point};
+pub(crate) use preallocate::torn_bytes;
+pub(crate) use recycle::SPARE;
 pub(crate) use scan::{ScanError, Scanned, Scanner, find_behind};
 pub use slice::SegmentSlice;
-pub(crate) use spare::SPARE;
 pub(crate) use timestamps::newest_in_batch;
 
 use crate::disk::{self, Disk, File, Open};
 use crate::entry::Header;
 use crate::error::Error;
-use crate::room::Failure;
+use crate::full_disk::Failure;
 
 /// The default read size when scanning a segment.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;

@@ -13,7 +13,7 @@ use super::newest_in_batch;
 use crate::disk::{self, File};
 use crate::entry::Kind;
 use crate::envelope::{self, ALIGN, ENVELOPE_BYTES_MIN, Envelope, Extent, Flaw};
-use crate::frontier::Frontier;
+use crate::log_tail::Frontier;
 
 /// An entry read from a segment, with all its CRCs verified.
 #[derive(Clone, Debug)]

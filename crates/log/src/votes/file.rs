@@ -10,7 +10,7 @@ use tidelog_types::{GroupId, NodeId};
 use super::record::{GroupRecord, Record};
 use crate::disk::{self, Disk, File, Open};
 use crate::error::OpenError;
-use crate::room::Failure;
+use crate::full_disk::Failure;
 use crate::wire::Reader;
 
 /// A file that is not longer than this is never compacted.

@@ -2,24 +2,24 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::print_stdout, reason = "tests print how much they tried")]
 
-mod ahead;
 mod append;
-mod blank;
+mod checkpoints;
 mod compaction;
 mod concurrent;
 mod crash_states;
-mod cut;
+mod deferred_sync;
 mod every_byte;
 mod faults;
 mod full;
 mod golden;
+mod page_cache;
+mod preallocation;
 mod read;
 mod recover;
 mod recycle;
 mod repair;
-mod starts;
 mod support;
-mod uncache;
+mod truncate;
 mod unset_timestamps;
 mod votes;
 mod votes_crash;

@@ -9,7 +9,7 @@ use super::Log;
 use super::env::Listener;
 use crate::entry::{Body, Entry, Kind};
 use crate::error::Error;
-use crate::frontier::Frontier;
+use crate::log_tail::Frontier;
 use crate::segment::{CHUNK_BYTES, Scanned, Scanner, Segment, SegmentSlice};
 
 /// The maximum size of one read during a scan, however much the caller asks for.

@@ -8,11 +8,11 @@ use tidelog_types::{LogIndex, LogPosition};
 use super::flush::NoRoom;
 use super::state::State;
 use super::{Log, file_name};
+use crate::checkpoint::StartPoint;
 use crate::disk;
 use crate::error::Error;
-use crate::frontier::Frontier;
-use crate::room::Failure;
-use crate::start::StartPoint;
+use crate::full_disk::Failure;
+use crate::log_tail::Frontier;
 
 impl Log {
     /// Whether `index` starts a segment that has no checkpoint yet. If so, the state machine calls

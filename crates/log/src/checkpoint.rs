@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use tidelog_types::LogIndex;
 
-use crate::frontier::{FRONTIER_BYTES, Frontier};
+use crate::log_tail::{FRONTIER_BYTES, Frontier};
 use crate::wire::Reader;
 
 /// The state of a Raft group just before the first entry of a segment.

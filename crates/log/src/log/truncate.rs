@@ -8,14 +8,14 @@ use tidelog_types::{LogIndex, canary};
 use super::compacted::Compacted;
 use super::create::{build, switch};
 use super::flush::NoRoom;
-use super::mend::ROTTEN;
+use super::repair::ROTTEN;
 use super::{Log, lock};
+use crate::checkpoint::StartPoint;
 use crate::disk;
 use crate::error::Error;
-use crate::frontier::Frontier;
-use crate::room::Failure;
+use crate::full_disk::Failure;
+use crate::log_tail::Frontier;
 use crate::segment::{Head, Index, Segment};
-use crate::start::StartPoint;
 
 /// A planned truncation: the segment that becomes active, and its new end.
 struct Cut {

@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::blank::BLOCK_BYTES;
+use super::preallocate::BLOCK_BYTES;
 use super::{Head, Segment};
 use crate::disk::{self, Disk, File, Open};
-use crate::room::Failure;
+use crate::full_disk::Failure;
 
 /// The extension of a file that is kept for recycling.
 pub(crate) const SPARE: &str = "spare";

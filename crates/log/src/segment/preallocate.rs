@@ -10,10 +10,10 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::Segment;
-use super::spare::is_end_marked;
+use super::recycle::is_end_marked;
 use crate::disk::{self, File, Open};
 use crate::envelope::ALIGN;
-use crate::room::Failure;
+use crate::full_disk::Failure;
 
 /// The most space that is preallocated at once. A small segment preallocates only its current size.
 const BLANK_BYTES_MAX: u64 = 256 * 1024;
