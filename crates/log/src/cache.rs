@@ -129,7 +129,7 @@ impl CacheBudget {
         // Call the log only after releasing the lock: it takes its own lock, and dropping its last
         // handle calls `forget`.
         let Some(Hot { log, segment }) = cold else { return };
-        if log.upgrade().is_none_or(|log| !log.takes_entries(&segment)) {
+        if log.upgrade().is_none_or(|log| !log.is_active(&segment)) {
             segment.release();
         }
     }
@@ -160,7 +160,7 @@ impl Tickets {
         let mut asked = Vec::new();
         self.queue.retain(|ticket| {
             let Some(log) = ticket.log.upgrade() else { return false };
-            let holds = log.holds_below(ticket.end);
+            let holds = log.has_cached_below(ticket.end);
             asked.push(log);
             holds
         });

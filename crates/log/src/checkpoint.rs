@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use tidelog_types::LogIndex;
 
-use crate::log_tail::{FRONTIER_BYTES, Frontier};
+use crate::log_tail::{LOG_TAIL_BYTES, LogTail};
 use crate::wire::Reader;
 
 /// The state of a Raft group just before the first entry of a segment.
@@ -20,22 +20,22 @@ use crate::wire::Reader;
 /// 88  machine         all remaining bytes
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StartPoint {
+pub struct Checkpoint {
     /// The first index of the segment.
     pub index: LogIndex,
     /// The log tail just before `index`.
-    pub frontier: Frontier,
+    pub frontier: LogTail,
     /// The encoded state machine and membership before `index`. This crate does not interpret them.
     pub machine: Bytes,
 }
 
 const MAGIC: &[u8; 8] = b"tidestrt";
 pub(crate) const FORMAT: u32 = 1;
-const HEADER_BYTES: usize = 24 + FRONTIER_BYTES;
+const HEADER_BYTES: usize = 24 + LOG_TAIL_BYTES;
 
 /// Why a checkpoint could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MalformedStart {
+pub enum MalformedCheckpoint {
     /// The checkpoint was written by a newer version of Tidelog.
     #[error("checkpoint has format {0}, but this version only reads formats up to {FORMAT}")]
     NewerFormat(u32),
@@ -44,14 +44,14 @@ pub enum MalformedStart {
     Damaged(&'static str),
 }
 
-impl StartPoint {
+impl Checkpoint {
     /// The newest format that this version reads.
     pub(crate) const FORMAT: u32 = FORMAT;
 
     /// Encodes the checkpoint for the disk or the wire.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut covered = BytesMut::with_capacity(8 + FRONTIER_BYTES);
+        let mut covered = BytesMut::with_capacity(8 + LOG_TAIL_BYTES);
         covered.put_u64(self.index.0);
         covered.put_slice(&self.frontier.encode());
         let crc = crc32c::crc32c_append(checksum(FORMAT, &covered), &self.machine);
@@ -65,36 +65,36 @@ impl StartPoint {
         out.freeze()
     }
 
-    /// Decodes the output of [`StartPoint::encode`].
-    pub fn decode(bytes: &Bytes) -> Result<Self, MalformedStart> {
+    /// Decodes the output of [`Checkpoint::encode`].
+    pub fn decode(bytes: &Bytes) -> Result<Self, MalformedCheckpoint> {
         let mut reader = Reader::new(bytes);
         if &reader.array::<8>() != MAGIC {
-            return Err(MalformedStart::Damaged("wrong magic"));
+            return Err(MalformedCheckpoint::Damaged("wrong magic"));
         }
         let format = reader.u32();
         if format == 0 {
-            return Err(MalformedStart::Damaged("invalid format version 0"));
+            return Err(MalformedCheckpoint::Damaged("invalid format version 0"));
         }
         let crc = reader.u32();
         if checksum(format, reader.rest()) != crc {
-            return Err(MalformedStart::Damaged("CRC mismatch"));
+            return Err(MalformedCheckpoint::Damaged("CRC mismatch"));
         }
         if format > FORMAT {
-            return Err(MalformedStart::NewerFormat(format));
+            return Err(MalformedCheckpoint::NewerFormat(format));
         }
         let index = LogIndex(reader.u64());
-        let frontier = Frontier::decode(&mut reader);
+        let log_tail = LogTail::decode(&mut reader);
         if reader.overrun() {
-            return Err(MalformedStart::Damaged("too short"));
+            return Err(MalformedCheckpoint::Damaged("too short"));
         }
-        let frontier =
-            frontier.ok_or(MalformedStart::Damaged("index or offset is out of range"))?;
-        if frontier.next_index() != index {
-            return Err(MalformedStart::Damaged(
+        let log_tail =
+            log_tail.ok_or(MalformedCheckpoint::Damaged("index or offset is out of range"))?;
+        if log_tail.next_index() != index {
+            return Err(MalformedCheckpoint::Damaged(
                 "last entry does not precede the checkpoint's index",
             ));
         }
-        Ok(Self { index, frontier, machine: bytes.slice(HEADER_BYTES..) })
+        Ok(Self { index, frontier: log_tail, machine: bytes.slice(HEADER_BYTES..) })
     }
 }
 
@@ -108,8 +108,8 @@ mod tests {
 
     use super::*;
 
-    fn sample() -> StartPoint {
-        let frontier = Frontier {
+    fn sample() -> Checkpoint {
+        let log_tail = LogTail {
             last: Some(LogPosition { term: Term(3), index: LogIndex(41) }),
             next_offset: Offset(77),
             ordinal_term: Term(3),
@@ -117,25 +117,29 @@ mod tests {
             append_time: Timestamp(1_700_000_000_000),
             chain: 0xdead_beef,
         };
-        StartPoint { index: LogIndex(42), frontier, machine: Bytes::from_static(b"machine") }
+        Checkpoint {
+            index: LogIndex(42),
+            frontier: log_tail,
+            machine: Bytes::from_static(b"machine"),
+        }
     }
 
     #[test]
     fn encoding_round_trips() {
-        assert_eq!(StartPoint::decode(&sample().encode()), Ok(sample()));
+        assert_eq!(Checkpoint::decode(&sample().encode()), Ok(sample()));
     }
 
     #[test]
-    fn every_flipped_bit_is_refused() {
+    fn every_flipped_bit_is_rejected() {
         let good = sample().encode();
         for bit in 0..good.len() * 8 {
             let mut bytes = good.to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            let decoded = StartPoint::decode(&bytes.into());
-            assert!(matches!(decoded, Err(MalformedStart::Damaged(_))), "bit {bit}");
+            let decoded = Checkpoint::decode(&bytes.into());
+            assert!(matches!(decoded, Err(MalformedCheckpoint::Damaged(_))), "bit {bit}");
         }
         for end in 0..good.len() {
-            assert!(StartPoint::decode(&good.slice(..end)).is_err(), "cut at {end}");
+            assert!(Checkpoint::decode(&good.slice(..end)).is_err(), "cut at {end}");
         }
     }
 
@@ -145,6 +149,6 @@ mod tests {
         bytes[11] = 9;
         let crc = checksum(9, &bytes[16..]);
         bytes[12..16].copy_from_slice(&crc.to_be_bytes());
-        assert_eq!(StartPoint::decode(&bytes.into()), Err(MalformedStart::NewerFormat(9)));
+        assert_eq!(Checkpoint::decode(&bytes.into()), Err(MalformedCheckpoint::NewerFormat(9)));
     }
 }

@@ -8,15 +8,17 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tidelog_types::batch::Info;
-use tidelog_types::{GroupId, LogIndex};
+use tidelog_types::{LogIndex, RaftGroupId};
 
-use crate::checkpoint::{MalformedStart, StartPoint};
+use crate::checkpoint::{Checkpoint, MalformedCheckpoint};
+#[allow(deprecated, reason = "re-exports former names")]
+pub use crate::deprecated::start_point;
 use crate::disk::{self, Disk, File};
 use crate::entry::{Header, Kind};
 use crate::error::OpenError;
-use crate::log_tail::Frontier;
+use crate::log_tail::LogTail;
 use crate::segment::{Head, HeadError, ScanError, Scanned, Scanner, torn_bytes};
-use crate::votes::{self, GroupRecord};
+use crate::votes::{self, VoteRecord};
 
 /// How much of a segment is read at a time.
 const CHUNK_BYTES: usize = 1024 * 1024;
@@ -25,11 +27,11 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHead {
     /// The Raft group that the segment belongs to.
-    pub group: GroupId,
+    pub group: RaftGroupId,
     /// The random number that every CRC in the file is seeded with.
     pub generation: u64,
     /// The log tail just before this segment's first entry.
-    pub frontier: Frontier,
+    pub frontier: LogTail,
     /// The length of the file.
     pub bytes: u64,
 }
@@ -115,7 +117,7 @@ pub struct Segment {
     file: Arc<dyn File>,
     scanner: Scanner,
     /// The log tail that the next entry must follow. It is unknown right after a corrupt range.
-    frontier: Option<Frontier>,
+    log_tail: Option<LogTail>,
     ended: bool,
 }
 
@@ -133,25 +135,25 @@ pub fn segment(disk: &dyn Disk, path: &Path) -> Result<Segment, OpenError> {
     })?;
     let start = Head::BYTES as u64;
     let scanner = Scanner::new(Arc::clone(&file), head.generation, start, bytes, CHUNK_BYTES);
-    let Head { group, generation, frontier } = head;
-    let head = SegmentHead { group, generation, frontier, bytes };
-    Ok(Segment { head, file, scanner, frontier: Some(frontier), ended: false })
+    let Head { group, generation, log_tail } = head;
+    let head = SegmentHead { group, generation, frontier: log_tail, bytes };
+    Ok(Segment { head, file, scanner, log_tail: Some(log_tail), ended: false })
 }
 
 /// Reads a checkpoint file.
-pub fn start_point(disk: &dyn Disk, path: &Path) -> Result<StartPoint, OpenError> {
+pub fn checkpoint(disk: &dyn Disk, path: &Path) -> Result<Checkpoint, OpenError> {
     let bytes = disk::read_all(disk, path).map_err(OpenError::io("read", path))?;
-    StartPoint::decode(&bytes.into()).map_err(|err| match err {
-        MalformedStart::NewerFormat(format) => {
-            let supported = StartPoint::FORMAT;
+    Checkpoint::decode(&bytes.into()).map_err(|err| match err {
+        MalformedCheckpoint::NewerFormat(format) => {
+            let supported = Checkpoint::FORMAT;
             OpenError::NewerFormat { path: path.to_owned(), format, supported }
         }
-        MalformedStart::Damaged(reason) => corrupt(path, reason.to_owned()),
+        MalformedCheckpoint::Damaged(reason) => corrupt(path, reason.to_owned()),
     })
 }
 
 /// Reads a votes file, and returns the newest record of each Raft group.
-pub fn votes(disk: &dyn Disk, path: &Path) -> Result<Vec<(GroupId, GroupRecord)>, OpenError> {
+pub fn votes(disk: &dyn Disk, path: &Path) -> Result<Vec<(RaftGroupId, VoteRecord)>, OpenError> {
     let bytes = disk::read_all(disk, path).map_err(OpenError::io("read", path))?;
     votes::read(&bytes, path)
 }
@@ -170,8 +172,8 @@ impl Segment {
     /// Skips a corrupt range up to the next valid entry. Returns `None` if the rest of the file is
     /// only preallocated space, which is not corruption.
     fn damaged(&mut self, position: u64, reason: String) -> io::Result<Option<Damage>> {
-        let resumes_at = self.scanner.pass_damage(|_| true)?;
-        (self.frontier, self.ended) = (None, resumes_at.is_none());
+        let resumes_at = self.scanner.skip_corruption(|_| true)?;
+        (self.log_tail, self.ended) = (None, resumes_at.is_none());
         let SegmentHead { generation, bytes, .. } = self.head;
         if self.ended && torn_bytes(&*self.file, generation, position, bytes)? == 0 {
             return Ok(None);
@@ -181,8 +183,8 @@ impl Segment {
 
     fn check(&mut self, entry: Scanned) -> Result<DumpedEntry, Damage> {
         let header = entry.envelope.header;
-        let follows = self.frontier.is_none_or(|frontier| entry.follows(&frontier));
-        self.frontier = Some(header.frontier());
+        let follows = self.log_tail.is_none_or(|log_tail| entry.follows(&log_tail));
+        self.log_tail = Some(header.log_tail());
         if !follows {
             return Err(Damage {
                 position: entry.position,

@@ -7,7 +7,7 @@ use tidelog_types::{LogIndex, LogPosition, Offset, Term, Timestamp};
 
 use crate::envelope::Part;
 use crate::error::Error;
-use crate::log_tail::Frontier;
+use crate::log_tail::LogTail;
 use crate::segment::SegmentSlice;
 
 /// The type of an entry. These numbers are stored on disk. 4 is used there for compacted records,
@@ -103,8 +103,8 @@ impl Header {
 
     /// The tail of a log that ends with this entry.
     #[must_use]
-    pub const fn frontier(&self) -> Frontier {
-        Frontier {
+    pub const fn log_tail(&self) -> LogTail {
+        LogTail {
             last: Some(self.position),
             next_offset: self.next_offset(),
             ordinal_term: self.position.term,

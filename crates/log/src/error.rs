@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tidelog_types::{GroupId, LogIndex, Offset, Term};
+use tidelog_types::{LogIndex, Offset, RaftGroupId, Term};
 
 use crate::disk;
 use crate::full_disk::Failure;
@@ -186,7 +186,7 @@ pub enum OpenError {
     #[error("log of {group} is missing: {reason}")]
     Missing {
         /// The Raft group of the log.
-        group: GroupId,
+        group: RaftGroupId,
         /// Which part is missing.
         reason: &'static str,
     },
@@ -194,13 +194,13 @@ pub enum OpenError {
     #[error("log of {group} may have lost acknowledged entries and must catch up first")]
     Unfinished {
         /// The Raft group of the log.
-        group: GroupId,
+        group: RaftGroupId,
     },
     /// The Raft group already has a log or a vote record.
     #[error("log of {group} already exists")]
     Exists {
         /// The Raft group of the log.
-        group: GroupId,
+        group: RaftGroupId,
     },
     /// The votes file belongs to another node, for example because disks were swapped.
     #[error("{} belongs to node {found}, but this is node {expected}", path.display())]

@@ -7,6 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::thread::JoinHandle;
 
+#[allow(deprecated, reason = "re-exports former names")]
+pub use crate::deprecated::Underway;
+
 /// A log or votes file that has pending writes.
 pub trait FlushJob: Send + Sync {
     /// Writes and syncs all pending data, then calls its completion callbacks. May block.
@@ -25,12 +28,12 @@ pub trait Flusher: Send + Sync + fmt::Debug {
 /// The broker's submitted but unfinished flushes. If the oldest one never changes, the disk is
 /// hung.
 #[derive(Debug, Default)]
-pub struct Underway {
+pub struct InFlightFlushes {
     last: AtomicU64,
     tickets: Mutex<BTreeSet<u64>>,
 }
 
-impl Underway {
+impl InFlightFlushes {
     /// The id of the oldest unfinished flush. Ids are never reused.
     #[must_use]
     pub fn oldest(&self) -> Option<u64> {
@@ -65,43 +68,43 @@ impl Submitted {
         &self,
         job: &Weak<J>,
         flusher: &dyn Flusher,
-        underway: &Underway,
+        in_flight: &InFlightFlushes,
     ) {
-        if !self.enter(underway) {
+        if !self.enter(in_flight) {
             return;
         }
         match job.upgrade() {
             Some(job) => flusher.submit(job),
             // The log is being dropped, so there is nothing to flush. Just release the id.
-            None => drop(self.begin(underway)),
+            None => drop(self.begin(in_flight)),
         }
     }
 
     /// Registers a queued flush. Returns `false` if one is already queued.
-    fn enter(&self, underway: &Underway) -> bool {
+    fn enter(&self, in_flight: &InFlightFlushes) -> bool {
         if self.asked.load(Ordering::Acquire) != 0 {
             return false;
         }
-        let ticket = underway.enter();
+        let ticket = in_flight.enter();
         let asked = self.asked.compare_exchange(0, ticket, Ordering::AcqRel, Ordering::Acquire);
         if asked.is_err() {
-            underway.leave(ticket);
+            in_flight.leave(ticket);
         }
         asked.is_ok()
     }
 
     /// Marks the queued flush as running, so that later writes submit a new one. It counts as in
     /// flight until the returned guard is dropped. Only one flush of a job may run at a time.
-    pub(crate) fn begin<'a>(&'a self, underway: &'a Underway) -> Running<'a> {
+    pub(crate) fn begin<'a>(&'a self, in_flight: &'a InFlightFlushes) -> Running<'a> {
         self.running.store(self.asked.swap(0, Ordering::AcqRel), Ordering::Release);
-        Running { submitted: self, underway }
+        Running { submitted: self, in_flight }
     }
 
     /// Gives the running flush a new id after it made progress, so that a long flush does not look
     /// like a hung disk.
-    pub(crate) fn goes_on(&self, underway: &Underway) {
+    pub(crate) fn note_progress(&self, in_flight: &InFlightFlushes) {
         if self.running.load(Ordering::Acquire) != 0 {
-            underway.leave(self.running.swap(underway.enter(), Ordering::AcqRel));
+            in_flight.leave(self.running.swap(in_flight.enter(), Ordering::AcqRel));
         }
     }
 }
@@ -109,12 +112,12 @@ impl Submitted {
 /// A guard that keeps a running flush registered as in flight.
 pub(crate) struct Running<'a> {
     submitted: &'a Submitted,
-    underway: &'a Underway,
+    in_flight: &'a InFlightFlushes,
 }
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        self.underway.leave(self.submitted.running.swap(0, Ordering::AcqRel));
+        self.in_flight.leave(self.submitted.running.swap(0, Ordering::AcqRel));
     }
 }
 

@@ -4,12 +4,14 @@
 //! handled differently: a newer format prevents the log from opening, while corruption is repaired.
 //! Future formats must therefore keep the magic, version and checksum at the same positions.
 
+#[allow(deprecated, reason = "re-exports former names")]
+pub use crate::deprecated::START_POINT;
 use crate::segment::Head;
 use crate::{checkpoint, votes};
 
 /// The format version of segments (`.log` files).
 pub const SEGMENT: u32 = Head::FORMAT;
 /// The format version of checkpoints (`.start` files).
-pub const START_POINT: u32 = checkpoint::FORMAT;
+pub const CHECKPOINT: u32 = checkpoint::FORMAT;
 /// The format version of the votes file (`votes.log`).
 pub const VOTES: u32 = votes::FORMAT;

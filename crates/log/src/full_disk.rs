@@ -60,7 +60,7 @@ impl From<Failure> for io::Error {
 
 /// The logs, and the votes file, that are waiting for free disk space.
 #[derive(Default)]
-pub struct Room {
+pub struct SpaceWaiters {
     waiting: Mutex<Vec<Waiting>>,
 }
 
@@ -71,16 +71,16 @@ struct Waiting {
     tries: bool,
 }
 
-impl fmt::Debug for Room {
+impl fmt::Debug for SpaceWaiters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Room").field("waiting", &self.waiting().len()).finish()
     }
 }
 
-impl Room {
+impl SpaceWaiters {
     /// The number of logs that are waiting for space. The votes file counts as one.
     #[must_use]
-    pub fn awaited_by(&self) -> usize {
+    pub fn waiter_count(&self) -> usize {
         self.waiting().iter().filter(|waiting| waiting.job.strong_count() > 0).count()
     }
 
@@ -100,7 +100,7 @@ impl Room {
     }
 
     /// Registers a job whose write hit a full disk. Registering it twice has no further effect.
-    pub(crate) fn await_by(&self, job: Weak<dyn FlushJob>) {
+    pub(crate) fn register(&self, job: Weak<dyn FlushJob>) {
         let mut waiting = self.waiting();
         match waiting.iter_mut().find(|other| other.job.ptr_eq(&job)) {
             Some(known) => known.tries = false,
@@ -148,21 +148,22 @@ mod tests {
     }
 
     #[test]
-    fn who_is_about_to_try_again_is_not_told_to_once_more() {
-        let (room, busy, slow) = (Room::default(), Busy::default(), Arc::new(Slow));
+    fn a_queued_retry_is_not_submitted_twice() {
+        let (space_waiters, busy, slow) =
+            (SpaceWaiters::default(), Busy::default(), Arc::new(Slow));
         let job = || Arc::downgrade(&slow) as Weak<dyn FlushJob>;
         let tried = |times: usize| {
-            room.try_again(&busy);
-            room.try_again(&busy);
+            space_waiters.try_again(&busy);
+            space_waiters.try_again(&busy);
             assert_eq!(*busy.0.lock().unwrap(), times);
         };
         tried(0);
-        room.await_by(job());
+        space_waiters.register(job());
         tried(1);
-        room.await_by(job());
+        space_waiters.register(job());
         tried(2);
-        room.leave(&job());
-        assert_eq!(room.awaited_by(), 0);
+        space_waiters.leave(&job());
+        assert_eq!(space_waiters.waiter_count(), 0);
         tried(2);
     }
 }

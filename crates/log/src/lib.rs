@@ -10,7 +10,7 @@
 //!
 //! - A [`Log`] holds the segments of one Raft group. Raft appends to it and truncates it, and
 //!   consumers read from it.
-//! - The [`VotesLog`] holds a [`GroupRecord`] for each Raft group: its term and vote, a commit
+//! - The [`VotesLog`] holds a [`VoteRecord`] for each Raft group: its term and vote, a commit
 //!   hint, and the *durable mark*, an index below which the log is known to be synced. All Raft
 //!   groups share the file, so one fsync covers many simultaneous elections.
 //! - A [`Flusher`](flusher::Flusher) runs the blocking writes and fsyncs on a thread pool.
@@ -35,7 +35,7 @@
 //! # Offsets are derived
 //!
 //! The leader does not replicate offsets. Each replica computes them from the preceding entries
-//! with [`Frontier::step`], and Raft's Log Matching Property (section 5.3) makes all replicas
+//! with [`LogTail::step`], and Raft's Log Matching Property (section 5.3) makes all replicas
 //! agree. Two more fields are derived in the same way:
 //!
 //! - The leader numbers its record proposals within a term with an *ordinal*. If one proposal is
@@ -60,7 +60,7 @@
 //! ```
 //!
 //! As in Kafka, only the last (*active*) segment is written to, and retention deletes whole
-//! segments. A [`StartPoint`] takes the place of Raft's snapshot (section 7). It holds the state
+//! segments. A [`Checkpoint`] takes the place of Raft's snapshot (section 7). It holds the state
 //! machine and the membership but no records, so it is small enough to write for every segment.
 //!
 //! [`Compaction`] is Kafka's key-based compaction, not Raft's. It removes records from inside
@@ -74,12 +74,12 @@
 //!   of synced data. It truncates a torn tail. It reports corruption, because truncating
 //!   acknowledged entries could lose committed records.
 //! - A [`Scrub`] rereads the segments to find bit rot.
-//! - A [`Mending`] rewrites a corrupt closed segment from another replica while the Raft group
+//! - A [`SegmentRepair`] rewrites a corrupt closed segment from another replica while the Raft group
 //!   keeps running. In other cases, [`Log::salvage`] keeps the intact prefix and the replica
 //!   refetches the rest before it may vote.
 //! - A failed write or fsync *poisons* the log or the votes file: all later writes fail. The fsync
 //!   is never retried, because the kernel may already have dropped the dirty pages.
-//! - A write to a full disk is the exception. It waits in [`Room`] and is retried.
+//! - A write to a full disk is the exception. It waits in [`SpaceWaiters`] and is retried.
 //!
 //! # Invariants
 //!
@@ -97,6 +97,7 @@
 
 pub mod cache;
 mod checkpoint;
+mod deprecated;
 pub mod disk;
 pub mod dump;
 mod entry;
@@ -115,18 +116,22 @@ pub mod votes;
 mod wire;
 
 pub use cache::CacheBudget;
-pub use checkpoint::{MalformedStart, StartPoint};
+pub use checkpoint::{Checkpoint, MalformedCheckpoint};
+#[allow(deprecated, reason = "re-exports former names")]
+pub use deprecated::{
+    Frontier, GroupRecord, MalformedStart, Mending, Room, SPARE_ROUNDS, StartPoint,
+};
 pub use entry::{Body, Entry, Header, Kind, NewEntry};
 pub use envelope::Part;
 pub use error::{Error, ErrorKind, OpenError};
-pub use full_disk::{Room, is_full};
+pub use full_disk::{SpaceWaiters, is_full};
 pub use histogram::{Distribution, Histogram};
 pub use log::{
     CompactLimits, CompactReport, CompactStep, Compacted, Compaction, Config, Damage, DamagedFile,
-    Done, Env, Generations, Listener, Log, Mending, NewLog, Opened, Read, SPARE_ROUNDS, Salvaged,
-    Scrub, Scrubbed, SegmentInfo,
+    Done, Env, Generations, Listener, Log, NewLog, Opened, RECYCLE_ROUNDS, Read, Salvaged, Scrub,
+    Scrubbed, SegmentInfo, SegmentRepair,
 };
-pub use log_tail::Frontier;
+pub use log_tail::LogTail;
 pub use segment::SegmentSlice;
 pub use stats::Stats;
-pub use votes::{GroupRecord, Vote, VotesLog};
+pub use votes::{Vote, VoteRecord, VotesLog};

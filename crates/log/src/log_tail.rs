@@ -13,11 +13,11 @@ use crate::wire::Reader;
 
 /// The state at the end of a log: everything that the next entry's header depends on.
 ///
-/// Offsets are derived, not replicated. Every replica runs [`Frontier::step`] over the same
+/// Offsets are derived, not replicated. Every replica runs [`LogTail::step`] over the same
 /// entries, so Raft's Log Matching Property makes them agree on offsets, void entries, append times
 /// and chain checksums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Frontier {
+pub struct LogTail {
     /// The position of the last entry, or `None` if the log never had one.
     pub last: Option<LogPosition>,
     /// The offset of the next record.
@@ -32,10 +32,10 @@ pub struct Frontier {
     pub chain: u32,
 }
 
-/// The encoded size of a [`Frontier`].
-pub(crate) const FRONTIER_BYTES: usize = 64;
+/// The encoded size of a [`LogTail`].
+pub(crate) const LOG_TAIL_BYTES: usize = 64;
 
-impl Frontier {
+impl LogTail {
     /// The index of the next entry.
     #[must_use]
     pub const fn next_index(&self) -> LogIndex {
@@ -55,7 +55,7 @@ impl Frontier {
         Ok(self.place(entry, &Inspected::of(entry)?)?.header)
     }
 
-    /// Like [`Frontier::step`], for a body that has already been inspected.
+    /// Like [`LogTail::step`], for a body that has already been inspected.
     pub(crate) fn place(&self, entry: &NewEntry, body: &Inspected) -> Result<Placed, Error> {
         let NewEntry { position, kind, ordinal, .. } = *entry;
         if position.index != self.next_index()
@@ -95,8 +95,8 @@ impl Frontier {
         Ok(Placed { header, batches: stamped(&header, &body.batches) })
     }
 
-    pub(crate) fn encode(&self) -> [u8; FRONTIER_BYTES] {
-        let mut out = [0; FRONTIER_BYTES];
+    pub(crate) fn encode(&self) -> [u8; LOG_TAIL_BYTES] {
+        let mut out = [0; LOG_TAIL_BYTES];
         let last = self.last.unwrap_or_default();
         out[0] = u8::from(self.last.is_some());
         out[4..8].copy_from_slice(&self.chain.to_be_bytes());

@@ -191,11 +191,11 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_with_an_example() {
+    fn nonsense_is_rejected_with_an_example() {
         for text in ["", "segment", "segment/write:3", "segment/sync/half:1", "votes/write/half:0"]
         {
-            let refused = text.parse::<Planted>().unwrap_err();
-            assert!(refused.contains(EXAMPLE), "{refused}");
+            let rejected = text.parse::<Planted>().unwrap_err();
+            assert!(rejected.contains(EXAMPLE), "{rejected}");
         }
     }
 }

@@ -111,7 +111,7 @@ impl FeatureLevels {
         Self { min: FEATURES[0].level, max: FEATURES[FEATURES.len() - 1].level };
 
     /// The levels assumed for a broker that reports none, because it predates feature levels.
-    pub const UNSAID: Self = Self { min: FeatureLevel::FIRST, max: FeatureLevel::FIRST };
+    pub const UNREPORTED: Self = Self { min: FeatureLevel::FIRST, max: FeatureLevel::FIRST };
 
     /// Whether a broker that supports these levels can join a cluster at `level`.
     #[must_use]
@@ -151,6 +151,6 @@ mod tests {
         let held: Vec<u32> = (0..7).filter(|n| levels.contains(FeatureLevel(*n))).collect();
         assert_eq!(held, [2, 3, 4]);
         assert_eq!(levels.to_string(), "2 to 4");
-        assert_eq!(FeatureLevels::UNSAID.to_string(), "1");
+        assert_eq!(FeatureLevels::UNREPORTED.to_string(), "1");
     }
 }

@@ -62,7 +62,7 @@ macro_rules! group_texts {
 group_texts! {
     /// The id of a consumer group: 1 to 255 bytes without control characters. Cheap to clone.
     ///
-    /// Do not confuse it with [`crate::GroupId`], which identifies a Raft group.
+    /// Do not confuse it with [`crate::RaftGroupId`], which identifies a Raft group.
     GroupName, "group id";
     /// The id of a consumer group member, which the member generates at random. It follows the same
     /// rules as [`GroupName`].
@@ -133,12 +133,12 @@ mod tests {
     fn group_ids_are_bounded_and_printable() {
         let long = "x".repeat(256);
         let what = "group id";
-        let refused: [(&str, InvalidGroupText); 3] = [
+        let rejected: [(&str, InvalidGroupText); 3] = [
             ("", InvalidGroupText::Empty { what }),
             ("a\nb", InvalidGroupText::Control { what, character: '\n' }),
             (&long, InvalidGroupText::TooLong { what, bytes: 256 }),
         ];
-        for (name, reason) in refused {
+        for (name, reason) in rejected {
             assert_eq!(GroupName::new(name), Err(reason));
         }
         for name in ["billing", "a b/ü", &long[..255]] {

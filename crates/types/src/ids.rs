@@ -136,14 +136,14 @@ impl std::error::Error for InvalidId {}
 ///
 /// Internal Raft groups use reserved topic ids, which no version 4 UUID can equal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct GroupId {
+pub struct RaftGroupId {
     /// The topic, or a reserved id.
     pub topic: TopicId,
     /// The partition, or the number of the internal Raft group.
     pub partition: PartitionId,
 }
 
-impl GroupId {
+impl RaftGroupId {
     /// The Raft group that replicates the cluster metadata.
     pub const METADATA: Self = Self { topic: TopicId(0), partition: PartitionId(0) };
 
@@ -162,7 +162,7 @@ impl GroupId {
         bytes
     }
 
-    /// The inverse of [`GroupId::to_bytes`].
+    /// The inverse of [`RaftGroupId::to_bytes`].
     #[must_use]
     pub fn from_bytes(bytes: [u8; 20]) -> Self {
         let mut topic = [0; 16];
@@ -176,7 +176,7 @@ impl GroupId {
     }
 }
 
-impl fmt::Display for GroupId {
+impl fmt::Display for RaftGroupId {
     /// Writes `metadata` or `<topic id>-<partition>`. This is also the name of the log's directory.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if *self == Self::METADATA {
@@ -186,7 +186,7 @@ impl fmt::Display for GroupId {
     }
 }
 
-impl FromStr for GroupId {
+impl FromStr for RaftGroupId {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {

@@ -2,7 +2,7 @@
 //!
 //! # Identities
 //!
-//! Each partition is replicated by its own Raft group, identified by a [`GroupId`]: the [`TopicId`]
+//! Each partition is replicated by its own Raft group, identified by a [`RaftGroupId`]: the [`TopicId`]
 //! and the [`PartitionId`]. As in KIP-516, a topic is identified by a UUID, so a recreated topic
 //! cannot be confused with its predecessor. The cluster metadata and the consumer group
 //! coordinators are Raft groups too, under reserved topic ids. A *consumer* group is identified by
@@ -42,6 +42,7 @@
 pub mod batch;
 #[cfg(tidelog_faults)]
 pub mod canary;
+mod deprecated;
 mod durability;
 mod error_code;
 #[cfg(tidelog_faults)]
@@ -55,12 +56,14 @@ mod positions;
 pub mod repeats;
 pub mod sync;
 
+#[allow(deprecated, reason = "re-exports a former name")]
+pub use deprecated::GroupId;
 pub use durability::Durability;
 pub use error_code::{ErrorCode, Kind};
 pub use feature_level::{FEATURES, Feature, FeatureLevel, FeatureLevels};
 pub use group_name::{GROUP_ID_BYTES_MAX, GroupName, InstanceId, InvalidGroupText, MemberId};
 pub use ids::{
-    BrokerId, GroupId, Incarnation, InvalidId, NodeId, PartitionId, ProducerEpoch, ProducerId,
+    BrokerId, Incarnation, InvalidId, NodeId, PartitionId, ProducerEpoch, ProducerId, RaftGroupId,
     TopicId,
 };
 pub use names::{

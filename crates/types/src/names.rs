@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn topic_names_follow_kafkas_rule() {
         let long = "x".repeat(250);
-        let refused: [(&str, InvalidTopicName); 6] = [
+        let rejected: [(&str, InvalidTopicName); 6] = [
             ("", InvalidTopicName::Empty),
             (".", InvalidTopicName::Dots),
             ("..", InvalidTopicName::Dots),
@@ -142,7 +142,7 @@ mod tests {
             ("a/b", InvalidTopicName::Character { character: '/' }),
             (&long, InvalidTopicName::TooLong { bytes: 250 }),
         ];
-        for (name, reason) in refused {
+        for (name, reason) in rejected {
             assert_eq!(TopicName::new(name), Err(reason));
         }
         for name in ["orders", "a.b_c-D9", "...", &long[..249]] {

@@ -65,7 +65,7 @@ impl DataLock {
 
     /// Checks whether `data` could be locked, without creating a file or writing a pid. The check
     /// briefly takes a shared lock, so a concurrent [`DataLock::acquire`] may fail.
-    pub fn look(data: &Path) -> Result<(), LockError> {
+    pub fn check(data: &Path) -> Result<(), LockError> {
         let io = |source| LockError::Io { data: data.to_owned(), source };
         let mut file = match fs::File::open(data.join("lock")) {
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -97,15 +97,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_look_at_a_lock_changes_nothing() {
+    fn checking_a_lock_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        DataLock::look(dir.path()).unwrap();
+        DataLock::check(dir.path()).unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
         let held = DataLock::acquire(dir.path()).unwrap();
-        let seen = DataLock::look(dir.path()).unwrap_err().to_string();
+        let seen = DataLock::check(dir.path()).unwrap_err().to_string();
         assert!(seen.ends_with(&format!("is in use by pid {}", std::process::id())), "{seen}");
         drop(held);
-        DataLock::look(dir.path()).unwrap();
+        DataLock::check(dir.path()).unwrap();
         DataLock::acquire(dir.path()).unwrap();
     }
 

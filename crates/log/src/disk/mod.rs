@@ -98,7 +98,7 @@ pub trait File: Send + Sync + Debug {
 
 /// Removes a file if it exists, and returns whether it did. This avoids listing a directory of many
 /// segments.
-pub(crate) fn remove_if_there(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     match disk.remove_file(path) {
         Ok(()) => Ok(true),
         Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -117,23 +117,23 @@ pub(crate) fn is_unreadable(err: &io::Error) -> bool {
 
 /// Runs a read-only call, and retries it once on EIO. Unreadable data is treated as corrupt, so
 /// without the retry one transient error could quarantine a replica that the quorum needs.
-fn insist<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+fn retry_on_eio<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     match call() {
         Err(error) if is_unreadable(&error) => {
             call().inspect(|_| tracing::warn!(%error, "disk read failed, but succeeded on retry"))
         }
-        answer => answer,
+        result => result,
     }
 }
 
 /// Opens a file read-only, retrying once on EIO.
 pub(crate) fn open_to_read(disk: &dyn Disk, path: &Path) -> io::Result<Arc<dyn File>> {
-    insist(|| disk.open(path, Open::Read))
+    retry_on_eio(|| disk.open(path, Open::Read))
 }
 
 /// Calls [`File::read_at`], retrying once on EIO.
 pub(crate) fn read(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-    insist(|| file.read_at(buffer, position))
+    retry_on_eio(|| file.read_at(buffer, position))
 }
 
 /// Reads a whole small file.
@@ -188,8 +188,8 @@ pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
 pub(crate) fn try_replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let dir = path.parent().ok_or_else(|| io::Error::other("file without a directory"))?;
     let temporary = path.with_extension("tmp");
-    remove_if_there(disk, &temporary)?;
-    write_anew(disk, &temporary, |file| {
+    remove_if_exists(disk, &temporary)?;
+    write_new_file(disk, &temporary, |file| {
         file.write_at(&[IoSlice::new(bytes)], 0)?;
         file.sync_all()
     })?;
@@ -203,7 +203,7 @@ pub(crate) fn try_replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<
 /// Creates a file and calls `write` to fill and optionally sync it. If the disk is full, the file
 /// is removed. A retry then starts with a new file, so even an fsync that failed with ENOSPC is
 /// safe to retry.
-pub(crate) fn write_anew(
+pub(crate) fn write_new_file(
     disk: &dyn Disk,
     path: &Path,
     write: impl FnOnce(&dyn File) -> io::Result<()>,
@@ -212,7 +212,7 @@ pub(crate) fn write_anew(
     match write(&*file).map_err(Failure::of_write) {
         Ok(()) => Ok(file),
         Err(full @ Failure::Full(_)) => {
-            remove_if_there(disk, path)?;
+            remove_if_exists(disk, path)?;
             Err(full)
         }
         Err(failure) => Err(failure),

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_handle_that_is_missing_for_a_moment_is_waited_for() {
+    fn open_retries_while_descriptors_are_exhausted() {
         for lacks in [Errno::MFILE, Errno::NFILE] {
             let mut tries = 0;
             let opened = open(|| {
@@ -193,15 +193,15 @@ mod tests {
             assert_eq!(opened.unwrap(), 3);
         }
         let mut tries = 0;
-        let refused = open(|| {
+        let rejected = open(|| {
             tries += 1;
             Err::<(), _>(io::Error::from(Errno::ACCESS))
         });
-        assert_eq!((refused.unwrap_err().kind(), tries), (io::ErrorKind::PermissionDenied, 1));
+        assert_eq!((rejected.unwrap_err().kind(), tries), (io::ErrorKind::PermissionDenied, 1));
     }
 
     #[test]
-    fn create_refuses_an_existing_file() {
+    fn create_rejects_an_existing_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         OsDisk.open(&path, Open::Create).unwrap();

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 
 use super::Log;
 use super::env::Done;
-use super::state::{Held, State};
+use super::state::{CachedEntry, State};
 use crate::entry::{Header, NewEntry};
 use crate::error::Error;
-use crate::log_tail::{Frontier, Inspected, Placed};
+use crate::log_tail::{Inspected, LogTail, Placed};
 use crate::segment::Head;
 
 impl Log {
@@ -63,12 +63,12 @@ impl Log {
         if let Some(source) = state.poison.clone() {
             return Err(Error::Poisoned { source });
         }
-        let placed = place_all(state.frontier, &entries, &bodies)?;
+        let placed = place_all(state.log_tail, &entries, &bodies)?;
         let headers = placed.iter().map(|placed| placed.header).collect();
         let mut cost = 0;
         for ((entry, body), placed) in entries.into_iter().zip(bodies).zip(placed) {
-            let held = state.hold(entry, body, placed, segment_bytes);
-            cost += held;
+            let cached = state.cache_entry(entry, body, placed, segment_bytes);
+            cost += cached;
         }
         self.config.cache.take(cost);
         state.done.extend(done.take());
@@ -91,7 +91,7 @@ impl Log {
 }
 
 fn place_all(
-    mut frontier: Frontier,
+    mut log_tail: LogTail,
     entries: &[NewEntry],
     bodies: &[Inspected],
 ) -> Result<Vec<Placed>, Error> {
@@ -99,8 +99,8 @@ fn place_all(
         .iter()
         .zip(bodies)
         .map(|(entry, body)| {
-            let placed = frontier.place(entry, body)?;
-            frontier = placed.header.frontier();
+            let placed = log_tail.place(entry, body)?;
+            log_tail = placed.header.log_tail();
             Ok(placed)
         })
         .collect()
@@ -110,7 +110,7 @@ impl State {
     /// Caches one entry and returns its memory cost. Segment boundaries are decided here and not in
     /// the flush, because the state machine can apply an entry before it is flushed and must know
     /// where to write a checkpoint.
-    fn hold(
+    fn cache_entry(
         &mut self,
         entry: NewEntry,
         body: Inspected,
@@ -123,15 +123,16 @@ impl State {
         let begins = self.fill > Head::BYTES as u64 && is_full;
         if begins {
             self.rolls = false;
-            self.planned.push_back(self.frontier);
+            self.planned.push_back(self.log_tail);
             self.fill = Head::BYTES as u64;
         }
         let position = self.fill;
         self.fill += bytes;
-        self.frontier = header.frontier();
-        let held = Held { header, batches, table: body.table, body: entry.body, position, begins };
-        let cost = held.cost();
-        self.tail.push_back(held);
+        self.log_tail = header.log_tail();
+        let cached =
+            CachedEntry { header, batches, table: body.table, body: entry.body, position, begins };
+        let cost = cached.cost();
+        self.cached.push_back(cached);
         cost
     }
 }

@@ -5,23 +5,23 @@ use std::io;
 use bytes::Bytes;
 use tidelog_types::{LogIndex, LogPosition};
 
-use super::flush::NoRoom;
+use super::flush::DiskFull;
 use super::state::State;
 use super::{Log, file_name};
-use crate::checkpoint::StartPoint;
+use crate::checkpoint::Checkpoint;
 use crate::disk;
 use crate::error::Error;
 use crate::full_disk::Failure;
-use crate::log_tail::Frontier;
+use crate::log_tail::LogTail;
 
 impl Log {
     /// Whether `index` starts a segment that has no checkpoint yet. If so, the state machine calls
-    /// [`Log::put_start`] *before* it applies that entry.
+    /// [`Log::put_checkpoint`] *before* it applies that entry.
     #[must_use]
-    pub fn starts_at(&self, index: LogIndex) -> bool {
+    pub fn needs_checkpoint_at(&self, index: LogIndex) -> bool {
         let state = self.state();
-        !state.starts.contains_key(&index)
-            && state.boundary(index).is_some_and(|boundary| !boundary.started)
+        !state.checkpoints.contains_key(&index)
+            && state.boundary(index).is_some_and(|boundary| !boundary.has_checkpoint)
     }
 
     /// Queues a segment's checkpoint. A flush job writes it once the segment exists and all earlier
@@ -29,72 +29,77 @@ impl Log {
     ///
     /// # Errors
     /// No segment starts at the checkpoint's index, or the checkpoint does not match the log.
-    pub fn put_start(&self, start: StartPoint) -> Result<(), Error> {
-        let refused = |reason| Err(Error::Refused { reason });
+    pub fn put_checkpoint(&self, checkpoint: Checkpoint) -> Result<(), Error> {
+        let rejected = |reason| Err(Error::Refused { reason });
         {
             let mut state = self.state();
-            match state.boundary(start.index) {
-                Some(boundary) if boundary.started => return Ok(()),
-                Some(boundary) if boundary.frontier == start.frontier => {}
+            match state.boundary(checkpoint.index) {
+                Some(boundary) if boundary.has_checkpoint => return Ok(()),
+                Some(boundary) if boundary.log_tail == checkpoint.frontier => {}
                 Some(_) => {
-                    return refused(format!("checkpoint {} does not match the log", start.index));
+                    return rejected(format!(
+                        "checkpoint {} does not match the log",
+                        checkpoint.index
+                    ));
                 }
                 None => {
-                    return refused(format!(
+                    return rejected(format!(
                         "cannot save checkpoint {}: no segment begins there",
-                        start.index
+                        checkpoint.index
                     ));
                 }
             }
-            state.starts.insert(start.index, start);
+            state.checkpoints.insert(checkpoint.index, checkpoint);
         }
         self.submit();
         Ok(())
     }
 
     /// Writes the queued checkpoints whose segments exist on disk. The caller holds the flush lock.
-    pub(super) fn write_starts(&self) -> Result<(), NoRoom> {
+    pub(super) fn write_checkpoints(&self) -> Result<(), DiskFull> {
         loop {
             // Keep this a separate statement, so the state lock is released before the write.
-            let next = self.state().next_start();
-            let Some(start) = next else { return Ok(()) };
-            let path = self.dir.join(file_name(start.index, "start"));
-            match disk::try_replace(&*self.env.disk, &path, &start.encode()) {
+            let next = self.state().next_checkpoint();
+            let Some(checkpoint) = next else { return Ok(()) };
+            let path = self.dir.join(file_name(checkpoint.index, "start"));
+            match disk::try_replace(&*self.env.disk, &path, &checkpoint.encode()) {
                 Ok(()) => {}
-                Err(Failure::Full(_)) => return Err(NoRoom),
+                Err(Failure::Full(_)) => return Err(DiskFull),
                 Err(Failure::Final(err)) => {
                     self.poison(err);
                     return Ok(());
                 }
             }
             let mut state = self.state();
-            state.starts.remove(&start.index);
+            state.checkpoints.remove(&checkpoint.index);
             // If the segment was purged in the meantime, the next recovery removes the file.
-            if let Some(segment) = state.segments.iter().find(|s| s.first_index() == start.index) {
-                segment.set_started();
+            if let Some(segment) =
+                state.segments.iter().find(|s| s.first_index() == checkpoint.index)
+            {
+                segment.set_has_checkpoint();
             }
         }
     }
 
     /// Reads the newest checkpoint on disk. Blocks.
-    pub fn newest_start(&self) -> Result<Option<StartPoint>, Error> {
-        let newest = self.newest_start_position().map(|last| last.index.next());
-        newest.map(|index| self.start_at(index)).transpose()
+    pub fn newest_checkpoint(&self) -> Result<Option<Checkpoint>, Error> {
+        let newest = self.newest_checkpoint_position().map(|last| last.index.next());
+        newest.map(|index| self.checkpoint_at(index)).transpose()
     }
 
     /// Reads the first segment's checkpoint. Returns `None` if the log starts at index 0. Blocks.
-    pub fn oldest_start(&self) -> Result<Option<StartPoint>, Error> {
+    pub fn oldest_checkpoint(&self) -> Result<Option<Checkpoint>, Error> {
         let oldest = self.purged().map(|last| last.index.next());
-        oldest.map(|index| self.start_at(index)).transpose()
+        oldest.map(|index| self.checkpoint_at(index)).transpose()
     }
 
     /// The position of the entry just before the newest checkpoint. That entry was applied, so it
     /// is known to be committed. Does no I/O.
     #[must_use]
-    pub fn newest_start_position(&self) -> Option<LogPosition> {
+    pub fn newest_checkpoint_position(&self) -> Option<LogPosition> {
         let state = self.state();
-        let newest = state.segments.iter().rev().find(|segment| segment.started())?;
-        newest.head.frontier.last
+        let newest = state.segments.iter().rev().find(|segment| segment.has_checkpoint())?;
+        newest.head.log_tail.last
     }
 
     /// Reads the checkpoint of the segment that starts at `index`. Blocks.
@@ -102,13 +107,13 @@ impl Log {
     /// # Errors
     /// [`Error::Gone`] if the segment was purged or its checkpoint removed, [`Error::Corrupt`] or
     /// [`Error::Io`].
-    pub fn start_at(&self, index: LogIndex) -> Result<StartPoint, Error> {
+    pub fn checkpoint_at(&self, index: LogIndex) -> Result<Checkpoint, Error> {
         let path = self.dir.join(file_name(index, "start"));
         let bytes = match disk::read_all(&*self.env.disk, &path) {
             Ok(bytes) => Bytes::from(bytes),
             Err(err)
                 if err.kind() == io::ErrorKind::NotFound
-                    && (self.first_index() > index || self.starts_at(index)) =>
+                    && (self.first_index() > index || self.needs_checkpoint_at(index)) =>
             {
                 return Err(Error::Gone { index });
             }
@@ -118,8 +123,8 @@ impl Log {
             }
             Err(err) => return Err(Error::io("read checkpoint", path)(err)),
         };
-        match StartPoint::decode(&bytes) {
-            Ok(start) if start.index == index => Ok(start),
+        match Checkpoint::decode(&bytes) {
+            Ok(checkpoint) if checkpoint.index == index => Ok(checkpoint),
             Ok(_) => Err(Error::Corrupt {
                 path,
                 position: 0,
@@ -132,30 +137,32 @@ impl Log {
 
 /// The start of a segment that either exists or is planned.
 struct Boundary {
-    frontier: Frontier,
-    started: bool,
+    log_tail: LogTail,
+    has_checkpoint: bool,
 }
 
 impl State {
     fn boundary(&self, index: LogIndex) -> Option<Boundary> {
-        let planned = self.planned.iter().find(|frontier| frontier.next_index() == index);
-        if let Some(frontier) = planned {
-            return Some(Boundary { frontier: *frontier, started: false });
+        let planned = self.planned.iter().find(|log_tail| log_tail.next_index() == index);
+        if let Some(log_tail) = planned {
+            return Some(Boundary { log_tail: *log_tail, has_checkpoint: false });
         }
         let segment = &self.segments[self.segment_of(index)?];
-        (segment.first_index() == index)
-            .then(|| Boundary { frontier: segment.head.frontier, started: segment.started() })
+        (segment.first_index() == index).then(|| Boundary {
+            log_tail: segment.head.log_tail,
+            has_checkpoint: segment.has_checkpoint(),
+        })
     }
 
     /// The first queued checkpoint, if it can be written. Its segment must have a written entry,
     /// which implies that all earlier segments are synced.
-    fn next_start(&mut self) -> Option<StartPoint> {
+    fn next_checkpoint(&mut self) -> Option<Checkpoint> {
         if self.poison.is_some() {
             return None;
         }
         let (first, written_end) = (self.first_index(), self.written.next_index());
-        self.starts.retain(|index, _| *index >= first);
-        let (index, start) = self.starts.iter().next()?;
-        (*index < written_end).then(|| start.clone())
+        self.checkpoints.retain(|index, _| *index >= first);
+        let (index, checkpoint) = self.checkpoints.iter().next()?;
+        (*index < written_end).then(|| checkpoint.clone())
     }
 }

@@ -96,7 +96,7 @@ enum Phase {
     /// Choosing the first segment that starts at or after this index.
     Segment(LogIndex),
     /// Checking whether a segment has any record to remove, continuing at `next`.
-    Look { closed: Closed, next: LogIndex },
+    Check { closed: Closed, next: LogIndex },
     /// Rewriting a segment.
     Write(Box<Rewrite>),
     /// Nothing is left to do.
@@ -139,7 +139,7 @@ impl Compaction {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Over) {
             Phase::Keys(next) => self.note_keys(next, bytes)?,
             Phase::Segment(from) => self.begin_segment(from)?,
-            Phase::Look { closed, next } => self.look(closed, next, bytes)?,
+            Phase::Check { closed, next } => self.check_segment(closed, next, bytes)?,
             Phase::Write(rewrite) => self.write(rewrite, bytes)?,
             Phase::Over => Phase::Over,
         };
@@ -180,18 +180,23 @@ impl Compaction {
         };
         let closed = self.log.closed_segment(first.first_index())?;
         let next = closed.segment.first_index();
-        Ok(Phase::Look { closed, next })
+        Ok(Phase::Check { closed, next })
     }
 
-    fn look(&mut self, closed: Closed, mut next: LogIndex, bytes: usize) -> Result<Phase, Error> {
+    fn check_segment(
+        &mut self,
+        closed: Closed,
+        mut next: LogIndex,
+        bytes: usize,
+    ) -> Result<Phase, Error> {
         let end = closed.end.next_index();
         for entry in self.load(next, end, bytes)? {
-            if self.rule.takes_from(&entry)? {
+            if self.rule.removes_from(&entry)? {
                 return Ok(Phase::Write(Box::new(Rewrite::begin(&self.log, closed)?)));
             }
             next = entry.header.index().next();
         }
-        Ok(if next < end { Phase::Look { closed, next } } else { Phase::Segment(end) })
+        Ok(if next < end { Phase::Check { closed, next } } else { Phase::Segment(end) })
     }
 
     fn write(&mut self, mut rewrite: Box<Rewrite>, bytes: usize) -> Result<Phase, Error> {
@@ -278,16 +283,17 @@ impl Rule {
     }
 
     /// Whether compaction would remove any record from this entry.
-    fn takes_from(&mut self, entry: &Entry) -> Result<bool, Error> {
+    fn removes_from(&mut self, entry: &Entry) -> Result<bool, Error> {
         if entry.header.base_offset >= self.end {
             return Ok(false);
         }
         let mut takes = false;
         for (info, part) in batches(entry)? {
-            let looked = each_key(&info, &part, self.limits.inflate_bytes_max, |offset, record| {
-                takes |= !self.keeps(offset, record);
-            });
-            if !looked {
+            let is_decoded =
+                each_key(&info, &part, self.limits.inflate_bytes_max, |offset, record| {
+                    takes |= !self.keeps(offset, record);
+                });
+            if !is_decoded {
                 self.keep_tombstones_from(entry.header.base_offset);
             }
         }

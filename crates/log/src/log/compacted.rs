@@ -52,7 +52,7 @@ impl Compacted {
 
     /// Durably resets the progress by deleting the file.
     pub(super) fn forget(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
-        if disk::remove_if_there(disk, &Self::path(dir))? {
+        if disk::remove_if_exists(disk, &Self::path(dir))? {
             disk.sync_dir(dir)?;
         }
         Ok(())
@@ -94,7 +94,7 @@ impl Log {
     /// Saves the progress of a pass, unless [`Log::uncompactions`] has changed from `since` while
     /// the pass ran. Blocks.
     pub(super) fn note_compacted(&self, compacted: Compacted, since: u64) -> io::Result<()> {
-        let _upkeep = lock(&self.upkeep);
+        let _maintenance = lock(&self.maintenance_lock);
         if self.uncompactions() != since || self.poisoned().is_some() {
             return Ok(());
         }
@@ -103,7 +103,7 @@ impl Log {
 
     /// Marks the records from offset `from` on as needing compaction again. Blocks.
     pub(super) fn uncompact(&self, from: Offset) -> Result<(), Error> {
-        let _upkeep = lock(&self.upkeep);
+        let _maintenance = lock(&self.maintenance_lock);
         self.alive()?;
         let noted = self.uncompact_within(from);
         noted.map_err(Error::io("reset the compaction progress of", &self.dir))
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_whole_says_nothing() {
+    fn a_corrupt_file_is_ignored() {
         let good = Compacted { to: Offset(7), tombstones_to: Offset(3) }.encode();
         let read = Compacted::decode(&good);
         assert_eq!(read, Some(Compacted { to: Offset(7), tombstones_to: Offset(3) }));

@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 use std::slice;
 use std::sync::Arc;
 
-use tidelog_types::{GroupId, LogIndex};
+use tidelog_types::{LogIndex, RaftGroupId};
 
 use super::env::{Config, Env};
 use super::state::State;
 use super::{Log, directory, file_name};
-use crate::checkpoint::StartPoint;
+use crate::checkpoint::Checkpoint;
 use crate::disk;
 use crate::entry::NewEntry;
 use crate::error::OpenError;
 use crate::full_disk::Failure;
-use crate::log_tail::Frontier;
+use crate::log_tail::LogTail;
 use crate::segment::{Head, Segment};
 
 /// A log that is built and synced but not yet installed. If it is dropped or the broker crashes,
@@ -33,16 +33,16 @@ impl NewLog {
     /// [`OpenError::Exists`] if the Raft group already has a log here, or an I/O error.
     pub fn build(
         env: Env,
-        group: GroupId,
+        group: RaftGroupId,
         config: Config,
         first: Option<NewEntry>,
     ) -> Result<Self, OpenError> {
-        make_way(&env, group)?;
-        let frontier = Frontier::default();
-        let head = Head { group, generation: (env.generations)(), frontier };
+        prepare_create(&env, group)?;
+        let log_tail = LogTail::default();
+        let head = Head { group, generation: (env.generations)(), log_tail };
         let built = build_with(&env, head, None, |segment| {
             let segment = Arc::new(segment);
-            let state = State::new([Arc::clone(&segment)].into(), frontier);
+            let state = State::new([Arc::clone(&segment)].into(), log_tail);
             let log = Log::new(env.clone(), group, config, state);
             match first {
                 Some(first) => log.write_first(first)?,
@@ -61,7 +61,7 @@ impl NewLog {
     #[must_use]
     pub fn place_all(logs: Vec<Self>) -> Vec<Result<Arc<Log>, OpenError>> {
         let logs: Vec<_> = logs.into_iter().map(|new| new.0).collect();
-        let placed = place(&logs);
+        let placed = install(&logs);
         let result = |log: Arc<Log>| match &placed {
             Ok(()) => Ok(log),
             Err(failure) => Err(OpenError::failed("create", &log.dir)(failure.duplicate())),
@@ -71,7 +71,7 @@ impl NewLog {
 }
 
 /// Checks that the Raft group has no log, and finishes an interrupted deletion.
-fn make_way(env: &Env, group: GroupId) -> Result<(), OpenError> {
+fn prepare_create(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
     let dir = directory(&env.data, group);
     let io = |action| OpenError::io(action, dir.clone());
     let record = env.votes.get(group);
@@ -91,13 +91,15 @@ fn make_way(env: &Env, group: GroupId) -> Result<(), OpenError> {
 
 /// Installs built logs. A log exists once its vote record is durable, so `<group>.new` is synced
 /// first, and recovery finishes the rename after a crash.
-fn place(logs: &[Arc<Log>]) -> Result<(), Failure> {
+fn install(logs: &[Arc<Log>]) -> Result<(), Failure> {
     let Some(env) = logs.first().map(|log| &log.env) else { return Ok(()) };
     env.disk.sync_dir(&env.data)?;
     let marks: Vec<_> = logs.iter().map(|log| (log.group, log.synced_end())).collect();
     env.votes.create_now(&marks)?;
     for log in logs {
-        env.disk.rename(&beside(env, log.group, "new"), &log.dir).map_err(Failure::of_write)?;
+        env.disk
+            .rename(&sibling_dir(env, log.group, "new"), &log.dir)
+            .map_err(Failure::of_write)?;
     }
     Ok(env.disk.sync_dir(&env.data)?)
 }
@@ -107,9 +109,9 @@ impl Log {
     ///
     /// After a crash, the log is either complete or absent. A deleted Raft group can be created
     /// again. To create many logs with fewer fsyncs, use [`NewLog`].
-    pub fn create(env: Env, group: GroupId, config: Config) -> Result<Arc<Self>, OpenError> {
+    pub fn create(env: Env, group: RaftGroupId, config: Config) -> Result<Arc<Self>, OpenError> {
         let NewLog(log) = NewLog::build(env, group, config, None)?;
-        place(slice::from_ref(&log)).map_err(OpenError::failed("create", &log.dir))?;
+        install(slice::from_ref(&log)).map_err(OpenError::failed("create", &log.dir))?;
         Ok(log)
     }
 
@@ -117,7 +119,7 @@ impl Log {
     ///
     /// The vote is kept, because forgetting it could let this node vote twice in one term. Call
     /// this again to finish a deletion that a crash interrupted.
-    pub fn delete(env: &Env, group: GroupId) -> Result<(), OpenError> {
+    pub fn delete(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
         let io = |action| OpenError::io(action, dir.clone());
         if env.votes.get(group).is_none() {
@@ -125,7 +127,7 @@ impl Log {
         }
         let noted = env.votes.delete_now(group);
         noted.map_err(OpenError::failed("delete the vote record of", dir.clone()))?;
-        for dir in [dir.clone(), beside(env, group, "new"), beside(env, group, "old")] {
+        for dir in [dir.clone(), sibling_dir(env, group, "new"), sibling_dir(env, group, "old")] {
             disk::remove_tree(&*env.disk, &dir).map_err(io("remove"))?;
         }
         env.disk.sync_dir(&env.data).map_err(io("remove"))
@@ -133,13 +135,13 @@ impl Log {
 }
 
 /// `<group>.<extension>` in the data directory.
-fn beside(env: &Env, group: GroupId, extension: &str) -> PathBuf {
+fn sibling_dir(env: &Env, group: RaftGroupId, extension: &str) -> PathBuf {
     env.data.join(format!("{group}.{extension}"))
 }
 
 /// Durably builds an empty log in `<group>.new`. The returned segment already has its final path.
-pub(super) fn build(env: &Env, head: Head, start: &StartPoint) -> Result<Segment, Failure> {
-    let segment = build_with(env, head, Some(start), |segment| {
+pub(super) fn build(env: &Env, head: Head, checkpoint: &Checkpoint) -> Result<Segment, Failure> {
+    let segment = build_with(env, head, Some(checkpoint), |segment| {
         segment.writer()?.sync_all()?;
         Ok(segment)
     })?;
@@ -153,11 +155,11 @@ pub(super) fn build(env: &Env, head: Head, start: &StartPoint) -> Result<Segment
 fn build_with<T>(
     env: &Env,
     head: Head,
-    start: Option<&StartPoint>,
+    checkpoint: Option<&Checkpoint>,
     fill: impl FnOnce(Segment) -> io::Result<T>,
 ) -> Result<T, Failure> {
-    let dir = beside(env, head.group, "new");
-    let built = lay_out(env, &dir, head, start).and_then(|segment| {
+    let dir = sibling_dir(env, head.group, "new");
+    let built = lay_out(env, &dir, head, checkpoint).and_then(|segment| {
         // The file is deleted on ENOSPC, so even a failed fsync is safe to retry.
         let filled = fill(segment).map_err(Failure::of_write)?;
         env.disk.sync_dir(&dir)?;
@@ -173,21 +175,21 @@ fn lay_out(
     env: &Env,
     dir: &Path,
     head: Head,
-    start: Option<&StartPoint>,
+    checkpoint: Option<&Checkpoint>,
 ) -> Result<Segment, Failure> {
     disk::remove_tree(&*env.disk, dir)?;
     env.disk.create_dir(dir).map_err(Failure::of_write)?;
-    let first_index = head.frontier.next_index();
-    if let Some(start) = start {
+    let first_index = head.log_tail.next_index();
+    if let Some(checkpoint) = checkpoint {
         let path = dir.join(file_name(first_index, "start"));
-        disk::try_replace(&*env.disk, &path, &start.encode())?;
+        disk::try_replace(&*env.disk, &path, &checkpoint.encode())?;
     }
     let name = file_name(first_index, "log");
-    let file = disk::write_anew(&*env.disk, &dir.join(&name), |file| head.write(file))?;
+    let file = disk::write_new_file(&*env.disk, &dir.join(&name), |file| head.write(file))?;
     let path = directory(&env.data, head.group).join(name);
     let segment = Segment::new(Arc::clone(&env.disk), path, head, Some(file), Head::BYTES as u64);
-    if start.is_some() || first_index == LogIndex::ZERO {
-        segment.set_started();
+    if checkpoint.is_some() || first_index == LogIndex::ZERO {
+        segment.set_has_checkpoint();
     }
     Ok(segment)
 }
@@ -196,21 +198,21 @@ fn lay_out(
 ///
 /// Between the two renames the log has no directory. After a crash there, recovery does the second
 /// rename.
-pub(super) fn switch(env: &Env, group: GroupId) -> io::Result<()> {
-    let (dir, old) = (directory(&env.data, group), beside(env, group, "old"));
+pub(super) fn switch(env: &Env, group: RaftGroupId) -> io::Result<()> {
+    let (dir, old) = (directory(&env.data, group), sibling_dir(env, group, "old"));
     disk::remove_tree(&*env.disk, &old)?;
     env.disk.rename(&dir, &old)?;
     env.disk.sync_dir(&env.data)?;
-    env.disk.rename(&beside(env, group, "new"), &dir)?;
+    env.disk.rename(&sibling_dir(env, group, "new"), &dir)?;
     env.disk.sync_dir(&env.data)?;
     disk::remove_tree(&*env.disk, &old)
 }
 
 /// Finishes or rolls back a [`switch`] that a crash interrupted. Returns `false` if there is no
 /// log.
-pub(super) fn finish_switch(env: &Env, group: GroupId) -> io::Result<bool> {
+pub(super) fn finish_switch(env: &Env, group: RaftGroupId) -> io::Result<bool> {
     let dir = directory(&env.data, group);
-    let new = beside(env, group, "new");
+    let new = sibling_dir(env, group, "new");
     if !env.disk.exists(&dir)? {
         if !env.disk.exists(&new)? {
             return Ok(false);
@@ -220,6 +222,6 @@ pub(super) fn finish_switch(env: &Env, group: GroupId) -> io::Result<bool> {
     // Sync even if we renamed nothing: the previous process may have died between rename and sync.
     env.disk.sync_dir(&env.data)?;
     disk::remove_tree(&*env.disk, &new)?;
-    disk::remove_tree(&*env.disk, &beside(env, group, "old"))?;
+    disk::remove_tree(&*env.disk, &sibling_dir(env, group, "old"))?;
     Ok(true)
 }

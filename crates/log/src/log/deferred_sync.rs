@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 
 use tidelog_types::Durability;
 
-use super::state::{Held, State};
+use super::state::{CachedEntry, State};
 use super::{Log, lock};
 use crate::entry::Kind;
 use crate::flusher::FlushJob;
@@ -25,23 +25,23 @@ use crate::segment::Segment;
 const OVERDUE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The deferred sync state of one log.
-pub(super) struct Ahead {
+pub(super) struct DeferredSync {
     /// Whether the topic's durability allows deferred syncs.
     wanted: AtomicBool,
     /// Whether `runs_ahead` is durably set in the vote record.
-    noted: AtomicBool,
+    recorded: AtomicBool,
     /// The job that syncs the acknowledged entries.
     job: Arc<dyn FlushJob>,
     /// The bytes written since the last sync began.
     bytes: AtomicU64,
 }
 
-struct LaterSync(Weak<Log>);
+struct DeferredSyncJob(Weak<Log>);
 
-impl Ahead {
+impl DeferredSync {
     pub(super) fn new(log: Weak<Log>) -> Self {
-        let (job, bytes) = (Arc::new(LaterSync(log)), AtomicU64::new(0));
-        Self { wanted: AtomicBool::new(false), noted: AtomicBool::new(false), job, bytes }
+        let (job, bytes) = (Arc::new(DeferredSyncJob(log)), AtomicU64::new(0));
+        Self { wanted: AtomicBool::new(false), recorded: AtomicBool::new(false), job, bytes }
     }
 
     pub(super) fn wrote(&self, bytes: u64) {
@@ -49,10 +49,10 @@ impl Ahead {
     }
 }
 
-impl FlushJob for LaterSync {
+impl FlushJob for DeferredSyncJob {
     fn flush(&self) {
         if let Some(log) = self.0.upgrade() {
-            log.sync_rest();
+            log.sync_deferred();
         }
     }
 }
@@ -63,41 +63,43 @@ impl Log {
     /// are always synced first.
     pub fn set_durability(&self, durability: Durability) {
         let wanted = durability == Durability::Replicated;
-        if self.ahead.wanted.swap(wanted, Ordering::AcqRel) == wanted || !wanted {
+        if self.deferred_sync.wanted.swap(wanted, Ordering::AcqRel) == wanted || !wanted {
             return;
         }
         let me = Weak::clone(&self.me);
-        let noted = move |noted: Result<(), Arc<io::Error>>| {
-            if let (Ok(()), Some(log)) = (noted, me.upgrade()) {
-                log.ahead.noted.store(true, Ordering::Release);
+        let recorded = move |recorded: Result<(), Arc<io::Error>>| {
+            if let (Ok(()), Some(log)) = (recorded, me.upgrade()) {
+                log.deferred_sync.recorded.store(true, Ordering::Release);
             }
         };
-        self.env.votes.let_run_ahead(self.group, Box::new(noted));
+        self.env.votes.enable_deferred_sync(self.group, Box::new(recorded));
     }
 
     /// Whether these entries may complete before they are synced.
-    pub(super) fn runs_ahead_with(&self, entries: &[Held]) -> bool {
-        self.ahead.wanted.load(Ordering::Acquire)
-            && self.ahead.noted.load(Ordering::Acquire)
-            && entries.iter().all(|held| matches!(held.header.kind, Kind::Records | Kind::Blank))
+    pub(super) fn may_defer_sync(&self, entries: &[CachedEntry]) -> bool {
+        self.deferred_sync.wanted.load(Ordering::Acquire)
+            && self.deferred_sync.recorded.load(Ordering::Acquire)
+            && entries
+                .iter()
+                .all(|cached| matches!(cached.header.kind, Kind::Records | Kind::Blank))
     }
 
     /// Schedules a sync for the next tick.
     pub(super) fn sync_later(&self) {
-        self.env.votes.sync_later(self.group, &self.ahead.job);
+        self.env.votes.sync_later(self.group, &self.deferred_sync.job);
     }
 
     /// Starts a sync early if at least [`OVERDUE_BYTES`] are unsynced.
     pub(super) fn sync_if_overdue(&self) {
-        if self.ahead.bytes.load(Ordering::Relaxed) >= OVERDUE_BYTES {
-            self.env.votes.sync_soon(self.group, &self.ahead.job);
+        if self.deferred_sync.bytes.load(Ordering::Relaxed) >= OVERDUE_BYTES {
+            self.env.votes.sync_soon(self.group, &self.deferred_sync.job);
         }
     }
 
     /// Syncs the entries written so far, without blocking further writes.
-    fn sync_rest(&self) {
+    fn sync_deferred(&self) {
         // Block truncation, so that the durable mark cannot be raised beyond the end of the log.
-        let _upkeep = lock(&self.upkeep);
+        let _maintenance = lock(&self.maintenance_lock);
         let (segment, end) = {
             let state = self.state();
             if state.poison.is_some() || state.is_synced() {
@@ -109,7 +111,7 @@ impl Log {
         // If a flush rolls the segment concurrently, that flush syncs the rest of it.
         if let Err(err) = self.sync_segment(&segment) {
             self.poison(err);
-            self.forget_nothing();
+            self.mark_behind_if_unsynced();
             return;
         }
         self.uncache(&segment, bytes);
@@ -121,7 +123,7 @@ impl Log {
     /// After an I/O failure, marks the log as behind if it has unsynced entries. Acknowledged
     /// entries may be gone at the next startup even without a power loss, so the replica must catch
     /// up before it rejoins.
-    pub(super) fn forget_nothing(&self) {
+    pub(super) fn mark_behind_if_unsynced(&self) {
         if self.state().is_synced() {
             return;
         }
@@ -133,16 +135,16 @@ impl Log {
 
     /// Syncs a segment. Only one sync per log runs at a time.
     pub(super) fn sync_segment(&self, segment: &Segment) -> io::Result<()> {
-        let _one = lock(&self.syncing);
-        self.unpoisoned()?;
+        let _one = lock(&self.sync_lock);
+        self.check_not_poisoned()?;
         let file = segment.file().map_err(io::Error::other)?;
         self.env.votes.stats().synced();
-        self.ahead.bytes.store(0, Ordering::Relaxed);
-        self.end_at_failure(file.sync_data())
+        self.deferred_sync.bytes.store(0, Ordering::Relaxed);
+        self.poison_on_failure(file.sync_data())
     }
 
     /// Syncs all written entries, if any are unsynced. The caller holds the flush lock.
-    pub(super) fn catch_up_with_writes(&self) -> io::Result<()> {
+    pub(super) fn sync_written(&self) -> io::Result<()> {
         let segment = {
             let state = self.state();
             if state.is_synced() {
@@ -156,7 +158,7 @@ impl Log {
         Ok(())
     }
 
-    fn unpoisoned(&self) -> io::Result<()> {
+    fn check_not_poisoned(&self) -> io::Result<()> {
         match self.poisoned() {
             Some(poison) => Err(io::Error::new(poison.kind(), poison)),
             None => Ok(()),
@@ -165,7 +167,7 @@ impl Log {
 
     /// Poisons the log if the sync failed. This must happen under the sync lock: the kernel reports
     /// the error only once, so the next sync would falsely succeed.
-    fn end_at_failure(&self, synced: io::Result<()>) -> io::Result<()> {
+    fn poison_on_failure(&self, synced: io::Result<()>) -> io::Result<()> {
         synced.map_err(|err| {
             let poison = Arc::clone(self.state().poison.get_or_insert_with(|| Arc::new(err)));
             io::Error::new(poison.kind(), poison)

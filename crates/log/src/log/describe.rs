@@ -44,7 +44,7 @@ impl Log {
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentInfo> {
         let state = self.state();
-        let ends = state.segments.iter().skip(1).map(|next| next.head.frontier);
+        let ends = state.segments.iter().skip(1).map(|next| next.head.log_tail);
         state
             .segments
             .iter()
@@ -56,7 +56,7 @@ impl Log {
                 end_offset: end.next_offset,
                 bytes: segment.end(),
                 append_time: end.append_time,
-                started: segment.started(),
+                started: segment.has_checkpoint(),
             })
             .collect()
     }

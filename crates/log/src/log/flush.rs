@@ -11,7 +11,7 @@ use tidelog_types::batch::{CRC_FROM, STAMP_BYTES};
 use tidelog_types::canary;
 
 use super::env::Done;
-use super::state::Held;
+use super::state::CachedEntry;
 use super::{Log, file_name, lock};
 use crate::entry::{Kind, NewEntry};
 use crate::envelope;
@@ -24,33 +24,33 @@ const SLICES_MAX: usize = 1024;
 
 impl FlushJob for Log {
     fn flush(&self) {
-        let _turn = lock(&self.turn);
+        let _flush = lock(&self.flush_lock);
         // Mark the flush as running before taking the pending entries, so that later appends submit
         // a new job. Do it only once we hold the flush lock: a hung file then blocks at most one
         // more flusher thread, and the others stay free for other logs.
-        let _running = self.submitted.begin(self.env.votes.underway());
+        let _running = self.submitted.begin(self.env.votes.in_flight());
         // On a nearly full disk, entries get the space first, then checkpoints, then indexes.
-        let flushed = self.flush_pending().and_then(|()| self.write_starts());
+        let flushed = self.flush_pending().and_then(|()| self.write_checkpoints());
         match flushed {
             Ok(()) => {
-                if std::mem::take(&mut self.state().waits) {
-                    self.env.votes.room().leave(&self.as_job());
+                if std::mem::take(&mut self.state().waits_for_space) {
+                    self.env.votes.space_waiters().leave(&self.as_job());
                 }
                 self.sync_if_overdue();
                 self.write_indexes();
             }
-            Err(NoRoom) => self.await_room(),
+            Err(DiskFull) => self.wait_for_space(),
         }
     }
 }
 
 /// The disk is full. The data that could not be written is still pending.
-pub(super) struct NoRoom;
+pub(super) struct DiskFull;
 
 impl Log {
     /// Writes all pending entries, syncs them unless the sync is deferred, and calls their
     /// callbacks. The caller holds the flush lock.
-    pub(super) fn flush_pending(&self) -> Result<(), NoRoom> {
+    pub(super) fn flush_pending(&self) -> Result<(), DiskFull> {
         let (pending, done, segment, syncs, before) = {
             let mut state = self.state();
             let done = std::mem::take(&mut state.done);
@@ -63,7 +63,7 @@ impl Log {
             let before = (state.written.next_index(), state.synced_end);
             (pending, done, last, std::mem::take(&mut state.syncs), before)
         };
-        let syncs = syncs || !self.runs_ahead_with(&pending);
+        let syncs = syncs || !self.may_defer_sync(&pending);
 
         let wrote = match self.write(&pending, segment, syncs) {
             Ok(()) => {
@@ -74,7 +74,7 @@ impl Log {
             Err(Failure::Final(err)) => {
                 let poison = self.poison(err);
                 done.into_iter().for_each(|done| done(Err(Arc::clone(&poison))));
-                self.forget_nothing();
+                self.mark_behind_if_unsynced();
                 return Ok(());
             }
         };
@@ -93,21 +93,21 @@ impl Log {
         };
         let start = segment.end();
         self.write_run(&pending, &segment, false)?;
-        segment.leave_room(&*segment.writer()?, start, segment.end())?;
-        self.catch_up_with_writes()?;
+        segment.preallocate(&*segment.writer()?, start, segment.end())?;
+        self.sync_written()?;
         self.config.cache.flushed(self.me.clone(), self.synced_end());
         Ok(())
     }
 
     /// Handles a full disk by requeueing the callbacks ahead of any newer ones. If the log must not
     /// wait for space, it is poisoned instead, which fails the callbacks.
-    fn put_back(&self, mut done: Vec<Done>, syncs: bool, err: io::Error) -> Result<(), NoRoom> {
+    fn put_back(&self, mut done: Vec<Done>, syncs: bool, err: io::Error) -> Result<(), DiskFull> {
         let mut state = self.state();
         state.syncs |= syncs;
         done.append(&mut state.done);
         state.done = done;
-        if !state.ends {
-            return Err(NoRoom);
+        if !state.fails_when_full {
+            return Err(DiskFull);
         }
         drop(state);
         self.poison(err);
@@ -119,29 +119,29 @@ impl Log {
     /// If not, a full disk poisons the log like any other failure, and writes that are already
     /// waiting are retried one last time. Use this when a caller is blocked on the callbacks of a
     /// log that is closing or not yet in service.
-    pub fn be_patient(&self, patient: bool) {
-        self.state().ends = !patient;
-        if !patient {
+    pub fn set_wait_on_full_disk(&self, wait: bool) {
+        self.state().fails_when_full = !wait;
+        if !wait {
             self.submit();
         }
     }
 
     /// Whether pending writes are waiting for free disk space.
     #[must_use]
-    pub fn waits_for_room(&self) -> bool {
-        self.state().waits
+    pub fn waits_for_space(&self) -> bool {
+        self.state().waits_for_space
     }
 
     /// The number of entries that are not yet synced.
     #[must_use]
     pub fn unsynced(&self) -> u64 {
         let state = self.state();
-        state.frontier.next_index().0 - state.synced_end.0
+        state.log_tail.next_index().0 - state.synced_end.0
     }
 
-    pub(super) fn await_room(&self) {
-        self.state().waits = true;
-        self.env.votes.room().await_by(self.as_job());
+    pub(super) fn wait_for_space(&self) {
+        self.state().waits_for_space = true;
+        self.env.votes.space_waiters().register(self.as_job());
     }
 
     fn as_job(&self) -> Weak<dyn FlushJob> {
@@ -177,7 +177,7 @@ impl Log {
             let next = self.state().next_unindexed();
             let Some(segment) = next else { return };
             // Skip a segment that was purged or rewritten, or that a truncation made active again.
-            if !self.holds(&segment) || self.state().is_last(&segment) {
+            if !self.contains_segment(&segment) || self.state().is_last(&segment) {
                 continue;
             }
             match segment.write_index() {
@@ -197,38 +197,40 @@ impl Log {
     /// recovery can rely on all closed segments being durable.
     fn write(
         &self,
-        mut pending: &[Held],
+        mut pending: &[CachedEntry],
         mut segment: Arc<Segment>,
         syncs: bool,
     ) -> Result<(), Failure> {
         while let Some(first) = pending.first() {
             // The new segment already exists if an earlier attempt created it and then hit ENOSPC.
             if first.begins && segment.first_index() != first.header.position.index {
-                if segment.give_back_room()? {
+                if segment.release_preallocated()? {
                     self.sync_segment(&segment)?;
                 }
-                self.catch_up_with_writes()?;
+                self.sync_written()?;
                 let new = self.roll()?;
                 segment.close();
                 segment = new;
             }
-            let run =
-                pending[1..].iter().position(|held| held.begins).map_or(pending.len(), |n| n + 1);
+            let run = pending[1..]
+                .iter()
+                .position(|cached| cached.begins)
+                .map_or(pending.len(), |n| n + 1);
             let (now, later) = pending.split_at(run);
             self.write_run(now, &segment, syncs)?;
-            self.submitted.goes_on(self.env.votes.underway());
+            self.submitted.note_progress(self.env.votes.in_flight());
             pending = later;
         }
-        if syncs { Ok(self.catch_up_with_writes()?) } else { Ok(()) }
+        if syncs { Ok(self.sync_written()?) } else { Ok(()) }
     }
 
     /// Creates the file of the next planned segment and makes it the active one.
     fn roll(&self) -> Result<Arc<Segment>, Failure> {
-        let frontier =
+        let log_tail =
             *self.state().planned.front().expect("an entry that begins a segment planned it");
         let generation = (self.env.generations)();
-        let path = self.dir.join(file_name(frontier.next_index(), "log"));
-        let head = Head { group: self.group, generation, frontier };
+        let path = self.dir.join(file_name(log_tail.next_index(), "log"));
+        let head = Head { group: self.group, generation, log_tail };
         let segment = Arc::new(self.next_file(path, head)?);
         self.env.votes.stats().count(Head::BYTES as u64);
         let mut state = self.state();
@@ -240,7 +242,12 @@ impl Log {
     }
 
     /// Writes a run of entries to one segment, and syncs them if `syncs` is set.
-    fn write_run(&self, run: &[Held], segment: &Segment, syncs: bool) -> Result<(), Failure> {
+    fn write_run(
+        &self,
+        run: &[CachedEntry],
+        segment: &Segment,
+        syncs: bool,
+    ) -> Result<(), Failure> {
         let file = segment.writer()?;
         let (start, synced_end) = (segment.end(), self.state().synced_end);
         let mut encoded = Encoded::of(run, start, segment.head.generation, synced_end);
@@ -249,26 +256,27 @@ impl Log {
             Err(Failure::Full(_)) if canary!(FullDiskAcked) => {}
             Err(full @ Failure::Full(_)) => {
                 // On ENOSPC, truncate the partial write: votes and metadata need the space more.
-                segment.cut_file(&*file, start)?;
+                segment.truncate_file(&*file, start)?;
                 return Err(full);
             }
             written => written?,
         }
         if syncs {
-            segment.leave_room(&*file, start, start + encoded.bytes)?;
+            segment.preallocate(&*file, start, start + encoded.bytes)?;
             if !canary!(AckBeforeFsync) {
                 self.sync_segment(segment)?;
             }
         } else {
-            self.ahead.wrote(encoded.bytes);
+            self.deferred_sync.wrote(encoded.bytes);
         }
         self.env.votes.stats().wrote(encoded.bytes);
 
         let last = &run[run.len() - 1];
-        let points = run.iter().map(|held| (&held.header, held.max_timestamp(), held.position));
+        let points =
+            run.iter().map(|cached| (&cached.header, cached.max_timestamp(), cached.position));
         segment.extend(points, self.config.index_every_bytes, start + encoded.bytes);
         let mut state = self.state();
-        state.written = last.header.frontier();
+        state.written = last.header.log_tail();
         if syncs {
             state.synced_end = state.written.next_index();
         }
@@ -292,28 +300,33 @@ enum Piece {
 }
 
 impl Encoded {
-    pub(super) fn of(run: &[Held], start: u64, generation: u64, synced_end: LogIndex) -> Self {
+    pub(super) fn of(
+        run: &[CachedEntry],
+        start: u64,
+        generation: u64,
+        synced_end: LogIndex,
+    ) -> Self {
         let arena = Vec::with_capacity(run.len() * 128);
         let mut encoded = Self { arena, pieces: Vec::new(), bytes: 0, end_mark: Vec::new() };
-        for held in run {
+        for cached in run {
             assert_eq!(
-                held.position,
+                cached.position,
                 start + encoded.bytes,
                 "an entry is written where it was planned"
             );
-            encoded.push(held, generation, synced_end);
+            encoded.push(cached, generation, synced_end);
         }
         encoded
     }
 
-    fn push(&mut self, held: &Held, generation: u64, synced_end: LogIndex) {
-        let header = &held.header;
+    fn push(&mut self, cached: &CachedEntry, generation: u64, synced_end: LogIndex) {
+        let header = &cached.header;
         let from = self.arena.len();
-        envelope::encode(header, &held.table, &mut self.arena);
-        let heads: SmallVec<[[u8; CRC_FROM]; 1]> = held
+        envelope::encode(header, &cached.table, &mut self.arena);
+        let heads: SmallVec<[[u8; CRC_FROM]; 1]> = cached
             .batches
             .iter()
-            .zip(&held.body)
+            .zip(&cached.body)
             .map(|(info, part)| {
                 envelope::stamped_head(part, info.base_offset, header.position.term)
             })
@@ -322,7 +335,7 @@ impl Encoded {
         envelope::seal(&mut self.arena[from..], synced_end, sealed, generation);
 
         let mut ours = from;
-        for (n, part) in held.body.iter().enumerate() {
+        for (n, part) in cached.body.iter().enumerate() {
             let rest = match header.kind {
                 Kind::Records => {
                     self.arena.extend_from_slice(&heads[n][..STAMP_BYTES]);
@@ -334,8 +347,8 @@ impl Encoded {
             self.pieces.push(Piece::Body(rest));
             ours = self.arena.len();
         }
-        let bytes = held.table.entry_bytes();
-        let unpadded = held.table.envelope_bytes() + held.table.body_bytes() as usize;
+        let bytes = cached.table.entry_bytes();
+        let unpadded = cached.table.envelope_bytes() + cached.table.body_bytes() as usize;
         self.arena.resize(self.arena.len() + bytes as usize - unpadded, 0);
         self.pieces.push(Piece::Ours(ours..self.arena.len()));
         self.bytes += bytes;

@@ -9,7 +9,7 @@ use super::Log;
 use super::env::Listener;
 use crate::entry::{Body, Entry, Kind};
 use crate::error::Error;
-use crate::log_tail::Frontier;
+use crate::log_tail::LogTail;
 use crate::segment::{CHUNK_BYTES, Scanned, Scanner, Segment, SegmentSlice};
 
 /// The maximum size of one read during a scan, however much the caller asks for.
@@ -22,15 +22,15 @@ const GONE_ATTEMPTS_MAX: usize = 3;
 impl Log {
     /// The state at the end of the log, including unflushed entries.
     #[must_use]
-    pub fn frontier(&self) -> Frontier {
-        self.state().frontier
+    pub fn log_tail(&self) -> LogTail {
+        self.state().log_tail
     }
 
     /// Whether the log has reached `index`. Always true for index 0, which callers use to mean
     /// "none".
     #[must_use]
     pub fn has_reached(&self, index: LogIndex) -> bool {
-        index == LogIndex::ZERO || self.frontier().last.is_some_and(|last| last.index >= index)
+        index == LogIndex::ZERO || self.log_tail().last.is_some_and(|last| last.index >= index)
     }
 
     /// The index of the first retained entry. For an empty log, it is the index of the next entry.
@@ -42,13 +42,13 @@ impl Log {
     /// The position of the last entry. For an empty log, it is that of the last purged entry.
     #[must_use]
     pub fn last(&self) -> Option<LogPosition> {
-        self.frontier().last
+        self.log_tail().last
     }
 
     /// The position of the last purged entry, or `None` if the log starts at index 0.
     #[must_use]
     pub fn purged(&self) -> Option<LogPosition> {
-        self.state().first().head.frontier.last
+        self.state().first().head.log_tail.last
     }
 
     /// The log start offset: the first offset that is retained.
@@ -79,12 +79,12 @@ impl Log {
     pub fn position_of(&self, index: LogIndex) -> Result<Option<LogPosition>, Error> {
         {
             let state = self.state();
-            if let Some(at) = state.in_tail(index) {
-                return Ok(Some(state.tail[at].header.position));
+            if let Some(at) = state.cached_at_index(index) {
+                return Ok(Some(state.cached[at].header.position));
             }
             // A segment's header stores the position of the entry before it.
             if let Some(at) = state.segment_of(index.next())
-                && let Some(before) = state.segments[at].head.frontier.last
+                && let Some(before) = state.segments[at].head.log_tail.last
                 && before.index == index
             {
                 return Ok(Some(before));
@@ -122,15 +122,15 @@ impl Log {
         if range.start >= range.end || range.start < state.first_index() {
             return None;
         }
-        let at = state.in_tail(range.start)?;
-        let mut room = Room(bytes_max);
+        let at = state.cached_at_index(range.start)?;
+        let mut budget = ByteBudget(bytes_max);
         let wanted = state
-            .tail
+            .cached
             .range(at..)
-            .take_while(|held| held.header.position.index < range.end)
+            .take_while(|cached| cached.header.position.index < range.end)
             .enumerate()
-            .take_while(|(n, held)| room.take(held.table.body_bytes() as usize) || *n == 0);
-        Some(wanted.map(|(_, held)| held.entry()).collect())
+            .take_while(|(n, cached)| budget.take(cached.table.body_bytes() as usize) || *n == 0);
+        Some(wanted.map(|(_, cached)| cached.entry()).collect())
     }
 
     /// Returns entries from the cache or from disk. Record bodies on disk are verified, but are
@@ -198,14 +198,14 @@ impl Log {
         let chunk = bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX);
         let mut scanner = segment.seek(chunk, |points| points.by_index(range.start))?;
         segment.skip_to(&mut scanner, range.start)?;
-        let mut room = Room(bytes_max);
+        let mut budget = ByteBudget(bytes_max);
         let mut entries = Vec::new();
         self.walk(segment, scanner, chunk, |segment, entry| {
             let header = entry.envelope.header;
             if header.position.index >= end {
                 return false;
             }
-            if !room.take(entry.envelope.table.body_bytes() as usize) && !entries.is_empty() {
+            if !budget.take(entry.envelope.table.body_bytes() as usize) && !entries.is_empty() {
                 return false;
             }
             // Batches on disk have their base offsets, and the envelope's CRC covers those.
@@ -230,16 +230,16 @@ impl Log {
         chunk: usize,
         mut each: impl FnMut(&Arc<Segment>, Scanned) -> bool,
     ) -> Result<(), Error> {
-        let mut frontier: Option<Frontier> = None;
+        let mut log_tail: Option<LogTail> = None;
         loop {
             self.touch(&segment);
             let mut next = None;
             loop {
                 while let Some(entry) = segment.next(&mut scanner)? {
-                    if frontier.is_some_and(|frontier| !entry.follows(&frontier)) {
-                        return Err(segment.broken(&scanner, entry.position));
+                    if log_tail.is_some_and(|log_tail| !entry.follows(&log_tail)) {
+                        return Err(segment.gap_error(&scanner, entry.position));
                     }
-                    frontier = Some(entry.envelope.header.frontier());
+                    log_tail = Some(entry.envelope.header.log_tail());
                     if !each(&segment, entry) {
                         return Ok(());
                     }
@@ -255,15 +255,15 @@ impl Log {
                 }
             }
             let Some(next) = next else { return Ok(()) };
-            if frontier.is_some_and(|frontier| frontier != next.head.frontier) {
-                return Err(segment.broken(&scanner, segment.end()));
+            if log_tail.is_some_and(|log_tail| log_tail != next.head.log_tail) {
+                return Err(segment.gap_error(&scanner, segment.end()));
             }
-            frontier = Some(next.head.frontier);
+            log_tail = Some(next.head.log_tail);
             scanner = next.scan(chunk)?;
             if canary!(RollSkipsOne)
                 && let Some(skipped) = next.next(&mut scanner)?
             {
-                frontier = Some(skipped.envelope.header.frontier());
+                log_tail = Some(skipped.envelope.header.log_tail());
             }
             segment = next;
         }
@@ -277,9 +277,9 @@ impl Log {
 }
 
 /// The remaining bytes of a read's size limit.
-pub(super) struct Room(pub(super) usize);
+pub(super) struct ByteBudget(pub(super) usize);
 
-impl Room {
+impl ByteBudget {
     /// Subtracts `bytes` and returns whether they fit. If they don't, the budget is exhausted.
     pub(super) fn take(&mut self, bytes: usize) -> bool {
         match self.0.checked_sub(bytes) {

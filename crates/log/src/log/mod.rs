@@ -31,15 +31,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use tidelog_types::{GroupId, LogIndex};
+use tidelog_types::{LogIndex, RaftGroupId};
 
 pub use compact::{CompactLimits, CompactReport, CompactStep, Compaction};
 pub use compacted::Compacted;
 pub use create::NewLog;
-use deferred_sync::Ahead;
+use deferred_sync::DeferredSync;
 pub use env::{Config, Done, Env, Generations, Listener, Opened, Read, SegmentInfo};
-pub use recycle::SPARE_ROUNDS;
-pub use repair::Mending;
+pub use recycle::RECYCLE_ROUNDS;
+pub use repair::SegmentRepair;
 pub use salvage::Salvaged;
 pub use scrub::{Damage, DamagedFile, Scrub, Scrubbed};
 use state::State;
@@ -60,7 +60,7 @@ use crate::segment::Segment;
 ///   page cache.
 pub struct Log {
     me: Weak<Self>,
-    group: GroupId,
+    group: RaftGroupId,
     dir: PathBuf,
     env: Env,
     config: Config,
@@ -70,13 +70,13 @@ pub struct Log {
     expects_readers: AtomicBool,
     state: Mutex<State>,
     /// The flush lock, held while writing to the active segment.
-    turn: Mutex<()>,
+    flush_lock: Mutex<()>,
     /// The maintenance lock. It serializes truncations, purges, resets and deferred syncs.
-    upkeep: Mutex<()>,
+    maintenance_lock: Mutex<()>,
     /// The sync lock. The kernel reports a writeback error only once, so a concurrent second fsync
     /// could falsely succeed.
-    syncing: Mutex<()>,
-    ahead: Ahead,
+    sync_lock: Mutex<()>,
+    deferred_sync: DeferredSync,
     /// Tracks the queued and the running flush job.
     submitted: Submitted,
 }
@@ -88,7 +88,7 @@ impl fmt::Debug for Log {
 }
 
 impl Log {
-    fn new(env: Env, group: GroupId, config: Config, state: State) -> Arc<Self> {
+    fn new(env: Env, group: RaftGroupId, config: Config, state: State) -> Arc<Self> {
         let dir = directory(&env.data, group);
         let segment_bytes = AtomicU64::new(config.segment_bytes);
         Arc::new_cyclic(|me| Self {
@@ -100,17 +100,17 @@ impl Log {
             segment_bytes,
             expects_readers: AtomicBool::new(true),
             state: Mutex::new(state),
-            turn: Mutex::default(),
-            upkeep: Mutex::default(),
-            syncing: Mutex::default(),
-            ahead: Ahead::new(Weak::clone(me)),
+            flush_lock: Mutex::default(),
+            maintenance_lock: Mutex::default(),
+            sync_lock: Mutex::default(),
+            deferred_sync: DeferredSync::new(Weak::clone(me)),
             submitted: Submitted::default(),
         })
     }
 
     /// The Raft group that this log belongs to.
     #[must_use]
-    pub const fn group(&self) -> GroupId {
+    pub const fn group(&self) -> RaftGroupId {
         self.group
     }
 
@@ -120,7 +120,7 @@ impl Log {
 
     /// Submits a flush job, unless one is already queued.
     fn submit(&self) {
-        self.submitted.submit(&self.me, &*self.env.flusher, self.env.votes.underway());
+        self.submitted.submit(&self.me, &*self.env.flusher, self.env.votes.in_flight());
     }
 
     /// Fails the log permanently. All pending and future callbacks get the first such error.
@@ -142,7 +142,7 @@ impl Log {
 
     fn failed(&self, failure: Failure) -> Error {
         match failure {
-            Failure::Full(_) if !self.state().ends => Error::Full,
+            Failure::Full(_) if !self.state().fails_when_full => Error::Full,
             Failure::Full(err) | Failure::Final(err) => self.poisoned_by(err),
         }
     }
@@ -163,8 +163,8 @@ impl Log {
     /// Closes the log: it will not modify its files again, so they can be reopened as a new `Log`.
     /// Reads keep working as long as the files exist. Blocks.
     pub fn retire(&self) {
-        let _upkeep = lock(&self.upkeep);
-        let _turn = lock(&self.turn);
+        let _maintenance = lock(&self.maintenance_lock);
+        let _flush = lock(&self.flush_lock);
         self.poison(io::Error::other("the log was closed"));
     }
 
@@ -175,8 +175,8 @@ impl Log {
     }
 
     /// Whether any entry below `end` is cached.
-    pub(crate) fn holds_below(&self, end: LogIndex) -> bool {
-        self.state().tail.front().is_some_and(|first| first.header.position.index < end)
+    pub(crate) fn has_cached_below(&self, end: LogIndex) -> bool {
+        self.state().cached.front().is_some_and(|first| first.header.position.index < end)
     }
 
     /// Marks a segment as recently read.
@@ -185,7 +185,7 @@ impl Log {
     }
 
     /// Whether `segment` is the active segment.
-    pub(crate) fn takes_entries(&self, segment: &Arc<Segment>) -> bool {
+    pub(crate) fn is_active(&self, segment: &Arc<Segment>) -> bool {
         self.state().is_last(segment)
     }
 }
@@ -193,13 +193,13 @@ impl Log {
 impl Drop for Log {
     fn drop(&mut self) {
         self.config.cache.forget(&self.me);
-        let held = self.state().drop_tail();
-        self.config.cache.give_back(held);
+        let cached = self.state().clear_cache();
+        self.config.cache.give_back(cached);
     }
 }
 
 /// The directory of a Raft group's log.
-fn directory(data: &Path, group: GroupId) -> PathBuf {
+fn directory(data: &Path, group: RaftGroupId) -> PathBuf {
     data.join(group.to_string())
 }
 

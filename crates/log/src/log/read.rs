@@ -10,7 +10,7 @@ use tidelog_types::{Offset, Term, Timestamp};
 
 use super::Log;
 use super::env::Read;
-use super::lookup::{CHUNK_BYTES_MAX, Room};
+use super::lookup::{ByteBudget, CHUNK_BYTES_MAX};
 use super::state::State;
 use crate::error::Error;
 use crate::segment::{CHUNK_BYTES, Segment, newest_in_batch};
@@ -48,7 +48,7 @@ impl Log {
     /// Whether the record at `offset` is in memory. Never blocks.
     #[must_use]
     pub fn is_in_memory(&self, offset: Offset) -> bool {
-        self.state().held_at(offset).is_some()
+        self.state().cached_at_offset(offset).is_some()
     }
 
     fn try_read(&self, from: Offset, until: Offset, bytes_max: usize) -> Result<Read, Error> {
@@ -82,7 +82,7 @@ impl Log {
         let scanner = segment.seek(chunk, |points| points.by_offset(from))?;
         // The first wanted entry starts a little after the index point, so read some extra.
         let scanner = scanner.at_once(chunk + CHUNK_BYTES);
-        let mut room = Room(bytes_max);
+        let mut budget = ByteBudget(bytes_max);
         let mut last_bytes = 0;
         let mut read = Read { batches: Vec::new(), next: from };
         self.walk(segment, scanner, chunk, |_, entry| {
@@ -93,7 +93,7 @@ impl Log {
                 if info.next_offset() <= from {
                     continue;
                 }
-                let fits = room.take(bytes.len()) || read.batches.is_empty();
+                let fits = budget.take(bytes.len()) || read.batches.is_empty();
                 if info.next_offset() > end || !fits {
                     return false;
                 }
@@ -102,7 +102,7 @@ impl Log {
                 last_bytes = bytes.len();
             }
             // Stop if a batch of the same size would not fit: reading it would be wasted I/O.
-            read.next < end && room.0 >= last_bytes
+            read.next < end && budget.0 >= last_bytes
         })?;
         Ok(read)
     }
@@ -138,7 +138,7 @@ impl Log {
         let mut found = None;
         self.walk(segment, scanner, CHUNK_BYTES, |_, entry| {
             let header = &entry.envelope.header;
-            let here = header.frontier().next_offset > offset;
+            let here = header.log_tail().next_offset > offset;
             found = here.then_some(header.append_time);
             !here
         })?;
@@ -197,7 +197,7 @@ impl Log {
 }
 
 /// The maximum decompressed size of a batch that is searched record by record.
-const INFLATE_BYTES_MAX: usize = 16 * 1024 * 1024;
+const DECOMPRESSED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Finds the first record of a batch at or after both `start` and `timestamp`. Falls back to the
 /// batch's first offset if the batch is too large or malformed. Returns `None` if no record
@@ -209,7 +209,7 @@ fn record_at(
     start: Offset,
 ) -> Option<(Offset, Timestamp)> {
     let whole = Some((info.base_offset.max(start), info.max_timestamp));
-    let Ok(records) = batch::records(bytes, INFLATE_BYTES_MAX) else { return whole };
+    let Ok(records) = batch::records(bytes, DECOMPRESSED_BYTES_MAX) else { return whole };
     for record in records {
         let Ok(record) = record else { return whole };
         if record.timestamp >= timestamp && record.offset >= start {
@@ -221,27 +221,27 @@ fn record_at(
 
 impl State {
     /// The position in the cache of the entry that holds `offset`.
-    fn held_at(&self, offset: Offset) -> Option<usize> {
-        let at = self.tail.partition_point(|held| held.header.next_offset() <= offset);
+    fn cached_at_offset(&self, offset: Offset) -> Option<usize> {
+        let at = self.cached.partition_point(|cached| cached.header.next_offset() <= offset);
         // If the first cached entry starts after `offset`, the record has been evicted.
-        self.tail.get(at).filter(|held| held.header.base_offset <= offset).map(|_| at)
+        self.cached.get(at).filter(|cached| cached.header.base_offset <= offset).map(|_| at)
     }
 
     /// The cached batches from offset `from` up to `end`, or `None` if `from` is not cached.
     fn batches_from(&self, from: Offset, end: Offset, bytes_max: usize) -> Option<Vec<Unstamped>> {
-        let at = self.held_at(from)?;
-        let mut room = Room(bytes_max);
+        let at = self.cached_at_offset(from)?;
+        let mut budget = ByteBudget(bytes_max);
         let mut batches = Vec::new();
-        for held in self.tail.range(at..).filter(|held| !held.header.void) {
-            for (info, bytes) in held.batches.iter().zip(&held.body) {
+        for cached in self.cached.range(at..).filter(|cached| !cached.header.void) {
+            for (info, bytes) in cached.batches.iter().zip(&cached.body) {
                 if info.next_offset() <= from {
                     continue;
                 }
-                let fits = room.take(bytes.len()) || batches.is_empty();
+                let fits = budget.take(bytes.len()) || batches.is_empty();
                 if info.next_offset() > end || !fits {
                     return Some(batches);
                 }
-                let term = held.header.position.term;
+                let term = cached.header.position.term;
                 batches.push(Unstamped { term, info: *info, bytes: bytes.clone() });
             }
         }

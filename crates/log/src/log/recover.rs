@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tidelog_types::{GroupId, LogIndex, canary};
+use tidelog_types::{LogIndex, RaftGroupId, canary};
 
 use super::compacted::Compacted;
 use super::create::finish_switch;
@@ -31,13 +31,13 @@ use super::rewrite::REWRITTEN;
 use super::salvage::UNFINISHED;
 use super::state::State;
 use super::{Log, directory, file_name, torn};
-use crate::checkpoint::{MalformedStart, StartPoint};
+use crate::checkpoint::{Checkpoint, MalformedCheckpoint};
 use crate::disk::{self, Open};
 use crate::entry::Kind;
 use crate::envelope::Flaw;
 use crate::error::OpenError;
-use crate::log_tail::Frontier;
-use crate::segment::{self, Head, HeadError, Index, SPARE, ScanError, Scanner, Segment};
+use crate::log_tail::LogTail;
+use crate::segment::{self, Head, HeadError, Index, RECYCLED, ScanError, Scanner, Segment};
 
 /// How much of a segment is read at a time.
 const CHUNK_BYTES: usize = 1024 * 1024;
@@ -47,7 +47,7 @@ impl Log {
     ///
     /// All recovered entries are synced when this returns, even if the previous process was killed
     /// between a write and its fsync.
-    pub fn open(env: Env, group: GroupId, config: Config) -> Result<Opened, OpenError> {
+    pub fn open(env: Env, group: RaftGroupId, config: Config) -> Result<Opened, OpenError> {
         let unfinished = directory(&env.data, group).join(UNFINISHED);
         let is_unfinished = env.disk.exists(&unfinished);
         if is_unfinished.map_err(OpenError::io("check for", unfinished))? {
@@ -60,7 +60,7 @@ impl Log {
     /// Recovers the log, given that the entries below `mark` were synced.
     pub(super) fn recover(
         env: Env,
-        group: GroupId,
+        group: RaftGroupId,
         config: Config,
         mark: LogIndex,
         purpose: Purpose,
@@ -70,7 +70,7 @@ impl Log {
             return Err(OpenError::Missing { group, reason: "it has no vote record" });
         }
         // If creating the log hit a full disk, its vote record must be written before the rename.
-        let noted = env.votes.settle_pending(group);
+        let noted = env.votes.retry_pending(group);
         noted.map_err(OpenError::failed("write the vote record of", dir.clone()))?;
         if !finish_switch(&env, group).map_err(OpenError::io("open", dir.clone()))? {
             return Err(OpenError::Missing { group, reason: "it has no directory" });
@@ -103,7 +103,7 @@ pub(super) enum Purpose {
 
 struct Recovery<'a> {
     env: &'a Env,
-    group: GroupId,
+    group: RaftGroupId,
     config: &'a Config,
     dir: PathBuf,
     mark: LogIndex,
@@ -116,7 +116,7 @@ struct Recovery<'a> {
 #[derive(Default)]
 struct Names {
     logs: BTreeSet<LogIndex>,
-    starts: BTreeSet<LogIndex>,
+    checkpoints: BTreeSet<LogIndex>,
     indexes: BTreeSet<LogIndex>,
 }
 
@@ -125,7 +125,7 @@ impl Recovery<'_> {
         let mut names = self.names()?;
         let segments = self.segments(&mut names)?;
         self.sweep(&names, segments[0].first_index())?;
-        let base = self.load_starts(&names, &segments)?;
+        let base = self.load_checkpoints(&names, &segments)?;
         let synced = self.scan(&segments, base)?;
         if synced.next_index() < self.mark && !canary!(CorruptTakenForTorn) {
             let last = &segments[segments.len() - 1];
@@ -146,14 +146,14 @@ impl Recovery<'_> {
         for name in disk.list(&self.dir).map_err(self.io("list", &self.dir))? {
             let path = self.dir.join(&name);
             let Some((stem, extension)) = name.rsplit_once('.') else { continue };
-            if [REWRITTEN, SPARE].contains(&extension) {
+            if [REWRITTEN, RECYCLED].contains(&extension) {
                 disk.remove_file(&path).map_err(self.io("remove", &path))?;
                 continue;
             }
             let Ok(index) = stem.parse().map(LogIndex) else { continue };
             match extension {
                 "log" => names.logs.insert(index),
-                "start" => names.starts.insert(index),
+                "start" => names.checkpoints.insert(index),
                 "idx" => names.indexes.insert(index),
                 "tmp" => {
                     disk.remove_file(&path).map_err(self.io("remove", &path))?;
@@ -201,7 +201,7 @@ impl Recovery<'_> {
         let mut head = [0; Head::BYTES];
         let read = match disk::read(&*file, &mut head, 0) {
             Ok(read) => read,
-            Err(err) => return Err(self.unread(&path, 0, Some(index), err)),
+            Err(err) => return Err(self.read_error(&path, 0, Some(index), err)),
         };
         let head = match Head::decode(&head[..read]) {
             Ok(head) => head,
@@ -216,8 +216,8 @@ impl Recovery<'_> {
                 self.bad_head(index, format!("segment belongs to Raft group {}", head.group))
             );
         }
-        if head.frontier.next_index() != index {
-            let first = head.frontier.next_index();
+        if head.log_tail.next_index() != index {
+            let first = head.log_tail.next_index();
             return Err(self.bad_head(
                 index,
                 format!("segment starts at index {first}, which does not match its name"),
@@ -237,7 +237,7 @@ impl Recovery<'_> {
         for index in names.indexes.difference(&names.logs) {
             remove(*index, "idx")?;
         }
-        for index in names.starts.difference(&names.logs) {
+        for index in names.checkpoints.difference(&names.logs) {
             if *index > first {
                 return Err(
                     self.bad_head(*index, "segment is missing, but its checkpoint exists".into())
@@ -249,7 +249,7 @@ impl Recovery<'_> {
     }
 
     /// Verifies all checkpoints. Returns the position in `segments` of the newest valid one.
-    fn load_starts(
+    fn load_checkpoints(
         &mut self,
         names: &Names,
         segments: &VecDeque<Arc<Segment>>,
@@ -258,14 +258,14 @@ impl Recovery<'_> {
         for (n, segment) in segments.iter().enumerate() {
             let index = segment.first_index();
             if index == LogIndex::ZERO {
-                segment.set_started();
+                segment.set_has_checkpoint();
                 continue;
             }
-            if names.starts.contains(&index) {
-                let path = segment.beside("start");
-                match self.load_start(segment)? {
+            if names.checkpoints.contains(&index) {
+                let path = segment.path_with("start");
+                match self.load_checkpoint(segment)? {
                     Ok(()) => {
-                        segment.set_started();
+                        segment.set_has_checkpoint();
                         base = n;
                         continue;
                     }
@@ -288,21 +288,21 @@ impl Recovery<'_> {
         Ok(base)
     }
 
-    fn load_start(&self, segment: &Segment) -> Result<Result<(), String>, OpenError> {
-        let path = segment.beside("start");
+    fn load_checkpoint(&self, segment: &Segment) -> Result<Result<(), String>, OpenError> {
+        let path = segment.path_with("start");
         let bytes = match disk::read_all(&*self.env.disk, &path) {
             Ok(bytes) => bytes,
             Err(err) if disk::is_unreadable(&err) => return Ok(Err(err.to_string())),
             Err(err) => return Err(self.io("read", &path)(err)),
         };
-        Ok(match StartPoint::decode(&Bytes::from(bytes)) {
-            Ok(start) if start.frontier == segment.head.frontier => Ok(()),
+        Ok(match Checkpoint::decode(&Bytes::from(bytes)) {
+            Ok(checkpoint) if checkpoint.frontier == segment.head.log_tail => Ok(()),
             Ok(_) => Err("checkpoint does not match its segment".to_owned()),
-            Err(MalformedStart::NewerFormat(format)) => {
-                let supported = StartPoint::FORMAT;
+            Err(MalformedCheckpoint::NewerFormat(format)) => {
+                let supported = Checkpoint::FORMAT;
                 return Err(OpenError::NewerFormat { path, format, supported });
             }
-            Err(MalformedStart::Damaged(reason)) => Err(reason.to_owned()),
+            Err(MalformedCheckpoint::Damaged(reason)) => Err(reason.to_owned()),
         })
     }
 
@@ -312,28 +312,28 @@ impl Recovery<'_> {
         &mut self,
         segments: &VecDeque<Arc<Segment>>,
         base: usize,
-    ) -> Result<Frontier, OpenError> {
-        let mut frontier = segments[base].head.frontier;
+    ) -> Result<LogTail, OpenError> {
+        let mut log_tail = segments[base].head.log_tail;
         for (n, segment) in segments.iter().enumerate().skip(base) {
             let next = segments.get(n + 1);
-            frontier = self.scan_segment(segment, next.is_none())?;
+            log_tail = self.scan_segment(segment, next.is_none())?;
             let Some(next) = next else { break };
-            if frontier != next.head.frontier {
+            if log_tail != next.head.log_tail {
                 let reason = format!(
                     "segment does not connect to the next one at index {}",
                     next.first_index()
                 );
-                let index = Some(frontier.next_index());
+                let index = Some(log_tail.next_index());
                 return Err(self.corrupt(segment, segment.end(), index, reason));
             }
             // The index can be rebuilt, so ignore errors: a log on a full disk must still open.
             let _ = segment.write_index();
             segment.release();
         }
-        Ok(frontier)
+        Ok(log_tail)
     }
 
-    fn scan_segment(&mut self, segment: &Segment, is_last: bool) -> Result<Frontier, OpenError> {
+    fn scan_segment(&mut self, segment: &Segment, is_last: bool) -> Result<LogTail, OpenError> {
         let file = if is_last {
             segment.writer().map_err(self.io("open", &segment.path))?
         } else {
@@ -344,20 +344,20 @@ impl Recovery<'_> {
         let start = Head::BYTES as u64;
         let end = segment.end();
         let mut scanner = Scanner::new(Arc::clone(&file), generation, start, end, CHUNK_BYTES);
-        let mut frontier = segment.head.frontier;
+        let mut log_tail = segment.head.log_tail;
         let mut position = start;
         let mut safe_end = 0;
         let mut index = Index::default();
         loop {
             let flaw = match scanner.next() {
                 Ok(None) => break,
-                Ok(Some(entry)) if entry.follows(&frontier) => {
+                Ok(Some(entry)) if entry.follows(&log_tail) => {
                     let header = &entry.envelope.header;
                     let every = self.config.index_every_bytes;
                     index.note(header, entry.max_timestamp(), entry.position, every);
-                    frontier = header.frontier();
+                    log_tail = header.log_tail();
                     position = entry.end;
-                    if frontier.next_index() <= self.mark {
+                    if log_tail.next_index() <= self.mark {
                         safe_end = position;
                     }
                     continue;
@@ -366,8 +366,8 @@ impl Recovery<'_> {
                 // We cannot tell whether an unreadable entry was acknowledged, so never truncate
                 // it.
                 Err(ScanError::Io(err)) => {
-                    let bad = Some(frontier.next_index());
-                    return Err(self.unread(&segment.path, position, bad, err));
+                    let bad = Some(log_tail.next_index());
+                    return Err(self.read_error(&segment.path, position, bad, err));
                 }
                 Err(ScanError::Flaw(_, Flaw::NewerKind(kind))) => {
                     let path = segment.path.clone();
@@ -376,7 +376,7 @@ impl Recovery<'_> {
                 }
                 Err(ScanError::Flaw(_, flaw)) => flaw.to_string(),
             };
-            let bad = frontier.next_index();
+            let bad = log_tail.next_index();
             if !is_last {
                 return Err(self.corrupt(segment, position, Some(bad), flaw));
             }
@@ -384,21 +384,22 @@ impl Recovery<'_> {
                 let reason = format!("{flaw}, and entries below {} were already synced", self.mark);
                 return Err(self.corrupt(segment, position, Some(bad), reason));
             }
-            let unread = |err| self.unread(&segment.path, position, Some(bad), err);
-            let witness = segment::find_behind(&*file, generation, position, end, bad);
-            let witness = witness.map_err(unread)?;
+            let read_error = |err| self.read_error(&segment.path, position, Some(bad), err);
+            let witness = segment::find_sync_proof(&*file, generation, position, end, bad);
+            let witness = witness.map_err(read_error)?;
             if let Some(witness) = witness.filter(|_| !canary!(CorruptTakenForTorn)) {
                 let reason =
                     format!("{flaw}, and entry {witness} shows that it was already synced");
                 return Err(self.corrupt(segment, position, Some(bad), reason));
             }
-            let bytes = segment::torn_bytes(&*file, generation, position, end).map_err(unread)?;
+            let bytes =
+                segment::torn_bytes(&*file, generation, position, end).map_err(read_error)?;
             if bytes > 0 && self.purpose == Purpose::Open {
                 let marked = torn::write_marker(&*self.env.disk, &self.dir);
                 marked.map_err(self.io("mark the torn tail of", &self.dir))?;
             }
             self.torn_bytes += bytes;
-            segment.cut(position);
+            segment.truncate(position);
             break;
         }
         segment.set_index(index);
@@ -411,7 +412,7 @@ impl Recovery<'_> {
             disk::rewrite(&*file, safe_end..position).map_err(self.io("rewrite", &segment.path))?;
             file.sync_all().map_err(self.io("sync", &segment.path))?;
         }
-        Ok(frontier)
+        Ok(log_tail)
     }
 
     fn bad_head(&self, index: LogIndex, reason: String) -> OpenError {
@@ -431,7 +432,7 @@ impl Recovery<'_> {
 
     /// Converts a read error. EIO counts as corruption, so that the data is repaired from a
     /// replica.
-    fn unread(
+    fn read_error(
         &self,
         path: &Path,
         position: u64,

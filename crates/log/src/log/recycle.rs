@@ -13,34 +13,34 @@ use super::{Log, lock};
 use crate::disk;
 use crate::error::Error;
 use crate::full_disk::Failure;
-use crate::segment::{Head, SPARE, Segment};
+use crate::segment::{Head, RECYCLED, Segment};
 
 /// The number of rounds after which a deleted segment's data is gone from disk. Fewer: only the
 /// busiest logs recycle segments. More: deleted records stay on disk longer.
-pub const SPARE_ROUNDS: usize = 6;
+pub const RECYCLE_ROUNDS: usize = 6;
 
 /// The files that a log keeps for recycling.
 #[derive(Debug, Default)]
-pub(super) struct Spares {
+pub(super) struct RecycledFiles {
     /// The maximum number of files to keep.
     max: usize,
     round: usize,
     /// The number of segments created in each recent round, as a ring buffer.
-    begun: [usize; SPARE_ROUNDS],
+    begun: [usize; RECYCLE_ROUNDS],
     /// The files available for reuse, oldest first.
-    kept: VecDeque<Spare>,
+    kept: VecDeque<RecycledFile>,
     /// If the active segment is a recycled file that may still hold old data: the round in which
     /// that data was deleted.
     taken: Option<usize>,
 }
 
 #[derive(Debug)]
-struct Spare {
+struct RecycledFile {
     path: PathBuf,
     round: usize,
 }
 
-impl Spares {
+impl RecycledFiles {
     /// Forgets all files, after their directory was replaced.
     pub(super) fn clear(&mut self) {
         self.kept.clear();
@@ -52,10 +52,10 @@ impl Spares {
     }
 
     fn is_overdue(&self, round: usize) -> bool {
-        self.max == 0 || self.round - round >= SPARE_ROUNDS
+        self.max == 0 || self.round - round >= RECYCLE_ROUNDS
     }
 
-    fn next_overdue(&mut self) -> Option<Spare> {
+    fn next_overdue(&mut self) -> Option<RecycledFile> {
         let round = self.kept.front()?.round;
         self.is_overdue(round).then(|| self.kept.pop_front())?
     }
@@ -67,33 +67,33 @@ impl Spares {
 
 impl Log {
     /// Starts the next recycling round, in which up to `max` deleted segment files are kept. Before
-    /// the first call, none are kept. Returns whether [`Log::drop_spares`] has work to do. Does no
+    /// the first call, none are kept. Returns whether [`Log::drop_recycled`] has work to do. Does no
     /// I/O.
-    pub fn age_spares(&self, max: usize) -> bool {
+    pub fn age_recycled(&self, max: usize) -> bool {
         let mut state = self.state();
         // A poisoned log must not touch its files. The next recovery removes them.
         if state.poison.is_some() {
             return false;
         }
-        let spares = &mut state.spares;
-        spares.max = max;
-        spares.round += 1;
-        spares.begun[spares.round % SPARE_ROUNDS] = 0;
-        let oldest = spares.kept.front();
-        oldest.is_some_and(|oldest| spares.is_overdue(oldest.round)) || spares.is_taken_overdue()
+        let files = &mut state.recycled_files;
+        files.max = max;
+        files.round += 1;
+        files.begun[files.round % RECYCLE_ROUNDS] = 0;
+        let oldest = files.kept.front();
+        oldest.is_some_and(|oldest| files.is_overdue(oldest.round)) || files.is_taken_overdue()
     }
 
-    /// Removes the remaining data of segments that were deleted [`SPARE_ROUNDS`] rounds ago, or of
+    /// Removes the remaining data of segments that were deleted [`RECYCLE_ROUNDS`] rounds ago, or of
     /// all deleted segments if recycling is off. Blocks.
     ///
     /// # Errors
     /// An I/O error, which poisons the log.
-    pub fn drop_spares(&self) -> Result<(), Error> {
-        let _upkeep = lock(&self.upkeep);
+    pub fn drop_recycled(&self) -> Result<(), Error> {
+        let _maintenance = lock(&self.maintenance_lock);
         self.alive()?;
-        self.remove_overdue().and_then(|()| self.cut_leftovers()).map_err(|err| {
+        self.remove_overdue().and_then(|()| self.truncate_leftovers()).map_err(|err| {
             let poisoned = self.poisoned_by(err);
-            self.forget_nothing();
+            self.mark_behind_if_unsynced();
             poisoned
         })
     }
@@ -102,24 +102,24 @@ impl Log {
     fn remove_overdue(&self) -> io::Result<()> {
         loop {
             // Keep this a separate statement, so the state lock is released before the removal.
-            let next = self.state().spares.next_overdue();
-            let Some(spare) = next else { return Ok(()) };
-            disk::remove_if_there(&*self.env.disk, &spare.path)?;
+            let next = self.state().recycled_files.next_overdue();
+            let Some(file) = next else { return Ok(()) };
+            disk::remove_if_exists(&*self.env.disk, &file.path)?;
         }
     }
 
-    fn cut_leftovers(&self) -> io::Result<()> {
-        let _turn = lock(&self.turn);
+    fn truncate_leftovers(&self) -> io::Result<()> {
+        let _flush = lock(&self.flush_lock);
         let last = {
             let mut state = self.state();
-            if !state.spares.is_taken_overdue() {
+            if !state.recycled_files.is_taken_overdue() {
                 return Ok(());
             }
-            state.spares.taken = None;
+            state.recycled_files.taken = None;
             Arc::clone(state.last())
         };
         // Sync now. A later roll finds nothing to truncate, and assumes that the length is durable.
-        if last.holds_leftovers() && last.give_back_room()? {
+        if last.holds_leftovers() && last.release_preallocated()? {
             self.sync_segment(&last)?;
         }
         Ok(())
@@ -128,11 +128,11 @@ impl Log {
     /// Durably deletes a purged segment's file, or keeps it for recycling. The caller holds the
     /// maintenance lock.
     pub(super) fn discard(&self, segment: &Arc<Segment>) -> io::Result<()> {
-        let (disk, path) = (&*self.env.disk, segment.beside(SPARE));
+        let (disk, path) = (&*self.env.disk, segment.path_with(RECYCLED));
         self.config.cache.forget_segment(segment);
         // Don't recycle a file that a reader still holds: its bytes would change during the read.
         let is_fit = Arc::strong_count(segment) == 1 && !segment.has_shown_damage();
-        let is_wanted = is_fit && self.state().spares.wants_one();
+        let is_wanted = is_fit && self.state().recycled_files.wants_one();
         let is_kept = is_wanted
             && match disk.rename(&segment.path, &path).map_err(Failure::of_write) {
                 Ok(()) => true,
@@ -145,8 +145,8 @@ impl Log {
         // Sync before the file is overwritten, so that a crash cannot bring back its old name.
         disk.sync_dir(&self.dir)?;
         if is_kept {
-            let spares = &mut self.state().spares;
-            spares.kept.push_back(Spare { path, round: spares.round });
+            let files = &mut self.state().recycled_files;
+            files.kept.push_back(RecycledFile { path, round: files.round });
         }
         Ok(())
     }
@@ -155,18 +155,18 @@ impl Log {
     /// lock.
     pub(super) fn next_file(&self, path: PathBuf, head: Head) -> Result<Segment, Failure> {
         // Reuse the newest file, so that surplus files grow old and expire.
-        let spare = self.state().spares.kept.pop_back();
-        let recycled = match &spare {
-            Some(spare) => Segment::recycle(&self.env.disk, &spare.path, path.clone(), head)?,
+        let file = self.state().recycled_files.kept.pop_back();
+        let recycled = match &file {
+            Some(file) => Segment::recycle(&self.env.disk, &file.path, path.clone(), head)?,
             None => None,
         };
         let (segment, taken) = match recycled {
-            Some(segment) => (segment, spare.map(|spare| spare.round)),
+            Some(segment) => (segment, file.map(|file| file.round)),
             None => (Segment::create(&self.env.disk, path, head)?, None),
         };
-        let spares = &mut self.state().spares;
-        spares.begun[spares.round % SPARE_ROUNDS] += 1;
-        spares.taken = taken;
+        let files = &mut self.state().recycled_files;
+        files.begun[files.round % RECYCLE_ROUNDS] += 1;
+        files.taken = taken;
         Ok(segment)
     }
 }

@@ -32,18 +32,18 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 const SECTOR_BYTES: usize = 4096;
 
 /// The extension under which a copy of a corrupt segment is kept for diagnosis.
-pub(super) const ROTTEN: &str = "rotten";
+pub(super) const CORRUPT_COPY: &str = "rotten";
 
 /// The repair of one closed segment, in progress.
 #[derive(Debug)]
-pub struct Mending {
+pub struct SegmentRepair {
     log: Arc<Log>,
     rewrite: Rewrite,
     /// Scans the corrupt file.
     scanner: Scanner,
     /// The next intact entry that has not been copied yet. `None` means that all remaining entries
     /// must be fetched.
-    whole: Option<NewEntry>,
+    intact: Option<NewEntry>,
 }
 
 impl Log {
@@ -53,16 +53,16 @@ impl Log {
     /// # Errors
     /// [`Error::Gone`] if the segment was purged or truncated, [`Error::Refused`] if it is the
     /// active segment, or an I/O error.
-    pub fn mend(self: &Arc<Self>, first: LogIndex) -> Result<Mending, Error> {
+    pub fn repair_segment(self: &Arc<Self>, first: LogIndex) -> Result<SegmentRepair, Error> {
         let closed = self.closed_segment(first)?;
         // Reset the compaction progress before fetching: the fetched entries may be less compacted.
         self.uncompact(closed.segment.base_offset())?;
-        let mut scanner = closed.segment.scan_apart(CHUNK_BYTES)?;
+        let mut scanner = closed.segment.scan_separately(CHUNK_BYTES)?;
         let rewrite = Rewrite::begin(self, closed)?;
-        let whole = scanner.next_whole().map(as_new);
-        let mut mending = Mending { log: Arc::clone(self), rewrite, scanner, whole };
-        mending.copy_whole()?;
-        Ok(mending)
+        let intact = scanner.next_intact().map(as_new);
+        let mut repair = SegmentRepair { log: Arc::clone(self), rewrite, scanner, intact };
+        repair.copy_intact()?;
+        Ok(repair)
     }
 
     /// Removes the corrupt checkpoint of a segment other than the first. The segment then has no
@@ -71,8 +71,8 @@ impl Log {
     /// # Errors
     /// [`Error::Refused`] for the first segment, which cannot do without its checkpoint, or an I/O
     /// error.
-    pub fn forget_start(&self, first: LogIndex) -> Result<(), Error> {
-        let _upkeep = lock(&self.upkeep);
+    pub fn remove_checkpoint(&self, first: LogIndex) -> Result<(), Error> {
+        let _maintenance = lock(&self.maintenance_lock);
         let segment = {
             let state = self.state();
             if state.first_index() == first {
@@ -83,8 +83,8 @@ impl Log {
             let at = state.segment_of(first).ok_or(Error::Gone { index: first })?;
             Arc::clone(&state.segments[at])
         };
-        let path = segment.beside("start");
-        segment.set_unstarted();
+        let path = segment.path_with("start");
+        segment.clear_has_checkpoint();
         let removed = self.env.disk.remove_file(&path);
         removed
             .and_then(|()| self.env.disk.sync_dir(&self.dir))
@@ -92,7 +92,7 @@ impl Log {
     }
 }
 
-impl Mending {
+impl SegmentRepair {
     /// The offset after the segment's last record.
     #[must_use]
     pub fn end_offset(&self) -> Offset {
@@ -103,7 +103,7 @@ impl Mending {
     #[must_use]
     pub fn wanted(&self) -> Range<LogIndex> {
         let Range { start, end } = self.rewrite.missing();
-        start..self.whole.as_ref().map_or(end, |whole| whole.position.index.min(end))
+        start..self.intact.as_ref().map_or(end, |intact| intact.position.index.min(end))
     }
 
     /// Writes the next wanted entries, fetched from another replica, and copies the intact entries
@@ -114,7 +114,7 @@ impl Mending {
     /// an I/O error.
     pub fn push(&mut self, entries: &[NewEntry]) -> Result<(), Error> {
         self.rewrite.push(entries.to_vec())?;
-        self.copy_whole()
+        self.copy_intact()
     }
 
     /// Replaces the corrupt segment with the repaired one. Returns the path of a copy of the
@@ -126,28 +126,28 @@ impl Mending {
     pub fn finish(self) -> Result<PathBuf, Error> {
         let Self { log, rewrite, .. } = self;
         let segment = Arc::clone(rewrite.segment());
-        let aside = segment.beside(ROTTEN);
+        let aside = segment.path_with(CORRUPT_COPY);
         let disk = &*log.env.disk;
         // Copy before taking the lock that blocks truncation: bad sectors can make this very slow.
-        let kept = keep_aside(disk, &segment.path, &aside);
+        let kept = save_copy(disk, &segment.path, &aside);
         let finished = kept.map_err(Error::io("save a copy of", &segment.path)).and_then(|()| {
             // Reset the progress again: a compaction may have started since the repair began.
             rewrite.finish(|| log.uncompact_within(segment.base_offset()))
         });
-        if finished.is_err() && !log.holds(&segment) {
+        if finished.is_err() && !log.contains_segment(&segment) {
             // The segment is gone, so no purge would ever delete the copy.
-            disk::remove_if_there(disk, &aside).map_err(Error::io("remove", &aside))?;
+            disk::remove_if_exists(disk, &aside).map_err(Error::io("remove", &aside))?;
         }
         finished.map(|()| aside)
     }
 
     /// Copies entries from the corrupt file until it reaches one that is not intact.
-    fn copy_whole(&mut self) -> Result<(), Error> {
+    fn copy_intact(&mut self) -> Result<(), Error> {
         while let Some(entry) =
-            self.whole.take_if(|it| it.position.index <= self.rewrite.missing().start)
+            self.intact.take_if(|it| it.position.index <= self.rewrite.missing().start)
         {
             match self.rewrite.push(vec![entry]) {
-                Ok(()) => self.whole = self.scanner.next_whole().map(as_new),
+                Ok(()) => self.intact = self.scanner.next_intact().map(as_new),
                 Err(err @ Error::Io { .. }) => return Err(err),
                 // The CRC is valid but the entry does not belong here, as after a misdirected
                 // write.
@@ -173,8 +173,8 @@ fn as_new(entry: Scanned) -> NewEntry {
 }
 
 /// Copies the readable bytes of a corrupt file to `aside`, for diagnosis.
-pub(super) fn keep_aside(disk: &dyn Disk, path: &Path, aside: &Path) -> io::Result<()> {
-    disk::remove_if_there(disk, aside)?;
+pub(super) fn save_copy(disk: &dyn Disk, path: &Path, aside: &Path) -> io::Result<()> {
+    disk::remove_if_exists(disk, aside)?;
     let kept = disk.open(aside, Open::Create)?;
     let bytes = disk::open_to_read(disk, path)?.len()?;
     // The copy is best effort. An error here must not stop the repair.
@@ -211,14 +211,14 @@ mod tests {
     use crate::sim::{Action, Fault, SimDisk};
 
     #[test]
-    fn what_cannot_be_read_is_left_out_and_nothing_behind_it() {
+    fn the_copy_skips_only_unreadable_sectors() {
         let disk = SimDisk::new();
         let (from, aside) = (Path::new("/damaged"), Path::new("/kept"));
         let bytes: Vec<u8> = (0..SECTOR_BYTES * 3).map(|n| (n / SECTOR_BYTES) as u8 + 1).collect();
         disk.open(from, Open::Create).unwrap().write_at(&[IoSlice::new(&bytes)], 0).unwrap();
         // Fail the read of the whole file and the read of the first sector, each with its retry.
         disk.fail(Fault { action: Action::Read, path: "damaged".into(), after: 0, times: 4 });
-        keep_aside(&disk, from, aside).unwrap();
+        save_copy(&disk, from, aside).unwrap();
         let kept = disk::read_all(&disk, aside).unwrap();
         assert_eq!(kept.len(), bytes.len());
         assert!(kept[..SECTOR_BYTES].iter().all(|byte| *byte == 0));

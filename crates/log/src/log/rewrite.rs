@@ -12,12 +12,12 @@ use std::sync::Arc;
 use tidelog_types::{LogIndex, Offset};
 
 use super::flush::Encoded;
-use super::state::Held;
+use super::state::CachedEntry;
 use super::{Log, lock};
 use crate::disk::{self, File};
 use crate::entry::NewEntry;
 use crate::error::Error;
-use crate::log_tail::{Frontier, Inspected, Placed};
+use crate::log_tail::{Inspected, LogTail, Placed};
 use crate::segment::{Head, Index, Segment};
 
 /// The extension of the temporary file, `<first index>.<generation>.rewritten`. The generation
@@ -32,7 +32,7 @@ pub(super) struct Rewrite {
     old: Closed,
     head: Head,
     /// The log tail after the entries written so far.
-    frontier: Frontier,
+    log_tail: LogTail,
     file: Arc<dyn File>,
     position: u64,
     index: Index,
@@ -56,8 +56,8 @@ impl Log {
             });
         };
         let segment = &state.segments[at];
-        let (segment, cuts) = (Arc::clone(segment), segment.cuts());
-        Ok(Closed { segment, end: next.head.frontier, cuts })
+        let (segment, truncations) = (Arc::clone(segment), segment.truncations());
+        Ok(Closed { segment, end: next.head.log_tail, truncations })
     }
 }
 
@@ -67,25 +67,25 @@ impl Log {
 pub(super) struct Closed {
     pub(super) segment: Arc<Segment>,
     /// The log tail after the segment's last entry.
-    pub(super) end: Frontier,
+    pub(super) end: LogTail,
     /// The segment's truncation count at the time of the lookup.
-    cuts: usize,
+    truncations: usize,
 }
 
 impl Rewrite {
     /// Starts rewriting a segment by creating the temporary file. Blocks.
     pub(super) fn begin(log: &Arc<Log>, old: Closed) -> Result<Self, Error> {
         // A closed log must not create files: another `Log` may own the directory by now.
-        let _upkeep = lock(&log.upkeep);
+        let _maintenance = lock(&log.maintenance_lock);
         log.alive()?;
         let head = Head { generation: (log.env.generations)(), ..old.segment.head };
         let path = path(&old.segment, head.generation);
         let write = |file: &dyn File| head.write(file);
-        let file = disk::write_anew(&*log.env.disk, &path, write);
+        let file = disk::write_new_file(&*log.env.disk, &path, write);
         let file = file.map_err(|failure| Error::io("create segment", &path)(failure.into()))?;
         Ok(Self {
             log: Arc::clone(log),
-            frontier: head.frontier,
+            log_tail: head.log_tail,
             head,
             old,
             file,
@@ -97,7 +97,7 @@ impl Rewrite {
 
     /// The entries that have not been written yet. The range is empty when the rewrite is complete.
     pub(super) fn missing(&self) -> Range<LogIndex> {
-        self.frontier.next_index()..self.old.end.next_index()
+        self.log_tail.next_index()..self.old.end.next_index()
     }
 
     /// Writes the next entries to the new file. Blocks.
@@ -117,15 +117,15 @@ impl Rewrite {
                 return Err(Error::Refused { reason });
             }
             let body = Inspected::of(&entry)?;
-            let Placed { header, batches } = self.frontier.place(&entry, &body)?;
-            self.frontier = header.frontier();
+            let Placed { header, batches } = self.log_tail.place(&entry, &body)?;
+            self.log_tail = header.log_tail();
             let bytes = body.table.entry_bytes();
             let (table, body) = (body.table, entry.body);
-            let held = Held { header, batches, table, body, position, begins: false };
+            let cached = CachedEntry { header, batches, table, body, position, begins: false };
             let every = self.log.config.index_every_bytes;
-            self.index.note(&held.header, held.max_timestamp(), position, every);
+            self.index.note(&cached.header, cached.max_timestamp(), position, every);
             position += bytes;
-            run.push(held);
+            run.push(cached);
         }
         // Record all earlier entries as synced. The whole file is synced before it is used.
         let Some(first) = run.first() else { return Ok(()) };
@@ -160,18 +160,18 @@ impl Rewrite {
     /// [`Error::Gone`] if the segment was purged or truncated, [`Error::Refused`] if entries are
     /// missing or differ from the original ones, or an I/O error.
     pub(super) fn finish(mut self, prepare: impl FnOnce() -> io::Result<()>) -> Result<(), Error> {
-        let (log, Closed { segment, end, cuts }) = (Arc::clone(&self.log), self.old.clone());
+        let (log, Closed { segment, end, truncations }) = (Arc::clone(&self.log), self.old.clone());
         let failed = Error::io("replace segment", &segment.path);
         // Sync before taking the lock: it is slow, and no other thread uses this file yet.
         self.file.sync_all().map_err(failed)?;
-        let _upkeep = lock(&log.upkeep);
+        let _maintenance = lock(&log.maintenance_lock);
         log.alive()?;
         let first = segment.first_index();
         let is_closed = !log.state().is_last(&segment);
-        if !log.holds(&segment) || !segment.is_uncut_since(cuts) || !is_closed {
+        if !log.contains_segment(&segment) || !segment.is_uncut_since(truncations) || !is_closed {
             return Err(Error::Gone { index: first });
         }
-        if self.frontier != end {
+        if self.log_tail != end {
             let reason = format!(
                 "cannot replace segment {first}: the new entries differ from the original ones"
             );
@@ -193,8 +193,8 @@ impl Rewrite {
         let new = Arc::new(new);
         let freed = {
             let mut state = log.state();
-            if old.started() {
-                new.set_started();
+            if old.has_checkpoint() {
+                new.set_has_checkpoint();
             }
             let at = state.segment_of(old.first_index()).expect("the log holds the segment");
             state.segments[at] = Arc::clone(&new);
@@ -227,5 +227,5 @@ impl Drop for Rewrite {
 }
 
 fn path(segment: &Segment, generation: u64) -> PathBuf {
-    segment.beside(&format!("{generation:016x}.{REWRITTEN}"))
+    segment.path_with(&format!("{generation:016x}.{REWRITTEN}"))
 }

@@ -39,7 +39,7 @@ impl Log {
     #[must_use]
     pub fn may_roll_after(&self, age: Duration, now: Timestamp) -> bool {
         let state = self.state();
-        let before = state.last().head.frontier.append_time;
+        let before = state.last().head.log_tail.append_time;
         state.may_roll() && before <= oldest(age, now)
     }
 
@@ -72,7 +72,7 @@ impl Log {
     pub fn roll_expired(&self, age: Duration, now: Timestamp) -> bool {
         let mut state = self.state();
         let holds_records = state.last().base_offset() < state.written.next_offset;
-        let is_expired = state.frontier.append_time < oldest(age, now) && state.planned.is_empty();
+        let is_expired = state.log_tail.append_time < oldest(age, now) && state.planned.is_empty();
         if !holds_records || !is_expired {
             return false;
         }
@@ -91,7 +91,7 @@ impl Log {
     fn append_time_of(&self, index: LogIndex) -> Result<Timestamp, Error> {
         let in_memory = {
             let state = self.state();
-            state.in_tail(index).map(|at| state.tail[at].header.append_time)
+            state.cached_at_index(index).map(|at| state.cached[at].header.append_time)
         };
         match in_memory {
             Some(time) => Ok(time),

@@ -1,7 +1,7 @@
 //! Salvages the intact prefix of a log that recovery rejected, so the rest can be fetched from the
 //! leader.
 //!
-//! Unlike a segment repair ([`Log::mend`]), this happens while the replica is quarantined. The
+//! Unlike a segment repair ([`Log::repair_segment`]), this happens while the replica is quarantined. The
 //! entries before the corruption are kept, the remaining files are set aside, and the leader's
 //! entries are appended from there on.
 //!
@@ -14,19 +14,19 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use tidelog_types::{GroupId, LogIndex};
+use tidelog_types::{LogIndex, RaftGroupId};
 
 use super::compacted::Compacted;
 use super::env::{Config, Env};
 use super::recover::Purpose;
-use super::repair::{ROTTEN, keep_aside};
+use super::repair::{CORRUPT_COPY, save_copy};
 use super::state::State;
 use super::{Log, directory, file_name, lock};
-use crate::checkpoint::StartPoint;
+use crate::checkpoint::Checkpoint;
 use crate::disk::{self, Open};
 use crate::error::{Error, OpenError};
 use crate::full_disk::Failure;
-use crate::log_tail::Frontier;
+use crate::log_tail::LogTail;
 use crate::segment::{Head, Segment};
 
 /// The marker file of a log that may have lost entries and must catch up.
@@ -53,7 +53,7 @@ impl Log {
     ///
     /// # Errors
     /// The marker cannot be written.
-    pub fn mark_damaged(env: &Env, group: GroupId) -> Result<(), OpenError> {
+    pub fn mark_damaged(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
         mark_unfinished(env, &dir).map_err(OpenError::io("write the corruption marker in", dir))
     }
@@ -63,7 +63,7 @@ impl Log {
     ///
     /// # Errors
     /// The marker cannot be written.
-    pub fn mark_behind(env: &Env, group: GroupId) -> Result<(), OpenError> {
+    pub fn mark_behind(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
         let path = dir.join(UNFINISHED);
         let mark = || {
@@ -79,7 +79,7 @@ impl Log {
     ///
     /// # Errors
     /// The marker cannot be read.
-    pub fn is_behind(env: &Env, group: GroupId) -> Result<bool, OpenError> {
+    pub fn is_behind(env: &Env, group: RaftGroupId) -> Result<bool, OpenError> {
         let dir = directory(&env.data, group);
         is_marked_behind(env, &dir).map_err(OpenError::io("read the catch-up marker in", dir))
     }
@@ -91,7 +91,7 @@ impl Log {
     ///
     /// # Errors
     /// The same as for [`Log::open`], except for corruption.
-    pub fn salvage(env: &Env, group: GroupId, config: &Config) -> Result<Salvaged, OpenError> {
+    pub fn salvage(env: &Env, group: RaftGroupId, config: &Config) -> Result<Salvaged, OpenError> {
         let dir = directory(&env.data, group);
         let mark_damaged = || {
             mark_unfinished(env, &dir)
@@ -113,8 +113,8 @@ impl Log {
                 Err(err) => return Err(err),
             };
             mark_damaged()?;
-            let cut = cut_at(env, &dir, &path, position);
-            if !cut.map_err(OpenError::io("set aside", path))? {
+            let truncated = truncate_at(env, &dir, &path, position);
+            if !truncated.map_err(OpenError::io("set aside", path))? {
                 // The log is intact but ends below its durable mark. The leader supplies the rest.
                 mark = LogIndex::ZERO;
             }
@@ -125,42 +125,42 @@ impl Log {
     ///
     /// # Errors
     /// A file cannot be renamed or removed.
-    pub fn set_aside(env: &Env, group: GroupId) -> Result<(), OpenError> {
+    pub fn set_aside(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
         let io = |err| OpenError::io("set aside", dir.clone())(err);
         mark_unfinished(env, &dir).map_err(io)?;
         move_aside(env, &dir, LogIndex::ZERO, None).map(drop).map_err(io)
     }
 
-    /// Discards a salvaged log's entries and restarts it empty, at the checkpoint `start` or else
+    /// Discards a salvaged log's entries and restarts it empty, at the checkpoint `checkpoint` or else
     /// at index 0. Blocks.
     ///
     /// # Errors
     /// The disk is full or has failed.
     pub fn begin_again(
         env: &Env,
-        group: GroupId,
+        group: RaftGroupId,
         config: &Config,
-        start: Option<&StartPoint>,
+        checkpoint: Option<&Checkpoint>,
     ) -> Result<Arc<Self>, OpenError> {
         let dir = directory(&env.data, group);
-        let frontier = start.map_or_else(Frontier::default, |start| start.frontier);
-        let first = frontier.next_index();
+        let log_tail = checkpoint.map_or_else(LogTail::default, |checkpoint| checkpoint.frontier);
+        let first = log_tail.next_index();
         Self::set_aside(env, group)?;
         let begin = || -> Result<Segment, Failure> {
-            if let Some(start) = start {
+            if let Some(checkpoint) = checkpoint {
                 disk::try_replace(
                     &*env.disk,
                     &dir.join(file_name(first, "start")),
-                    &start.encode(),
+                    &checkpoint.encode(),
                 )?;
             }
-            let head = Head { group, generation: (env.generations)(), frontier };
+            let head = Head { group, generation: (env.generations)(), log_tail };
             Segment::create(&env.disk, dir.join(file_name(first, "log")), head)
         };
         let segment = begin().map_err(OpenError::failed("recreate the log in", dir.clone()))?;
-        segment.set_started();
-        let state = State::new([Arc::new(segment)].into(), frontier);
+        segment.set_has_checkpoint();
+        let state = State::new([Arc::new(segment)].into(), log_tail);
         Ok(Self::new(env.clone(), group, config.clone(), state))
     }
 
@@ -170,9 +170,9 @@ impl Log {
     /// # Errors
     /// The disk is full or has failed.
     pub fn finish_salvage(&self) -> Result<(), Error> {
-        let _upkeep = lock(&self.upkeep);
-        let _turn = lock(&self.turn);
-        self.settle()?;
+        let _maintenance = lock(&self.maintenance_lock);
+        let _flush = lock(&self.flush_lock);
+        self.flush_all()?;
         let end = self.synced_end();
         let finish = || {
             // The log may be shorter than before. That is safe: the leader has every committed
@@ -216,18 +216,18 @@ fn is_marked_behind(env: &Env, dir: &Path) -> io::Result<bool> {
 /// Whether all of a log's segments have been set aside.
 fn is_emptied(env: &Env, dir: &Path) -> io::Result<bool> {
     let names = env.disk.list(dir)?;
-    let set_aside = |name: &String| name.ends_with(ROTTEN) || name.ends_with(ASIDE);
+    let set_aside = |name: &String| name.ends_with(CORRUPT_COPY) || name.ends_with(ASIDE);
     Ok(!names.iter().any(|name| name.ends_with(".log")) && names.iter().any(set_aside))
 }
 
 /// Truncates the log before the corruption at `position` in `path`, keeping a copy of that file.
 /// Returns `false` if the log already ended there.
-fn cut_at(env: &Env, dir: &Path, path: &Path, position: u64) -> io::Result<bool> {
+fn truncate_at(env: &Env, dir: &Path, path: &Path, position: u64) -> io::Result<bool> {
     let disk = &*env.disk;
     let damaged =
         index_of(path).ok_or_else(|| io::Error::other("the file does not belong to a segment"))?;
     let whole_entries = position > 0;
-    let mut cut = if whole_entries {
+    let mut truncated = if whole_entries {
         move_aside(env, dir, damaged.next(), None)?
     } else {
         move_aside(env, dir, damaged, Some(damaged))?
@@ -235,19 +235,24 @@ fn cut_at(env: &Env, dir: &Path, path: &Path, position: u64) -> io::Result<bool>
     if whole_entries {
         let file = disk.open(path, Open::Write)?;
         if file.len()? > position {
-            keep_aside(disk, path, &path.with_extension(ROTTEN))?;
+            save_copy(disk, path, &path.with_extension(CORRUPT_COPY))?;
             file.set_len(position)?;
             file.sync_all()?;
             disk.sync_dir(dir)?;
-            cut = true;
+            truncated = true;
         }
     }
-    Ok(cut)
+    Ok(truncated)
 }
 
 /// Sets aside the segments that start at or after `from`, and returns whether there were any. The
 /// `corrupt` one is kept for diagnosis, and the others only until the salvage finishes.
-fn move_aside(env: &Env, dir: &Path, from: LogIndex, rotten: Option<LogIndex>) -> io::Result<bool> {
+fn move_aside(
+    env: &Env,
+    dir: &Path,
+    from: LogIndex,
+    corrupt: Option<LogIndex>,
+) -> io::Result<bool> {
     let disk = &*env.disk;
     let names = disk.list(dir)?;
     let of_segments =
@@ -257,11 +262,11 @@ fn move_aside(env: &Env, dir: &Path, from: LogIndex, rotten: Option<LogIndex>) -
     // Go newest first, so that a crash cannot leave a gap between segments.
     for index in indexes.iter().rev() {
         for extension in ["start", "idx"] {
-            disk::remove_if_there(disk, &dir.join(file_name(*index, extension)))?;
+            disk::remove_if_exists(disk, &dir.join(file_name(*index, extension)))?;
         }
         let log = dir.join(file_name(*index, "log"));
         if disk.exists(&log)? {
-            let kept = if Some(*index) == rotten { ROTTEN } else { ASIDE };
+            let kept = if Some(*index) == corrupt { CORRUPT_COPY } else { ASIDE };
             disk.rename(&log, &log.with_extension(kept))?;
         }
         disk.sync_dir(dir)?;

@@ -8,7 +8,7 @@ use tidelog_types::LogIndex;
 
 use super::{Log, lock};
 use crate::error::Error;
-use crate::log_tail::Frontier;
+use crate::log_tail::LogTail;
 use crate::segment::{Head, Scanner, Segment};
 
 /// Corruption that a scrub found in one segment.
@@ -27,9 +27,9 @@ pub struct Damage {
 /// Which file of a segment is corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamagedFile {
-    /// The segment file itself. Repair it with [`Log::mend`].
+    /// The segment file itself. Repair it with [`Log::repair_segment`].
     Entries,
-    /// The checkpoint of a segment other than the first. Remove it with [`Log::forget_start`].
+    /// The checkpoint of a segment other than the first. Remove it with [`Log::remove_checkpoint`].
     Start,
     /// The checkpoint of the first segment, which cannot be recreated locally.
     FirstStart,
@@ -63,11 +63,11 @@ pub struct Scrub {
 struct Scan {
     segment: Arc<Segment>,
     scanner: Scanner,
-    frontier: Frontier,
+    log_tail: LogTail,
     /// The log tail that the segment must end with, if it is closed.
-    end: Option<Frontier>,
+    end: Option<LogTail>,
     /// The byte ranges of padding that is not zero.
-    stains: Vec<Range<u64>>,
+    bad_padding: Vec<Range<u64>>,
 }
 
 impl Scrub {
@@ -93,20 +93,20 @@ impl Scrub {
         let Some(mut scan) = self.scan.take() else { return self.begin(bytes) };
         let found = scan.read(bytes as u64);
         // A concurrent truncation or purge invalidates the result. Rescan what remains.
-        if scan.segment.unmoved(&scan.scanner).is_err() {
+        if scan.segment.check_unchanged(&scan.scanner).is_err() {
             self.from = scan.segment.first_index();
             return Ok(Scrubbed::Clean(0));
         }
         match found {
             Ok((read, is_over)) => {
-                let stains = std::mem::take(&mut scan.stains);
-                let blanked = self.log.blank(&scan, &stains)?;
+                let bad_padding = std::mem::take(&mut scan.bad_padding);
+                let zeroed = self.log.zero_padding(&scan, &bad_padding)?;
                 if is_over {
                     self.log.keep_indexed(&scan.segment);
                 } else {
                     self.scan = Some(scan);
                 }
-                Ok(blanked.map_or(Scrubbed::Clean(read), Scrubbed::Blanked))
+                Ok(zeroed.map_or(Scrubbed::Clean(read), Scrubbed::Blanked))
             }
             Err(err) if err.is_damage() => {
                 Ok(self.damaged(&scan.segment, DamagedFile::Entries, with_source(&err)))
@@ -122,28 +122,28 @@ impl Scrub {
             return Ok(Scrubbed::Over);
         };
         self.from = segment.first_index().next();
-        let scan = match segment.scan_apart(chunk) {
-            Err(_) if !self.log.holds(&segment) => return Ok(Scrubbed::Clean(0)),
+        let scan = match segment.scan_separately(chunk) {
+            Err(_) if !self.log.contains_segment(&segment) => return Ok(Scrubbed::Clean(0)),
             scanner => Scan {
-                frontier: segment.head.frontier,
+                log_tail: segment.head.log_tail,
                 scanner: scanner?,
                 segment: Arc::clone(&segment),
                 end,
-                stains: Vec::new(),
+                bad_padding: Vec::new(),
             },
         };
-        let head_holds = match segment.head_holds() {
+        let head_is_valid = match segment.head_is_valid() {
             // The segment was purged, truncated or rewritten concurrently. That is handled below.
-            Err(_) if !self.log.holds(&segment) => false,
+            Err(_) if !self.log.contains_segment(&segment) => false,
             Err(err) if err.is_damage() => false,
             held => held?,
         };
-        let start_holds = self.start_holds(&segment)?;
-        if !self.log.holds(&segment) {
+        let checkpoint_is_valid = self.checkpoint_is_valid(&segment)?;
+        if !self.log.contains_segment(&segment) {
             return Ok(Scrubbed::Clean(0));
         }
         let path = segment.path.display();
-        if !head_holds {
+        if !head_is_valid {
             return Ok(self.damaged(
                 &segment,
                 DamagedFile::Entries,
@@ -152,7 +152,7 @@ impl Scrub {
         }
         // Scan the entries even if the checkpoint is corrupt.
         self.scan = Some(scan);
-        if !start_holds {
+        if !checkpoint_is_valid {
             let is_first = self.log.first_index() == segment.first_index();
             let place = if is_first { DamagedFile::FirstStart } else { DamagedFile::Start };
             return Ok(self.damaged(&segment, place, format!("{path}: checkpoint is corrupt")));
@@ -160,12 +160,12 @@ impl Scrub {
         Ok(Scrubbed::Clean(Head::BYTES as u64))
     }
 
-    fn start_holds(&self, segment: &Segment) -> Result<bool, Error> {
-        if !segment.started() || segment.first_index() == LogIndex::ZERO {
+    fn checkpoint_is_valid(&self, segment: &Segment) -> Result<bool, Error> {
+        if !segment.has_checkpoint() || segment.first_index() == LogIndex::ZERO {
             return Ok(true);
         }
-        match self.log.start_at(segment.first_index()) {
-            Ok(start) => Ok(start.frontier == segment.head.frontier),
+        match self.log.checkpoint_at(segment.first_index()) {
+            Ok(checkpoint) => Ok(checkpoint.frontier == segment.head.log_tail),
             Err(Error::Corrupt { .. }) => Ok(false),
             Err(Error::Gone { .. }) => Ok(true),
             Err(err) => Err(err),
@@ -188,17 +188,17 @@ impl Scan {
         let mut read = 0;
         while read < bytes {
             let Some(entry) = self.segment.next(&mut self.scanner)? else {
-                if self.end.is_some_and(|end| end != self.frontier) {
+                if self.end.is_some_and(|end| end != self.log_tail) {
                     let reason = "segment does not connect to the next one".to_owned();
                     return Err(self.segment.corrupt(self.segment.end(), reason));
                 }
                 return Ok((read, true));
             };
-            if !entry.follows(&self.frontier) {
-                return Err(self.segment.broken(&self.scanner, entry.position));
+            if !entry.follows(&self.log_tail) {
+                return Err(self.segment.gap_error(&self.scanner, entry.position));
             }
-            self.frontier = entry.envelope.header.frontier();
-            self.stains.extend(entry.stain);
+            self.log_tail = entry.envelope.header.log_tail();
+            self.bad_padding.extend(entry.bad_padding);
             read += entry.end - entry.position;
         }
         Ok((read, false))
@@ -207,27 +207,33 @@ impl Scan {
 
 impl Log {
     /// The first segment that starts at or after `from`, with its final log tail if it is closed.
-    fn segment_at_or_after(&self, from: LogIndex) -> Option<(Arc<Segment>, Option<Frontier>)> {
+    fn segment_at_or_after(&self, from: LogIndex) -> Option<(Arc<Segment>, Option<LogTail>)> {
         let state = self.state();
         let at = state.segments.partition_point(|segment| segment.first_index() < from);
         let segment = state.segments.get(at)?;
-        let end = state.segments.get(at + 1).map(|next| next.head.frontier);
+        let end = state.segments.get(at + 1).map(|next| next.head.log_tail);
         Some((Arc::clone(segment), end))
     }
 
     /// Zeroes the corrupt padding that a scan found. Returns a one-line description, if there was
     /// any.
-    fn blank(&self, scan: &Scan, stains: &[Range<u64>]) -> Result<Option<String>, Error> {
-        let Some(first) = stains.first() else { return Ok(None) };
+    fn zero_padding(
+        &self,
+        scan: &Scan,
+        bad_padding: &[Range<u64>],
+    ) -> Result<Option<String>, Error> {
+        let Some(first) = bad_padding.first() else { return Ok(None) };
         let segment = &scan.segment;
-        let _upkeep = lock(&self.upkeep);
+        let _maintenance = lock(&self.maintenance_lock);
         self.alive()?;
         // After a concurrent purge, truncation or rewrite, these ranges may hold other data.
-        if segment.unmoved(&scan.scanner).is_err() {
+        if segment.check_unchanged(&scan.scanner).is_err() {
             return Ok(None);
         }
-        segment.blank(stains).map_err(Error::io("zero the padding in", &segment.path))?;
-        let (path, places) = (segment.path.display(), stains.len());
+        segment
+            .zero_padding(bad_padding)
+            .map_err(Error::io("zero the padding in", &segment.path))?;
+        let (path, places) = (segment.path.display(), bad_padding.len());
         Ok(Some(format!(
             "{path}: corrupt padding in {places} places, first at byte {}",
             first.start
@@ -249,7 +255,7 @@ impl Log {
     }
 
     /// Whether the segment is still part of the log.
-    pub(super) fn holds(&self, segment: &Arc<Segment>) -> bool {
+    pub(super) fn contains_segment(&self, segment: &Arc<Segment>) -> bool {
         self.state().segments.iter().any(|held| Arc::ptr_eq(held, segment))
     }
 }

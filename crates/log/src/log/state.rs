@@ -11,22 +11,22 @@ use tidelog_types::{LogIndex, Timestamp};
 
 use super::compacted::Compacted;
 use super::env::{Done, Listener};
-use super::recycle::Spares;
-use crate::checkpoint::StartPoint;
+use super::recycle::RecycledFiles;
+use crate::checkpoint::Checkpoint;
 use crate::entry::{Body, Entry, Header};
 use crate::envelope::Table;
-use crate::log_tail::Frontier;
+use crate::log_tail::LogTail;
 use crate::segment::{Head, Segment, newest_in_batch};
 
 /// A queue is never shrunk below this capacity.
-const QUEUE_ROOM_MIN: usize = 16;
+const QUEUE_CAPACITY_MIN: usize = 16;
 
 /// The estimated memory overhead of a cached entry, in addition to its body.
-const HELD_BYTES: u64 = 256;
+const ENTRY_OVERHEAD_BYTES: u64 = 256;
 
 /// An entry in the log's cache.
 #[derive(Clone, Debug)]
-pub(super) struct Held {
+pub(super) struct CachedEntry {
     pub(super) header: Header,
     pub(super) batches: SmallVec<[Info; 1]>,
     pub(super) table: Table,
@@ -37,9 +37,9 @@ pub(super) struct Held {
     pub(super) begins: bool,
 }
 
-impl Held {
+impl CachedEntry {
     pub(super) fn cost(&self) -> u64 {
-        HELD_BYTES + u64::from(self.table.body_bytes())
+        ENTRY_OVERHEAD_BYTES + u64::from(self.table.body_bytes())
     }
 
     /// The newest record timestamp in the entry.
@@ -68,9 +68,9 @@ impl Held {
 /// - `planned` lists the segments that pending entries start and that have no file yet.
 pub(super) struct State {
     /// The end of the whole log, including unwritten entries.
-    pub(super) frontier: Frontier,
+    pub(super) log_tail: LogTail,
     /// The end of the entries that have been written to files.
-    pub(super) written: Frontier,
+    pub(super) written: LogTail,
     /// The first index that is not synced. It trails `written` when the sync is deferred.
     pub(super) synced_end: LogIndex,
     /// Forces the next flush to sync, even if syncs are normally deferred.
@@ -78,20 +78,20 @@ pub(super) struct State {
     /// The segments, oldest first. There is always at least one.
     pub(super) segments: VecDeque<Arc<Segment>>,
     /// The log tail before each segment whose file does not exist yet.
-    pub(super) planned: VecDeque<Frontier>,
+    pub(super) planned: VecDeque<LogTail>,
     /// The size that the newest segment, planned or not, will have once all entries are written.
     pub(super) fill: u64,
-    pub(super) tail: VecDeque<Held>,
+    pub(super) cached: VecDeque<CachedEntry>,
     pub(super) done: Vec<Done>,
     /// Closed segments whose index files still have to be written.
     pub(super) unindexed: VecDeque<Arc<Segment>>,
     /// Checkpoints that still have to be written.
-    pub(super) starts: BTreeMap<LogIndex, StartPoint>,
+    pub(super) checkpoints: BTreeMap<LogIndex, Checkpoint>,
     pub(super) poison: Option<Arc<io::Error>>,
     /// Whether a full disk poisons the log instead of making it wait.
-    pub(super) ends: bool,
+    pub(super) fails_when_full: bool,
     /// Whether pending writes are waiting for free disk space.
-    pub(super) waits: bool,
+    pub(super) waits_for_space: bool,
     pub(super) listeners: Vec<Listener>,
     /// How far the closed segments are compacted.
     pub(super) compacted: Compacted,
@@ -99,33 +99,33 @@ pub(super) struct State {
     pub(super) uncompactions: u64,
     /// Whether the next entry starts a new segment, even if the active one is not full.
     pub(super) rolls: bool,
-    pub(super) spares: Spares,
+    pub(super) recycled_files: RecycledFiles,
 }
 
 impl State {
     /// The state of a log that ends at `written` and is fully synced.
-    pub(super) fn new(segments: VecDeque<Arc<Segment>>, written: Frontier) -> Self {
+    pub(super) fn new(segments: VecDeque<Arc<Segment>>, written: LogTail) -> Self {
         let fill = segments.back().map_or(Head::BYTES as u64, |last| last.end());
         Self {
-            frontier: written,
+            log_tail: written,
             written,
             synced_end: written.next_index(),
             syncs: false,
             segments,
             planned: VecDeque::new(),
             fill,
-            tail: VecDeque::new(),
+            cached: VecDeque::new(),
             done: Vec::new(),
             unindexed: VecDeque::new(),
-            starts: BTreeMap::new(),
+            checkpoints: BTreeMap::new(),
             poison: None,
-            ends: false,
-            waits: false,
+            fails_when_full: false,
+            waits_for_space: false,
             listeners: Vec::new(),
             compacted: Compacted::default(),
             uncompactions: 0,
             rolls: false,
-            spares: Spares::default(),
+            recycled_files: RecycledFiles::default(),
         }
     }
 
@@ -157,20 +157,20 @@ impl State {
     }
 
     pub(super) fn has_pending(&self) -> bool {
-        self.frontier.last != self.written.last || !self.done.is_empty()
+        self.log_tail.last != self.written.last || !self.done.is_empty()
     }
 
     /// The position of the entry `index` in the cache, if it is cached.
-    pub(super) fn in_tail(&self, index: LogIndex) -> Option<usize> {
-        let first = self.tail.front()?.header.position.index;
+    pub(super) fn cached_at_index(&self, index: LogIndex) -> Option<usize> {
+        let first = self.cached.front()?.header.position.index;
         let at = usize::try_from(index.0.checked_sub(first.0)?).ok()?;
-        (at < self.tail.len()).then_some(at)
+        (at < self.cached.len()).then_some(at)
     }
 
     /// The entries that have not been written to a file.
-    pub(super) fn pending(&self) -> Vec<Held> {
-        match self.in_tail(self.written.next_index()) {
-            Some(at) => self.tail.range(at..).cloned().collect(),
+    pub(super) fn pending(&self) -> Vec<CachedEntry> {
+        match self.cached_at_index(self.written.next_index()) {
+            Some(at) => self.cached.range(at..).cloned().collect(),
             None => Vec::new(),
         }
     }
@@ -184,38 +184,38 @@ impl State {
     pub(super) fn evict(&mut self, end: LogIndex) -> u64 {
         let end = end.min(self.written.next_index());
         let mut freed = 0;
-        while let Some(held) = self.tail.front()
-            && held.header.position.index < end
+        while let Some(cached) = self.cached.front()
+            && cached.header.position.index < end
         {
-            freed += held.cost();
-            self.tail.pop_front();
+            freed += cached.cost();
+            self.cached.pop_front();
         }
-        give_room_back(&mut self.tail);
+        shrink_queue(&mut self.cached);
         freed
     }
 
     /// Removes the entries from `end` on from the cache, and returns the bytes freed.
-    pub(super) fn cut_tail(&mut self, end: LogIndex) -> u64 {
+    pub(super) fn truncate_cache(&mut self, end: LogIndex) -> u64 {
         let mut freed = 0;
-        while let Some(held) = self.tail.back()
-            && held.header.position.index >= end
+        while let Some(cached) = self.cached.back()
+            && cached.header.position.index >= end
         {
-            freed += held.cost();
-            self.tail.pop_back();
+            freed += cached.cost();
+            self.cached.pop_back();
         }
-        give_room_back(&mut self.tail);
+        shrink_queue(&mut self.cached);
         freed
     }
 
-    pub(super) fn drop_tail(&mut self) -> u64 {
-        std::mem::take(&mut self.tail).into_iter().map(|held| held.cost()).sum()
+    pub(super) fn clear_cache(&mut self) -> u64 {
+        std::mem::take(&mut self.cached).into_iter().map(|cached| cached.cost()).sum()
     }
 }
 
 /// Releases a queue's excess capacity. A broker has thousands of logs, and they must not all keep
 /// their peak allocation.
-fn give_room_back<T>(queue: &mut VecDeque<T>) {
-    let wanted = (queue.len() * 2).max(QUEUE_ROOM_MIN);
+fn shrink_queue<T>(queue: &mut VecDeque<T>) {
+    let wanted = (queue.len() * 2).max(QUEUE_CAPACITY_MIN);
     if queue.capacity() > wanted * 2 {
         queue.shrink_to(wanted);
     }
@@ -226,14 +226,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_gives_back_the_room_of_what_has_left_it() {
+    fn a_draining_queue_releases_its_capacity() {
         let mut queue: VecDeque<u64> = (0..100_000).collect();
         let mut moves = 0;
         while queue.pop_front().is_some() {
-            let room = queue.capacity();
-            give_room_back(&mut queue);
-            moves += u32::from(queue.capacity() < room);
-            assert!(queue.capacity() <= (queue.len() * 4).max(QUEUE_ROOM_MIN * 2));
+            let capacity = queue.capacity();
+            shrink_queue(&mut queue);
+            moves += u32::from(queue.capacity() < capacity);
+            assert!(queue.capacity() <= (queue.len() * 4).max(QUEUE_CAPACITY_MIN * 2));
         }
         assert!(moves < 20, "moved {moves} times");
     }

@@ -9,7 +9,7 @@
 use std::io;
 use std::path::Path;
 
-use tidelog_types::GroupId;
+use tidelog_types::RaftGroupId;
 
 use super::env::Env;
 use super::{Log, directory, lock};
@@ -25,7 +25,7 @@ impl Log {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn has_torn_marker(env: &Env, group: GroupId) -> io::Result<bool> {
+    pub fn has_torn_marker(env: &Env, group: RaftGroupId) -> io::Result<bool> {
         env.disk.exists(&directory(&env.data, group).join(TORN))
     }
 
@@ -36,11 +36,11 @@ impl Log {
     /// The disk failed.
     pub fn clear_torn_marker(&self) -> io::Result<()> {
         // A closed log must not remove the marker of the log that is opened after it.
-        let _upkeep = lock(&self.upkeep);
+        let _maintenance = lock(&self.maintenance_lock);
         if self.poisoned().is_some() {
             return Ok(());
         }
-        disk::remove_if_there(&*self.env.disk, &self.dir.join(TORN)).map(drop)
+        disk::remove_if_exists(&*self.env.disk, &self.dir.join(TORN)).map(drop)
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::io::{self, IoSlice};
 
-use tidelog_types::GroupId;
+use tidelog_types::RaftGroupId;
 
 use crate::disk::File;
-use crate::log_tail::{FRONTIER_BYTES, Frontier};
+use crate::log_tail::{LOG_TAIL_BYTES, LogTail};
 use crate::wire::Reader;
 
 /// The header of a segment file. It is written once, before any entry.
@@ -23,9 +23,9 @@ use crate::wire::Reader;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
-    pub(crate) group: GroupId,
+    pub(crate) group: RaftGroupId,
     pub(crate) generation: u64,
-    pub(crate) frontier: Frontier,
+    pub(crate) log_tail: LogTail,
 }
 
 const MAGIC: &[u8; 8] = b"tidesegm";
@@ -48,7 +48,7 @@ impl Head {
         out[12..16].copy_from_slice(&(Self::BYTES as u32).to_be_bytes());
         out[16..36].copy_from_slice(&self.group.to_bytes());
         out[40..48].copy_from_slice(&self.generation.to_be_bytes());
-        out[48..48 + FRONTIER_BYTES].copy_from_slice(&self.frontier.encode());
+        out[48..48 + LOG_TAIL_BYTES].copy_from_slice(&self.log_tail.encode());
         let crc = crc32c::crc32c(&out[..124]);
         out[124..].copy_from_slice(&crc.to_be_bytes());
         out
@@ -77,12 +77,12 @@ impl Head {
             return Err(HeadError::Bad("segment header fails its CRC"));
         }
         reader.u32();
-        let group = GroupId::from_bytes(reader.array());
+        let group = RaftGroupId::from_bytes(reader.array());
         reader.u32();
         let generation = reader.u64();
-        let frontier = Frontier::decode(&mut reader);
-        let frontier =
-            frontier.ok_or(HeadError::Bad("segment header has an index or offset out of range"))?;
-        Ok(Self { group, generation, frontier })
+        let log_tail = LogTail::decode(&mut reader);
+        let log_tail =
+            log_tail.ok_or(HeadError::Bad("segment header has an index or offset out of range"))?;
+        Ok(Self { group, generation, log_tail })
     }
 }

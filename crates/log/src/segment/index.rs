@@ -101,7 +101,7 @@ impl Index {
 
     /// Removes the points from `index` on. The newest timestamp may then belong to a truncated
     /// entry. That is safe: a search by time may start too early, but never too late.
-    pub(crate) fn cut(&mut self, index: LogIndex) {
+    pub(crate) fn truncate(&mut self, index: LogIndex) {
         let keep = self.points.partition_point(|point| point.index < index);
         self.points.truncate(keep);
     }

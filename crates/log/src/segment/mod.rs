@@ -19,8 +19,8 @@ use tidelog_types::{LogIndex, Offset, Timestamp, canary};
 pub(crate) use head::{Head, HeadError};
 pub(crate) use index::{Index, Point};
 pub(crate) use preallocate::torn_bytes;
-pub(crate) use recycle::SPARE;
-pub(crate) use scan::{ScanError, Scanned, Scanner, find_behind};
+pub(crate) use recycle::RECYCLED;
+pub(crate) use scan::{ScanError, Scanned, Scanner, find_sync_proof};
 pub use slice::SegmentSlice;
 pub(crate) use timestamps::newest_in_batch;
 
@@ -62,13 +62,13 @@ pub(crate) struct Segment {
     uncached_end: AtomicU64,
     /// The position of each truncation so far. Readers use it to detect that their bytes were
     /// replaced.
-    cuts: Mutex<Vec<u64>>,
+    truncations: Mutex<Vec<u64>>,
     /// Whether the file was deleted or replaced.
     dead: AtomicBool,
     /// Whether a read has found corruption.
     damaged: AtomicBool,
     /// Whether the segment's checkpoint is on disk, or the segment needs none.
-    started: AtomicBool,
+    has_checkpoint: AtomicBool,
 }
 
 impl Segment {
@@ -93,10 +93,10 @@ impl Segment {
             file_end: AtomicU64::new(end),
             recycled: AtomicBool::new(false),
             uncached_end: AtomicU64::new(0),
-            cuts: Mutex::default(),
+            truncations: Mutex::default(),
             dead: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
-            started: AtomicBool::new(false),
+            has_checkpoint: AtomicBool::new(false),
         }
     }
 
@@ -104,7 +104,7 @@ impl Segment {
     /// written, so a file with entries and an invalid header is corrupt, never torn.
     pub(crate) fn create(disk: &Arc<dyn Disk>, path: PathBuf, head: Head) -> Result<Self, Failure> {
         let dir = path.parent().ok_or_else(|| io::Error::other("segment without a directory"))?;
-        let file = disk::write_anew(&**disk, &path, |file| {
+        let file = disk::write_new_file(&**disk, &path, |file| {
             head.write(file)?;
             file.sync_all()
         })?;
@@ -115,31 +115,31 @@ impl Segment {
     }
 
     pub(crate) fn first_index(&self) -> LogIndex {
-        self.head.frontier.next_index()
+        self.head.log_tail.next_index()
     }
 
     pub(crate) fn base_offset(&self) -> Offset {
-        self.head.frontier.next_offset
+        self.head.log_tail.next_offset
     }
 
     pub(crate) fn end(&self) -> u64 {
         self.end.load(Ordering::Acquire)
     }
 
-    pub(crate) fn started(&self) -> bool {
-        self.started.load(Ordering::Acquire)
+    pub(crate) fn has_checkpoint(&self) -> bool {
+        self.has_checkpoint.load(Ordering::Acquire)
     }
 
-    pub(crate) fn set_started(&self) {
-        self.started.store(true, Ordering::Release);
+    pub(crate) fn set_has_checkpoint(&self) {
+        self.has_checkpoint.store(true, Ordering::Release);
     }
 
-    pub(crate) fn set_unstarted(&self) {
-        self.started.store(false, Ordering::Release);
+    pub(crate) fn clear_has_checkpoint(&self) {
+        self.has_checkpoint.store(false, Ordering::Release);
     }
 
     /// The path of this segment's file with another extension.
-    pub(crate) fn beside(&self, extension: &str) -> PathBuf {
+    pub(crate) fn path_with(&self, extension: &str) -> PathBuf {
         self.path.with_extension(extension)
     }
 
@@ -184,16 +184,16 @@ impl Segment {
     }
 
     /// Runs a lookup in the index, loading or rebuilding the index first if necessary. May block.
-    pub(crate) fn with_index<T>(&self, look: impl FnOnce(&Index) -> T) -> Result<T, Error> {
+    pub(crate) fn with_index<T>(&self, lookup: impl FnOnce(&Index) -> T) -> Result<T, Error> {
         if let Some(index) = &*lock(&self.index) {
-            return Ok(look(index));
+            return Ok(lookup(index));
         }
-        let cuts = self.cuts();
+        let truncations = self.truncations();
         let index = self.load_index()?;
-        let found = look(&index);
+        let found = lookup(&index);
         let mut held = lock(&self.index);
         // Don't cache the loaded index if the segment was truncated meanwhile: it is stale.
-        if held.is_none() && cuts == self.cuts() {
+        if held.is_none() && truncations == self.truncations() {
             *held = Some(index);
         }
         Ok(found)
@@ -221,7 +221,7 @@ impl Segment {
 
     /// Reads the index file. Returns `None` if it is corrupt, missing or stale. May block.
     pub(crate) fn stored_index(&self) -> Result<Option<Index>, Error> {
-        let path = self.beside("idx");
+        let path = self.path_with("idx");
         match disk::read_all(&*self.disk, &path) {
             Ok(bytes) => Ok(Index::decode(&bytes, self.head.generation, self.end())),
             Err(err) if err.kind() == io::ErrorKind::NotFound || disk::is_unreadable(&err) => {
@@ -260,10 +260,12 @@ impl Segment {
         else {
             return Ok(());
         };
-        let path = self.beside("idx");
-        disk::remove_if_there(&*self.disk, &path)?;
-        disk::write_anew(&*self.disk, &path, |file| file.write_at(&[io::IoSlice::new(&bytes)], 0))
-            .map(drop)
+        let path = self.path_with("idx");
+        disk::remove_if_exists(&*self.disk, &path)?;
+        disk::write_new_file(&*self.disk, &path, |file| {
+            file.write_at(&[io::IoSlice::new(&bytes)], 0)
+        })
+        .map(drop)
     }
 
     /// Starts a scan at the index point that `lookup` returns, or else at the first entry. The scan
@@ -271,19 +273,19 @@ impl Segment {
     pub(crate) fn seek(
         &self,
         chunk: usize,
-        look: impl FnOnce(&Index) -> Option<Point>,
+        lookup: impl FnOnce(&Index) -> Option<Point>,
     ) -> Result<Scanner, Error> {
         // Take the truncation count before reading, so that any later truncation is detected.
-        let cuts = self.cuts();
-        let point = self.with_index(look)?;
+        let truncations = self.truncations();
+        let point = self.with_index(lookup)?;
         let position = point.map_or(Head::BYTES as u64, |point| point.position);
-        Ok(self.scanner(position, chunk)?.since(cuts))
+        Ok(self.scanner(position, chunk)?.since(truncations))
     }
 
     /// Starts a scan at the first entry. May block.
     pub(crate) fn scan(&self, chunk: usize) -> Result<Scanner, Error> {
-        let cuts = self.cuts();
-        Ok(self.scanner(Head::BYTES as u64, chunk)?.since(cuts))
+        let truncations = self.truncations();
+        Ok(self.scanner(Head::BYTES as u64, chunk)?.since(truncations))
     }
 
     fn scanner(&self, position: u64, chunk: usize) -> Result<Scanner, Error> {
@@ -292,21 +294,21 @@ impl Segment {
 
     /// Starts a scan at the first entry with a separate file handle, which leaves the readers'
     /// cached handle and index untouched. May block.
-    pub(crate) fn scan_apart(&self, chunk: usize) -> Result<Scanner, Error> {
-        let cuts = self.cuts();
+    pub(crate) fn scan_separately(&self, chunk: usize) -> Result<Scanner, Error> {
+        let truncations = self.truncations();
         let file = disk::open_to_read(&*self.disk, &self.path);
         let file = file.map_err(Error::io("open segment", &self.path))?;
         let (start, end) = (Head::BYTES as u64, self.end());
-        Ok(Scanner::new(file, self.head.generation, start, end, chunk).since(cuts))
+        Ok(Scanner::new(file, self.head.generation, start, end, chunk).since(truncations))
     }
 
     /// Whether the header on disk still matches the one in memory. It opens a separate file handle.
     /// May block.
-    pub(crate) fn head_holds(&self) -> Result<bool, Error> {
+    pub(crate) fn head_is_valid(&self) -> Result<bool, Error> {
         let file = disk::open_to_read(&*self.disk, &self.path);
         let file = file.map_err(Error::io("open segment", &self.path))?;
         let mut head = [0; Head::BYTES];
-        let read = disk::read(&*file, &mut head, 0).map_err(|err| self.unread(0, err))?;
+        let read = disk::read(&*file, &mut head, 0).map_err(|err| self.read_error(0, err))?;
         Ok(Head::decode(&head[..read]) == Ok(self.head))
     }
 
@@ -321,17 +323,17 @@ impl Segment {
     }
 
     fn failed(&self, scanner: &Scanner, err: ScanError) -> Error {
-        match (self.unmoved(scanner), err) {
+        match (self.check_unchanged(scanner), err) {
             (Err(gone), _) => gone,
-            (Ok(()), ScanError::Io(err)) => self.unread(scanner.position(), err),
+            (Ok(()), ScanError::Io(err)) => self.read_error(scanner.position(), err),
             (Ok(()), ScanError::Flaw(position, flaw)) => self.corrupt(position, flaw.to_string()),
         }
     }
 
     /// The error for an entry that does not follow the previous one: `Gone` if a concurrent purge
     /// or truncation explains it, and `Corrupt` otherwise.
-    pub(crate) fn broken(&self, scanner: &Scanner, position: u64) -> Error {
-        match self.unmoved(scanner) {
+    pub(crate) fn gap_error(&self, scanner: &Scanner, position: u64) -> Error {
+        match self.check_unchanged(scanner) {
             Ok(()) => self.corrupt(position, "entry does not follow the previous one".to_owned()),
             Err(gone) => gone,
         }
@@ -341,7 +343,7 @@ impl Segment {
     /// can repair. The active segment must be rolled first: see [`Log::close_unreadable`].
     ///
     /// [`Log::close_unreadable`]: crate::Log::close_unreadable
-    pub(crate) fn unread(&self, position: u64, err: io::Error) -> Error {
+    pub(crate) fn read_error(&self, position: u64, err: io::Error) -> Error {
         if disk::is_unreadable(&err) && lock(&self.writer).is_none() {
             return self.corrupt(position, format!("cannot be read: {err}"));
         }
@@ -361,8 +363,8 @@ impl Segment {
     }
 
     /// Records a truncation at `end`, which also removes any preallocated space.
-    pub(crate) fn cut(&self, end: u64) {
-        lock(&self.cuts).push(end);
+    pub(crate) fn truncate(&self, end: u64) {
+        lock(&self.truncations).push(end);
         self.end.store(end, Ordering::Release);
         self.ends_at(end);
         *lock(&self.newest) = None;
@@ -387,7 +389,7 @@ impl Segment {
     }
 
     fn read_newest(&self) -> Result<Option<Option<Timestamp>>, Error> {
-        let path = self.beside("idx");
+        let path = self.path_with("idx");
         let file = match disk::open_to_read(&*self.disk, &path) {
             Ok(file) => file,
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -403,27 +405,28 @@ impl Segment {
 
     /// Fails if the segment was deleted or truncated since the scan began, which invalidates the
     /// scan's results.
-    pub(crate) fn unmoved(&self, scanner: &Scanner) -> Result<(), Error> {
+    pub(crate) fn check_unchanged(&self, scanner: &Scanner) -> Result<(), Error> {
         self.alive()?;
-        if scanner.cuts() != self.cuts() {
+        if scanner.truncations() != self.truncations() {
             return Err(Error::Gone { index: self.first_index() });
         }
         Ok(())
     }
 
     /// Whether the truncation count is still `truncations`.
-    pub(crate) fn is_uncut_since(&self, cuts: usize) -> bool {
-        self.cuts() == cuts
+    pub(crate) fn is_uncut_since(&self, truncations: usize) -> bool {
+        self.truncations() == truncations
     }
 
     /// How many times the segment has been truncated.
-    pub(crate) fn cuts(&self) -> usize {
-        lock(&self.cuts).len()
+    pub(crate) fn truncations(&self) -> usize {
+        lock(&self.truncations).len()
     }
 
     /// Whether the bytes below `end` are unchanged since the truncation count was `truncations`.
-    fn intact(&self, cuts: usize, end: u64) -> bool {
-        !self.dead.load(Ordering::Acquire) && lock(&self.cuts)[cuts..].iter().all(|cut| *cut >= end)
+    fn intact(&self, truncations: usize, end: u64) -> bool {
+        !self.dead.load(Ordering::Acquire)
+            && lock(&self.truncations)[truncations..].iter().all(|cut| *cut >= end)
     }
 
     fn alive(&self) -> Result<(), Error> {

@@ -16,7 +16,7 @@ use crate::envelope::ALIGN;
 use crate::full_disk::Failure;
 
 /// The most space that is preallocated at once. A small segment preallocates only its current size.
-const BLANK_BYTES_MAX: u64 = 256 * 1024;
+const PREALLOCATE_BYTES_MAX: u64 = 256 * 1024;
 
 /// Writes larger than this don't preallocate.
 const SMALL_BYTES_MAX: u64 = 32 * 1024;
@@ -30,7 +30,7 @@ const CHUNK_BYTES: u64 = 64 * 1024;
 impl Segment {
     /// Preallocates space after the entries written from `start` to `end`, if that write was small
     /// and grew the file. The caller holds the flush lock.
-    pub(crate) fn leave_room(&self, file: &dyn File, start: u64, end: u64) -> io::Result<()> {
+    pub(crate) fn preallocate(&self, file: &dyn File, start: u64, end: u64) -> io::Result<()> {
         if end <= self.file_end.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -38,32 +38,32 @@ impl Segment {
         if end - start > SMALL_BYTES_MAX {
             return Ok(());
         }
-        let room_end = (end + end.min(BLANK_BYTES_MAX)).next_multiple_of(BLOCK_BYTES);
-        let zeros = vec![0; (room_end - end) as usize];
+        let preallocated_end = (end + end.min(PREALLOCATE_BYTES_MAX)).next_multiple_of(BLOCK_BYTES);
+        let zeros = vec![0; (preallocated_end - end) as usize];
         match file.write_at(&[IoSlice::new(&zeros)], end).map_err(Failure::of_write) {
             Ok(()) => {
-                self.file_end.store(room_end, Ordering::Relaxed);
+                self.file_end.store(preallocated_end, Ordering::Relaxed);
                 Ok(())
             }
             // Preallocation is optional. Free the space, which may still be enough for entries.
-            Err(Failure::Full(_)) => self.cut_file(file, end),
+            Err(Failure::Full(_)) => self.truncate_file(file, end),
             Err(Failure::Final(err)) => Err(err),
         }
     }
 
     /// Truncates the file after its last entry. Returns whether anything was removed, in which case
     /// the file must be synced. The caller holds the flush lock.
-    pub(crate) fn give_back_room(&self) -> io::Result<bool> {
+    pub(crate) fn release_preallocated(&self) -> io::Result<bool> {
         let end = self.end();
         if self.file_end.load(Ordering::Relaxed) <= end {
             return Ok(false);
         }
-        self.cut_file(&*self.writer()?, end)?;
+        self.truncate_file(&*self.writer()?, end)?;
         Ok(true)
     }
 
     /// Durably overwrites the given ranges, which must be padding, with zeros.
-    pub(crate) fn blank(&self, places: &[Range<u64>]) -> io::Result<()> {
+    pub(crate) fn zero_padding(&self, places: &[Range<u64>]) -> io::Result<()> {
         let file = self.disk.open(&self.path, Open::Write)?;
         for place in places {
             let zeros = vec![0; (place.end - place.start) as usize];
@@ -74,7 +74,7 @@ impl Segment {
 
     /// Truncates the file to `end`, which must not cut off any entry. The caller holds the flush
     /// lock.
-    pub(crate) fn cut_file(&self, file: &dyn File, end: u64) -> io::Result<()> {
+    pub(crate) fn truncate_file(&self, file: &dyn File, end: u64) -> io::Result<()> {
         file.set_len(end)?;
         self.ends_at(end);
         Ok(())
@@ -99,13 +99,13 @@ pub(crate) fn torn_bytes(
     if is_end_marked(file, generation, position)? {
         return Ok(0);
     }
-    Ok(blank_from(file, position, end)? - position)
+    Ok(zeros_from(file, position, end)? - position)
 }
 
 /// Finds where the trailing zeros start between `position` and the file's `end`. The result is
 /// rounded up to the entry alignment, because an entry can itself end with zeros.
-fn blank_from(file: &dyn File, mut position: u64, end: u64) -> io::Result<u64> {
-    let mut blank_from = position;
+fn zeros_from(file: &dyn File, mut position: u64, end: u64) -> io::Result<u64> {
+    let mut zeros_from = position;
     let mut chunk = vec![0; end.saturating_sub(position).min(CHUNK_BYTES) as usize];
     while position < end {
         let wanted = (end - position).min(CHUNK_BYTES) as usize;
@@ -114,9 +114,9 @@ fn blank_from(file: &dyn File, mut position: u64, end: u64) -> io::Result<u64> {
             break;
         }
         if let Some(last) = chunk[..read].iter().rposition(|byte| *byte != 0) {
-            blank_from = (position + last as u64 + 1).next_multiple_of(ALIGN).min(end);
+            zeros_from = (position + last as u64 + 1).next_multiple_of(ALIGN).min(end);
         }
         position += read as u64;
     }
-    Ok(blank_from)
+    Ok(zeros_from)
 }

@@ -21,7 +21,7 @@ use crate::disk::{self, Disk, File, Open};
 use crate::full_disk::Failure;
 
 /// The extension of a file that is kept for recycling.
-pub(crate) const SPARE: &str = "spare";
+pub(crate) const RECYCLED: &str = "spare";
 
 impl Segment {
     /// Like [`Segment::create`], but reuses the file at `source`. The file is renamed only after
@@ -29,18 +29,18 @@ impl Segment {
     /// longer exists.
     pub(crate) fn recycle(
         disk: &Arc<dyn Disk>,
-        spare: &Path,
+        source: &Path,
         path: PathBuf,
         head: Head,
     ) -> io::Result<Option<Self>> {
-        let file = match disk.open(spare, Open::Write) {
+        let file = match disk.open(source, Open::Write) {
             // The file was deleted, for example by an operator freeing disk space.
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened?,
         };
         // Don't overwrite a file that has other hard links: they may be a backup.
         if file.links()? > 1 {
-            return disk.remove_file(spare).map(|()| None);
+            return disk.remove_file(source).map(|()| None);
         }
         let start = Head::BYTES as u64;
         let segment = Self::new(Arc::clone(disk), path, head, Some(Arc::clone(&file)), start);
@@ -50,10 +50,10 @@ impl Segment {
         let named = file
             .write_at(&[IoSlice::new(&head), IoSlice::new(&mark)], 0)
             .and_then(|()| file.sync_all())
-            .and_then(|()| disk.rename(spare, &segment.path));
+            .and_then(|()| disk.rename(source, &segment.path));
         match named.map_err(Failure::of_write) {
             Ok(()) => {}
-            Err(Failure::Full(_)) => return disk.remove_file(spare).map(|()| None),
+            Err(Failure::Full(_)) => return disk.remove_file(source).map(|()| None),
             Err(Failure::Final(err)) => return Err(err),
         }
         disk.sync_dir(segment.path.parent().expect("a segment lies in a directory"))?;

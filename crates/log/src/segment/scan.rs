@@ -13,7 +13,7 @@ use super::newest_in_batch;
 use crate::disk::{self, File};
 use crate::entry::Kind;
 use crate::envelope::{self, ALIGN, ENVELOPE_BYTES_MIN, Envelope, Extent, Flaw};
-use crate::log_tail::Frontier;
+use crate::log_tail::LogTail;
 
 /// An entry read from a segment, with all its CRCs verified.
 #[derive(Clone, Debug)]
@@ -26,21 +26,21 @@ pub(crate) struct Scanned {
     /// The entry's body, as slices of the chunk that was read.
     pub(crate) parts: SmallVec<[Bytes; 1]>,
     /// The segment's truncation count when the scan began.
-    pub(crate) cuts: usize,
+    pub(crate) truncations: usize,
     /// The headers of the entry's batches.
     pub(crate) batches: SmallVec<[Info; 1]>,
     /// The byte range of the entry's padding, if it is not all zeros. No checksum covers padding,
     /// so this does not invalidate the entry. A scrub zeroes it again.
-    pub(crate) stain: Option<Range<u64>>,
+    pub(crate) bad_padding: Option<Range<u64>>,
 }
 
 impl Scanned {
     /// Whether this entry directly follows the given log tail, by index, offset and chain checksum.
-    pub(crate) fn follows(&self, frontier: &Frontier) -> bool {
+    pub(crate) fn follows(&self, log_tail: &LogTail) -> bool {
         let header = &self.envelope.header;
-        header.position.index == frontier.next_index()
-            && header.base_offset == frontier.next_offset
-            && header.chain == envelope::chain(frontier.chain, header, &self.envelope.table)
+        header.position.index == log_tail.next_index()
+            && header.base_offset == log_tail.next_offset
+            && header.chain == envelope::chain(log_tail.chain, header, &self.envelope.table)
     }
 
     /// The newest record timestamp in the entry.
@@ -73,7 +73,7 @@ pub(crate) struct Scanner {
     chunk_bytes: usize,
     chunk: Bytes,
     chunk_position: u64,
-    cuts: usize,
+    truncations: usize,
 }
 
 impl Scanner {
@@ -96,7 +96,7 @@ impl Scanner {
             chunk_bytes,
             chunk,
             chunk_position,
-            cuts: 0,
+            truncations: 0,
         }
     }
 
@@ -108,8 +108,8 @@ impl Scanner {
     }
 
     /// Records the segment's truncation count at the start of this scan.
-    pub(crate) const fn since(mut self, cuts: usize) -> Self {
-        self.cuts = cuts;
+    pub(crate) const fn since(mut self, truncations: usize) -> Self {
+        self.truncations = truncations;
         self
     }
 
@@ -118,8 +118,8 @@ impl Scanner {
         self.end = end;
     }
 
-    pub(crate) const fn cuts(&self) -> usize {
-        self.cuts
+    pub(crate) const fn truncations(&self) -> usize {
+        self.truncations
     }
 
     /// The byte position of the next entry.
@@ -136,7 +136,7 @@ impl Scanner {
                 Ok((_, extent)) => self.position += extent.padded(),
                 Err(ScanError::Flaw(position, flaw)) => {
                     let is_wanted = |found: &Envelope| found.header.position.index == index;
-                    let found = self.pass_damage(is_wanted).map_err(ScanError::Io)?;
+                    let found = self.skip_corruption(is_wanted).map_err(ScanError::Io)?;
                     found.ok_or(ScanError::Flaw(position, flaw))?;
                     break;
                 }
@@ -148,7 +148,7 @@ impl Scanner {
 
     /// Skips the corruption at the current position, up to the first valid envelope that is
     /// `wanted`. Returns the new position, or `None` without moving if there is no such envelope.
-    pub(crate) fn pass_damage(
+    pub(crate) fn skip_corruption(
         &mut self,
         wanted: impl Fn(&Envelope) -> bool,
     ) -> io::Result<Option<u64>> {
@@ -165,12 +165,12 @@ impl Scanner {
     /// Reads the entry at the current position, including padding, without verifying it.
     fn entry(&mut self) -> Result<(Extent, Bytes), ScanError> {
         let flaw = |what| ScanError::Flaw(self.position, Flaw::Bad(what));
-        let (no_envelope, cut_short) = (flaw("no entry header found"), flaw("entry is truncated"));
+        let (no_envelope, truncated) = (flaw("no entry header found"), flaw("entry is truncated"));
         let fixed = self.window(ENVELOPE_BYTES_MIN)?;
         let extent = Extent::peek(&fixed, self.generation).ok_or(no_envelope)?;
         // Check the length before reading, so that a corrupt one cannot cause a huge allocation.
         if extent.padded() > self.end - self.position {
-            return Err(cut_short);
+            return Err(truncated);
         }
         Ok((extent, self.window(extent.padded() as usize)?))
     }
@@ -185,9 +185,9 @@ impl Scanner {
         let (extent, mut bytes) = self.entry()?;
         let padding = bytes.split_off(extent.bytes().min(bytes.len()));
         let envelope = Envelope::decode(&bytes, self.generation).map_err(flaw)?;
-        let is_blank = padding.iter().all(|byte| *byte == 0);
-        let stain =
-            (!is_blank).then(|| position + extent.bytes() as u64..position + extent.padded());
+        let is_zero = padding.iter().all(|byte| *byte == 0);
+        let bad_padding =
+            (!is_zero).then(|| position + extent.bytes() as u64..position + extent.padded());
         let parts = envelope.check_body(&bytes.slice(extent.envelope_bytes..)).map_err(flaw)?;
         let batches = match envelope.header.kind {
             Kind::Records => parts
@@ -198,15 +198,15 @@ impl Scanner {
             _ => SmallVec::new(),
         };
         self.position += extent.padded();
-        let (end, cuts) = (self.position, self.cuts);
-        Ok(Some(Scanned { position, end, envelope, parts, cuts, batches, stain }))
+        let (end, truncations) = (self.position, self.truncations);
+        Ok(Some(Scanned { position, end, envelope, parts, truncations, batches, bad_padding }))
     }
 
     /// The next valid entry, skipping any corruption. Returns `None` at the end or on an I/O error.
-    pub(crate) fn next_whole(&mut self) -> Option<Scanned> {
+    pub(crate) fn next_intact(&mut self) -> Option<Scanned> {
         loop {
             match self.next() {
-                Err(ScanError::Flaw(..)) => self.pass_damage(|_| true).ok()??,
+                Err(ScanError::Flaw(..)) => self.skip_corruption(|_| true).ok()??,
                 read => return read.ok()?,
             };
         }
@@ -240,7 +240,7 @@ const SEARCH_BYTES: usize = 1024 * 1024;
 /// Searches after an invalid entry for proof that `index` was synced: a later entry whose
 /// `synced_end` is above `index`. Returns that entry's index. Stale data from a recycled file
 /// cannot match, because CRCs are seeded with the generation.
-pub(crate) fn find_behind(
+pub(crate) fn find_sync_proof(
     file: &dyn File,
     generation: u64,
     from: u64,

@@ -15,7 +15,7 @@ use crate::error::Error;
 #[derive(Clone, Debug)]
 pub struct SegmentSlice {
     segment: Arc<Segment>,
-    cuts: usize,
+    truncations: usize,
     position: u64,
     bytes: usize,
     header: Header,
@@ -25,7 +25,7 @@ impl SegmentSlice {
     pub(crate) fn new(segment: &Arc<Segment>, entry: &Scanned) -> Self {
         Self {
             segment: Arc::clone(segment),
-            cuts: entry.cuts,
+            truncations: entry.truncations,
             position: entry.position,
             bytes: entry.envelope.table.envelope_bytes()
                 + entry.envelope.table.body_bytes() as usize,
@@ -36,7 +36,7 @@ impl SegmentSlice {
     pub(crate) fn load(&self) -> Result<SmallVec<[Bytes; 1]>, Error> {
         let loaded = self.read();
         // Discard the result, even an error, if the entry was truncated during the read.
-        if !self.segment.intact(self.cuts, self.position + self.bytes as u64) {
+        if !self.segment.intact(self.truncations, self.position + self.bytes as u64) {
             return Err(Error::Gone { index: self.header.position.index });
         }
         loaded
@@ -45,7 +45,7 @@ impl SegmentSlice {
     fn read(&self) -> Result<SmallVec<[Bytes; 1]>, Error> {
         let mut bytes = BytesMut::zeroed(self.bytes);
         let read = disk::read(&*self.segment.file()?, &mut bytes, self.position)
-            .map_err(|err| self.segment.unread(self.position, err))?;
+            .map_err(|err| self.segment.read_error(self.position, err))?;
         bytes.truncate(read);
         let bytes = bytes.freeze();
         let corrupt = |reason: String| self.segment.corrupt(self.position, reason);

@@ -161,8 +161,8 @@ impl SimDisk {
     }
 
     /// Calls `inspect` with the contents that would survive a power loss now, without copying them.
-    pub fn look_at_durable<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
-        look(self.lock().timeline.durable())
+    pub fn with_durable<T>(&self, inspect: impl FnOnce(&Image) -> T) -> T {
+        inspect(self.lock().timeline.durable())
     }
 
     /// Starts recording all operations, for [`SimDisk::recorded`].
@@ -178,7 +178,7 @@ impl SimDisk {
 
     /// Inserts a marker into the recorded operations.
     pub fn note(&self, note: u64) {
-        self.lock().did(Op::Note(note));
+        self.lock().perform(Op::Note(note));
     }
 
     /// Makes the matching calls fail with EIO.
@@ -188,7 +188,7 @@ impl SimDisk {
 
     /// Makes the matching calls fail with ENOSPC. Unlike [`SimDisk::limit`], this can also fail
     /// calls that don't grow a file.
-    pub fn refuse(&self, fault: Fault) {
+    pub fn fail_with_enospc(&self, fault: Fault) {
         self.lock().faults.push((fault, ENOSPC));
     }
 
@@ -230,7 +230,7 @@ impl SimDisk {
 }
 
 impl Inner {
-    fn did(&mut self, op: Op) {
+    fn perform(&mut self, op: Op) {
         self.now.apply(&op);
         self.timeline.step(&op);
         if let Some(recorded) = &mut self.recorded {
@@ -281,7 +281,7 @@ impl Disk for SimDisk {
             (Err(err), Open::Create) if err.kind() == io::ErrorKind::NotFound => {
                 let (dir, name) = inner.now.parent(path)?;
                 let file = inner.new_inode();
-                inner.did(Op::CreateFile { dir, name: name.to_owned(), file });
+                inner.perform(Op::CreateFile { dir, name: name.to_owned(), file });
                 file
             }
             (Err(err), _) => return Err(err),
@@ -312,7 +312,7 @@ impl Disk for SimDisk {
         }
         let (parent, name) = inner.now.parent(dir)?;
         let made = inner.new_inode();
-        inner.did(Op::CreateDir { dir: parent, name: name.to_owned(), made });
+        inner.perform(Op::CreateDir { dir: parent, name: name.to_owned(), made });
         Ok(())
     }
 
@@ -326,7 +326,7 @@ impl Disk for SimDisk {
         }
         let (to, to_name) = inner.now.parent(to)?;
         let (from_name, to_name) = (from_name.to_owned(), to_name.to_owned());
-        inner.did(Op::Rename { from, from_name, to, to_name, inode });
+        inner.perform(Op::Rename { from, from_name, to, to_name, inode });
         Ok(())
     }
 
@@ -336,7 +336,7 @@ impl Disk for SimDisk {
         let file = inner.now.find(path)?;
         inner.now.file(file)?;
         let (dir, name) = inner.now.parent(path)?;
-        inner.did(Op::Unlink { dir, name: name.to_owned() });
+        inner.perform(Op::Unlink { dir, name: name.to_owned() });
         Ok(())
     }
 
@@ -348,7 +348,7 @@ impl Disk for SimDisk {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
         let (dir, name) = inner.now.parent(dir)?;
-        inner.did(Op::Unlink { dir, name: name.to_owned() });
+        inner.perform(Op::Unlink { dir, name: name.to_owned() });
         Ok(())
     }
 
@@ -356,10 +356,10 @@ impl Disk for SimDisk {
         let mut inner = self.lock();
         let inode = inner.now.find(dir)?;
         if let Err(err) = inner.check(Action::SyncDir, dir) {
-            inner.timeline.forsake(inode);
+            inner.timeline.fail_sync(inode);
             return Err(err);
         }
-        inner.did(Op::Sync { inode });
+        inner.perform(Op::Sync { inode });
         Ok(())
     }
 
@@ -401,10 +401,10 @@ impl SimFile {
         let mut inner = self.lock()?;
         let inode = self.file;
         if let Err(err) = inner.check(Action::Sync, &self.path) {
-            inner.timeline.forsake(inode);
+            inner.timeline.fail_sync(inode);
             return Err(err);
         }
-        inner.did(Op::Sync { inode });
+        inner.perform(Op::Sync { inode });
         Ok(())
     }
 }
@@ -437,7 +437,7 @@ impl File for SimFile {
             // Write the part that fits, as a real file system does.
             bytes.truncate(bytes.len().saturating_sub((growth - free) as usize));
         }
-        inner.did(Op::Write { file: self.file, position, bytes });
+        inner.perform(Op::Write { file: self.file, position, bytes });
         if full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
@@ -451,7 +451,7 @@ impl File for SimFile {
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         let mut inner = self.lock_to_write(Action::Write)?;
-        inner.did(Op::SetLen { file: self.file, bytes });
+        inner.perform(Op::SetLen { file: self.file, bytes });
         Ok(())
     }
 

@@ -153,7 +153,7 @@ impl Timeline {
 
     /// Simulates a failed sync of `inode`. Its unsynced operations never become durable, although
     /// the page cache still shows them and the next sync succeeds.
-    pub(super) fn forsake(&mut self, inode: Inode) {
+    pub(super) fn fail_sync(&mut self, inode: Inode) {
         self.unsynced.retain(|op| !op.is_of(inode));
     }
 
@@ -177,7 +177,7 @@ impl Timeline {
     #[must_use]
     pub fn crash(&self, plan: CrashPlan) -> Image {
         let mut image = self.durable.clone();
-        let mut dice = Dice(match plan {
+        let mut rng = Rng(match plan {
             CrashPlan::Random(seed) => seed,
             _ => 0,
         });
@@ -189,13 +189,13 @@ impl Timeline {
                 CrashPlan::KeepOne(nth) if n != nth => {}
                 CrashPlan::Tear { nth, keep } if n == nth => tear(&mut image, op, keep),
                 CrashPlan::Hole { nth, at } if n == nth => hole(&mut image, op, at),
-                CrashPlan::Random(_) => match (dice.roll(4), op) {
+                CrashPlan::Random(_) => match (rng.below(4), op) {
                     (0, _) => {}
                     (1, Op::Write { bytes, .. }) => {
-                        tear(&mut image, op, dice.roll(bytes.len() as u64 + 1) as usize);
+                        tear(&mut image, op, rng.below(bytes.len() as u64 + 1) as usize);
                     }
                     (2, Op::Write { bytes, .. }) => {
-                        hole(&mut image, op, dice.roll(bytes.len() as u64 + 1) as usize);
+                        hole(&mut image, op, rng.below(bytes.len() as u64 + 1) as usize);
                     }
                     _ => image.apply(op),
                 },
@@ -229,10 +229,10 @@ fn hole(image: &mut Image, op: &Op, at: usize) {
 
 /// A deterministic random number generator (SplitMix64).
 #[derive(Debug)]
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
+impl Rng {
+    fn below(&mut self, sides: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -5,9 +5,9 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tidelog_types::{GroupId, NodeId};
+use tidelog_types::{NodeId, RaftGroupId};
 
-use super::record::{GroupRecord, Record};
+use super::record::{Record, VoteRecord};
 use crate::disk::{self, Disk, File, Open};
 use crate::error::OpenError;
 use crate::full_disk::Failure;
@@ -100,7 +100,7 @@ pub(super) struct VotesFile {
     unsealed: bool,
 }
 
-type Groups = BTreeMap<GroupId, GroupRecord>;
+type Groups = BTreeMap<RaftGroupId, VoteRecord>;
 
 impl VotesFile {
     pub(super) fn open(
@@ -175,7 +175,7 @@ impl VotesFile {
     /// be lost.
     pub(super) fn append(
         &mut self,
-        records: &[(GroupId, GroupRecord)],
+        records: &[(RaftGroupId, VoteRecord)],
         urgent: bool,
         seal: bool,
     ) -> Result<u64, Failure> {
@@ -207,7 +207,10 @@ impl VotesFile {
     }
 
     /// Atomically replaces the file with a new one that holds only these records.
-    pub(super) fn compact(&mut self, records: &[(GroupId, GroupRecord)]) -> Result<u64, Failure> {
+    pub(super) fn compact(
+        &mut self,
+        records: &[(RaftGroupId, VoteRecord)],
+    ) -> Result<u64, Failure> {
         let count = records.len() as u64;
         let generation = self.generation + 1;
         let mut bytes = Head { node: self.node, generation, records: count }.encode().to_vec();
@@ -229,7 +232,7 @@ const fn position(sequence: u64) -> u64 {
 }
 
 /// Decodes a votes file, and returns the newest record of each Raft group.
-pub(crate) fn read(bytes: &[u8], path: &Path) -> Result<Vec<(GroupId, GroupRecord)>, OpenError> {
+pub(crate) fn read(bytes: &[u8], path: &Path) -> Result<Vec<(RaftGroupId, VoteRecord)>, OpenError> {
     let head = Head::decode(bytes, path)?;
     let (groups, _) = replay(bytes, &head, path)?;
     Ok(groups.into_iter().collect())

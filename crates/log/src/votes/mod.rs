@@ -16,17 +16,19 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId};
+use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId};
 
+#[allow(deprecated, reason = "re-exports former names")]
+pub use crate::deprecated::GroupRecord;
 use crate::disk::Disk;
 use crate::error::OpenError;
-use crate::flusher::{FlushJob, Flusher, Submitted, Underway};
-use crate::full_disk::{Failure, Room};
+use crate::flusher::{FlushJob, Flusher, InFlightFlushes, Submitted};
+use crate::full_disk::{Failure, SpaceWaiters};
 use crate::log::Done;
 use crate::stats::Stats;
 use file::VotesFile;
 pub(crate) use file::{FORMAT, read};
-pub use record::{GroupRecord, Vote};
+pub use record::{Vote, VoteRecord};
 use unsynced::Unsynced;
 
 /// The persistent term and vote (Raft paper, figure 2) of every Raft group on a broker.
@@ -39,7 +41,7 @@ pub struct VotesLog {
     me: Weak<Self>,
     flusher: Arc<dyn Flusher>,
     stats: Arc<Stats>,
-    room: Room,
+    space_waiters: SpaceWaiters,
     state: Mutex<State>,
     /// Logs whose deferred sync runs at the next tick.
     unsynced: Arc<Unsynced>,
@@ -48,23 +50,23 @@ pub struct VotesLog {
     /// The file. Its mutex is the flush lock.
     file: Mutex<VotesFile>,
     submitted: Submitted,
-    underway: Underway,
+    in_flight: InFlightFlushes,
 }
 
 #[derive(Default)]
 struct State {
-    groups: BTreeMap<GroupId, GroupRecord>,
+    groups: BTreeMap<RaftGroupId, VoteRecord>,
     /// The Raft groups whose record has changed since it was last written.
-    dirty: BTreeSet<GroupId>,
+    dirty: BTreeSet<RaftGroupId>,
     done: Vec<Done>,
     /// Whether a dirty record has a change that must not be lost, such as a vote.
     urgent: bool,
     /// Whether the next flush should seal the file.
     seal: bool,
     /// Whether the file is corrupt and must be rewritten.
-    rotten: bool,
+    corrupt: bool,
     /// Whether dirty records are waiting for free disk space.
-    waits: bool,
+    waits_for_space: bool,
     poison: Option<Arc<io::Error>>,
 }
 
@@ -92,31 +94,31 @@ impl VotesLog {
             me: Weak::clone(me),
             flusher,
             stats: Arc::default(),
-            room: Room::default(),
+            space_waiters: SpaceWaiters::default(),
             state: Mutex::new(State { groups, ..State::default() }),
             unsynced: Arc::default(),
             overdue: Arc::default(),
             file: Mutex::new(file),
             submitted: Submitted::default(),
-            underway: Underway::default(),
+            in_flight: InFlightFlushes::default(),
         }))
     }
 
     /// A Raft group's current record, including changes that are not on disk yet.
     #[must_use]
-    pub fn get(&self, group: GroupId) -> Option<GroupRecord> {
+    pub fn get(&self, group: RaftGroupId) -> Option<VoteRecord> {
         self.state().groups.get(&group).copied()
     }
 
     /// The records of all Raft groups, including deleted ones, sorted by id.
     #[must_use]
-    pub fn groups(&self) -> Vec<(GroupId, GroupRecord)> {
+    pub fn groups(&self) -> Vec<(RaftGroupId, VoteRecord)> {
         self.state().groups.iter().map(|(group, record)| (*group, *record)).collect()
     }
 
     /// Creates a Raft group's record. A previously deleted Raft group keeps its vote.
     /// [`Log::create`](crate::Log::create) does this itself.
-    pub fn create(&self, group: GroupId, done: Done) {
+    pub fn create(&self, group: RaftGroupId, done: Done) {
         self.change(done, |state| {
             state.create(group, LogIndex::ZERO);
             Ok(())
@@ -124,14 +126,14 @@ impl VotesLog {
     }
 
     /// Marks a Raft group as deleted. [`Log::delete`](crate::Log::delete) does this itself.
-    pub fn delete(&self, group: GroupId, done: Done) {
+    pub fn delete(&self, group: RaftGroupId, done: Done) {
         self.change(done, |state| state.update(group, |record| record.deleted = true));
     }
 
     /// Marks a Raft group as deleted on this node while it continues on others. If the log is
     /// recreated here, it must catch up to the index `owed` before this node takes part in an
     /// election.
-    pub fn give_up(&self, group: GroupId, owed: LogIndex, done: Done) {
+    pub fn give_up(&self, group: RaftGroupId, owed: LogIndex, done: Done) {
         self.change(done, |state| {
             state.update(group, |record| {
                 (record.deleted, record.owed) = (true, record.owed.max(owed));
@@ -141,7 +143,7 @@ impl VotesLog {
 
     /// Drops the records of deleted Raft groups for which `is_gone` says that they will never hold
     /// an election again. They leave the file at its next compaction.
-    pub fn forget(&self, is_gone: impl Fn(GroupId) -> bool) {
+    pub fn forget(&self, is_gone: impl Fn(RaftGroupId) -> bool) {
         let mut state = self.state();
         let State { groups, dirty, .. } = &mut *state;
         // Keep dirty records, because a caller may be waiting for them to be written.
@@ -150,7 +152,7 @@ impl VotesLog {
 
     /// Saves a vote, and calls `done` after the fsync. `done` gets an error if the Raft group is
     /// unknown, the vote would go backwards (`InvalidInput`), or the file is poisoned.
-    pub fn save_vote(&self, group: GroupId, vote: Vote, done: Done) {
+    pub fn save_vote(&self, group: RaftGroupId, vote: Vote, done: Done) {
         self.change(done, |state| {
             let record = state.groups.get(&group).copied().unwrap_or_default();
             if record.vote.is_some_and(|old| !vote.may_replace(&old)) {
@@ -168,25 +170,25 @@ impl VotesLog {
 
     /// Durably records that a Raft group uses deferred sync. Its log may defer syncs once `done` is
     /// called.
-    pub(crate) fn let_run_ahead(&self, group: GroupId, done: Done) {
+    pub(crate) fn enable_deferred_sync(&self, group: RaftGroupId, done: Done) {
         self.change(done, |state| state.update(group, |record| record.runs_ahead = true));
     }
 
     /// Schedules `job`, which syncs a Raft group's log, for the next [`VotesLog::tick`].
-    pub(crate) fn sync_later(&self, group: GroupId, job: &Arc<dyn FlushJob>) {
+    pub(crate) fn sync_later(&self, group: RaftGroupId, job: &Arc<dyn FlushJob>) {
         self.unsynced.push(group, job);
     }
 
     /// Runs the sync `job` now. If other overdue syncs are still running, it runs with the next
     /// call instead.
-    pub(crate) fn sync_soon(&self, group: GroupId, job: &Arc<dyn FlushJob>) {
+    pub(crate) fn sync_soon(&self, group: RaftGroupId, job: &Arc<dyn FlushJob>) {
         self.overdue.push(group, job);
         self.overdue.start(&*self.flusher);
     }
 
     /// Updates the commit hint in memory. It is written with the next flush or [`VotesLog::tick`].
     /// Losing it only delays recovery.
-    pub fn note_commit(&self, group: GroupId, commit: LogPosition) {
+    pub fn note_commit(&self, group: RaftGroupId, commit: LogPosition) {
         self.state().note(group, |record| {
             let newer = record.commit.is_none_or(|old| old < commit);
             if newer {
@@ -199,7 +201,7 @@ impl VotesLog {
     /// Raises a durable mark in memory. It is written with the next flush or [`VotesLog::tick`].
     ///
     /// All of the log's entries below `mark` must be synced.
-    pub fn raise_mark(&self, group: GroupId, mark: LogIndex) {
+    pub fn raise_mark(&self, group: RaftGroupId, mark: LogIndex) {
         self.state().note(group, |record| {
             let higher = record.mark < mark;
             record.mark = record.mark.max(mark);
@@ -208,12 +210,12 @@ impl VotesLog {
     }
 
     /// Lowers a durable mark and syncs the change. Blocks, flushing on the caller's thread.
-    pub fn lower_mark(&self, group: GroupId, mark: LogIndex) -> io::Result<()> {
+    pub fn lower_mark(&self, group: RaftGroupId, mark: LogIndex) -> io::Result<()> {
         Ok(self.try_lower_mark(group, mark)?)
     }
 
     /// Like [`VotesLog::lower_mark`], but distinguishes a full disk from other failures.
-    pub(crate) fn try_lower_mark(&self, group: GroupId, mark: LogIndex) -> Result<(), Failure> {
+    pub(crate) fn try_lower_mark(&self, group: RaftGroupId, mark: LogIndex) -> Result<(), Failure> {
         let lowered = {
             let mut state = self.state();
             let lowered = state.note(group, |record| {
@@ -226,7 +228,7 @@ impl VotesLog {
         };
         // If the mark in memory was already low enough, so is the one on disk, unless an earlier
         // change is still waiting for disk space.
-        if lowered { self.settle(group) } else { self.settle_pending(group) }
+        if lowered { self.flush_now(group) } else { self.retry_pending(group) }
     }
 
     /// Writes the pending commit hints and durable marks, and starts the logs' deferred syncs. It
@@ -249,7 +251,7 @@ impl VotesLog {
         let damage = {
             let file = self.file();
             let damage = file.damage()?;
-            self.state().rotten |= damage.is_some();
+            self.state().corrupt |= damage.is_some();
             damage
         };
         if damage.is_some() {
@@ -258,7 +260,7 @@ impl VotesLog {
             if let Some(poison) = &state.poison {
                 return Err(as_io(poison));
             }
-            if state.rotten {
+            if state.corrupt {
                 return Err(io::ErrorKind::StorageFull.into());
             }
         }
@@ -267,20 +269,20 @@ impl VotesLog {
 
     /// Whether vote records are waiting for free disk space.
     #[must_use]
-    pub fn waits_for_room(&self) -> bool {
-        self.state().waits
+    pub fn waits_for_space(&self) -> bool {
+        self.state().waits_for_space
     }
 
     /// The logs on this broker that are waiting for free disk space.
     #[must_use]
-    pub const fn room(&self) -> &Room {
-        &self.room
+    pub const fn space_waiters(&self) -> &SpaceWaiters {
+        &self.space_waiters
     }
 
     /// The broker's unfinished flushes.
     #[must_use]
-    pub const fn underway(&self) -> &Underway {
-        &self.underway
+    pub const fn in_flight(&self) -> &InFlightFlushes {
+        &self.in_flight
     }
 
     /// The broker's disk write counters.
@@ -297,18 +299,18 @@ impl VotesLog {
 
     /// Like [`VotesLog::create`] for several Raft groups with their durable marks, but flushes on
     /// the caller's thread.
-    pub(crate) fn create_now(&self, groups: &[(GroupId, LogIndex)]) -> Result<(), Failure> {
+    pub(crate) fn create_now(&self, groups: &[(RaftGroupId, LogIndex)]) -> Result<(), Failure> {
         let mut state = self.state();
         groups.iter().for_each(|(group, mark)| state.create(*group, *mark));
         drop(state);
         // A flush writes all dirty records or none, so it is enough to check the first.
-        groups.first().map_or(Ok(()), |(group, _)| self.settle(*group))
+        groups.first().map_or(Ok(()), |(group, _)| self.flush_now(*group))
     }
 
     /// Like [`VotesLog::delete`], but flushes on the caller's thread.
-    pub(crate) fn delete_now(&self, group: GroupId) -> Result<(), Failure> {
+    pub(crate) fn delete_now(&self, group: RaftGroupId) -> Result<(), Failure> {
         self.state().update(group, |record| record.deleted = true)?;
-        self.settle(group)
+        self.flush_now(group)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -320,7 +322,7 @@ impl VotesLog {
     }
 
     fn change(&self, done: Done, change: impl FnOnce(&mut State) -> io::Result<()>) {
-        let refused = {
+        let rejected = {
             let mut state = self.state();
             let changed = match &state.poison {
                 Some(poison) => Err(Arc::clone(poison)),
@@ -334,38 +336,38 @@ impl VotesLog {
                 Err(err) => Some((done, err)),
             }
         };
-        match refused {
+        match rejected {
             Some((done, err)) => done(Err(err)),
             None => self.submit(),
         }
     }
 
     fn submit(&self) {
-        self.submitted.submit(&self.me, &*self.flusher, &self.underway);
+        self.submitted.submit(&self.me, &*self.flusher, &self.in_flight);
     }
 
     /// Retries writing this Raft group's record if it is waiting for disk space.
-    pub(crate) fn settle_pending(&self, group: GroupId) -> Result<(), Failure> {
-        match self.settled(group) {
-            Err(Failure::Full(_)) => self.settle(group),
-            settled => settled,
+    pub(crate) fn retry_pending(&self, group: RaftGroupId) -> Result<(), Failure> {
+        match self.check_written(group) {
+            Err(Failure::Full(_)) => self.flush_now(group),
+            check_written => check_written,
         }
     }
 
     /// Flushes on the caller's thread. Waiting for the pool could deadlock: its threads may be
     /// waiting for a lock that the caller holds.
-    fn settle(&self, group: GroupId) -> Result<(), Failure> {
+    fn flush_now(&self, group: RaftGroupId) -> Result<(), Failure> {
         self.flush();
-        self.settled(group)
+        self.check_written(group)
     }
 
-    fn settled(&self, group: GroupId) -> Result<(), Failure> {
+    fn check_written(&self, group: RaftGroupId) -> Result<(), Failure> {
         // Wait for any running flush. It has taken the dirty records, and may yet put them back.
         let _written = self.file();
         let state = self.state();
         match &state.poison {
             Some(poison) => Err(Failure::Final(as_io(poison))),
-            None if state.waits && state.dirty.contains(&group) => {
+            None if state.waits_for_space && state.dirty.contains(&group) => {
                 Err(Failure::Full(io::ErrorKind::StorageFull.into()))
             }
             None => Ok(()),
@@ -375,15 +377,15 @@ impl VotesLog {
     /// Requeues a batch that hit a full disk, for a later retry.
     fn put_back(&self, batch: Batch) {
         let mut state = self.state();
-        state.waits = true;
+        state.waits_for_space = true;
         state.dirty.extend(batch.dirty.into_iter().map(|(group, _)| group));
         state.urgent |= batch.urgent;
         state.seal |= batch.seal;
-        state.rotten |= batch.rotten;
+        state.corrupt |= batch.corrupt;
         let newer = std::mem::replace(&mut state.done, batch.done);
         state.done.extend(newer);
         drop(state);
-        self.room.await_by(self.me.clone());
+        self.space_waiters.register(self.me.clone());
     }
 
     fn poison(&self, done: Vec<Done>, err: io::Error) {
@@ -401,7 +403,7 @@ impl FlushJob for VotesLog {
     fn flush(&self) {
         let mut file = self.file();
         // As in a log, take the lock first, so a hung file blocks at most one more flusher thread.
-        let _running = self.submitted.begin(&self.underway);
+        let _running = self.submitted.begin(&self.in_flight);
         let batch = {
             let mut state = self.state();
             match state.poison.clone() {
@@ -421,9 +423,9 @@ impl FlushJob for VotesLog {
                 if bytes > 0 {
                     self.stats.count(bytes);
                 }
-                if std::mem::take(&mut self.state().waits) {
+                if std::mem::take(&mut self.state().waits_for_space) {
                     let me: Weak<dyn FlushJob> = self.me.clone();
-                    self.room.leave(&me);
+                    self.space_waiters.leave(&me);
                 }
                 batch.done.into_iter().for_each(|done| done(Ok(())));
             }
@@ -435,13 +437,13 @@ impl FlushJob for VotesLog {
 
 /// The records and callbacks of one flush.
 struct Batch {
-    dirty: Vec<(GroupId, GroupRecord)>,
+    dirty: Vec<(RaftGroupId, VoteRecord)>,
     /// All records, if the file is to be compacted.
-    all: Option<Vec<(GroupId, GroupRecord)>>,
+    all: Option<Vec<(RaftGroupId, VoteRecord)>>,
     done: Vec<Done>,
     urgent: bool,
     seal: bool,
-    rotten: bool,
+    corrupt: bool,
 }
 
 impl Batch {
@@ -449,7 +451,7 @@ impl Batch {
         if let Some(all) = &self.all {
             match file.compact(all) {
                 // Compaction does not fit on the disk, but appending only the changes may.
-                Err(Failure::Full(_)) if !self.rotten => {}
+                Err(Failure::Full(_)) if !self.corrupt => {}
                 compacted => return compacted,
             }
         }
@@ -462,28 +464,32 @@ impl State {
         let dirty = std::mem::take(&mut self.dirty);
         let dirty: Vec<_> =
             dirty.into_iter().filter_map(|g| Some((g, *self.groups.get(&g)?))).collect();
-        let rotten = std::mem::take(&mut self.rotten);
-        let anew = rotten || file.wants_compaction(dirty.len(), self.groups.len());
-        let all = anew.then(|| self.groups.iter().map(|(g, r)| (*g, *r)).collect());
+        let corrupt = std::mem::take(&mut self.corrupt);
+        let rewrites = corrupt || file.wants_compaction(dirty.len(), self.groups.len());
+        let all = rewrites.then(|| self.groups.iter().map(|(g, r)| (*g, *r)).collect());
         Batch {
             dirty,
             all,
             done: std::mem::take(&mut self.done),
             urgent: std::mem::take(&mut self.urgent),
             seal: std::mem::take(&mut self.seal),
-            rotten,
+            corrupt,
         }
     }
 
-    fn create(&mut self, group: GroupId, mark: LogIndex) {
+    fn create(&mut self, group: RaftGroupId, mark: LogIndex) {
         let record = self.groups.entry(group).or_default();
-        let GroupRecord { vote, owed, .. } = *record;
-        *record = GroupRecord { vote, owed, mark, ..GroupRecord::default() };
+        let VoteRecord { vote, owed, .. } = *record;
+        *record = VoteRecord { vote, owed, mark, ..VoteRecord::default() };
         self.dirty.insert(group);
         self.urgent = true;
     }
 
-    fn update(&mut self, group: GroupId, change: impl FnOnce(&mut GroupRecord)) -> io::Result<()> {
+    fn update(
+        &mut self,
+        group: RaftGroupId,
+        change: impl FnOnce(&mut VoteRecord),
+    ) -> io::Result<()> {
         let record = self.groups.get_mut(&group).ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::NotFound,
@@ -497,7 +503,7 @@ impl State {
     }
 
     /// Applies a non-urgent change to an existing record. Returns whether the record changed.
-    fn note(&mut self, group: GroupId, change: impl FnOnce(&mut GroupRecord) -> bool) -> bool {
+    fn note(&mut self, group: RaftGroupId, change: impl FnOnce(&mut VoteRecord) -> bool) -> bool {
         // Ignore a Raft group without a record: it was never created, or has been forgotten.
         let changed = self.groups.get_mut(&group).is_some_and(change);
         if changed {
@@ -523,8 +529,8 @@ mod tests {
     use crate::sim::SimDisk;
 
     #[test]
-    fn what_somebody_else_is_writing_is_not_settled_before_it_is_written() {
-        let (disk, group) = (SimDisk::new(), GroupId::new(TopicId(1), PartitionId(0)));
+    fn retry_pending_waits_for_a_concurrent_flush() {
+        let (disk, group) = (SimDisk::new(), RaftGroupId::new(TopicId(1), PartitionId(0)));
         disk.create_dir(Path::new("/data")).unwrap();
         let (flusher, path) =
             (Arc::new(InlineFlusher::default()), PathBuf::from("/data/votes.log"));
@@ -532,11 +538,11 @@ mod tests {
             VotesLog::open(Arc::new(disk.clone()), path, flusher, NodeId::new(1, 1)).unwrap();
         disk.limit(0);
         votes.create(group, Box::new(|_| {}));
-        assert!(votes.waits_for_room());
+        assert!(votes.waits_for_space());
         thread::scope(|scope| {
             let file = votes.file();
             let batch = votes.state().take(&file);
-            let asked = scope.spawn(|| votes.settle_pending(group));
+            let asked = scope.spawn(|| votes.retry_pending(group));
             // Give an implementation that wrongly does not wait enough time to finish.
             for _ in 0..100_000 {
                 thread::yield_now();

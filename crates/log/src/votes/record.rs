@@ -1,6 +1,6 @@
 //! The vote record of a Raft group, and its on-disk format.
 
-use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term};
+use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, Term};
 
 use crate::wire::Reader;
 
@@ -31,7 +31,7 @@ impl Vote {
 
 /// The persistent state that a node keeps for a Raft group outside its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GroupRecord {
+pub struct VoteRecord {
     /// The last vote.
     pub vote: Option<Vote>,
     /// A position known to be committed. It is only a hint, and may be beyond the log's end after a
@@ -71,7 +71,7 @@ pub struct GroupRecord {
 pub(crate) struct Record {
     pub(crate) sequence: u64,
     pub(crate) synced_end: u64,
-    pub(crate) group: Option<(GroupId, GroupRecord)>,
+    pub(crate) group: Option<(RaftGroupId, VoteRecord)>,
 }
 
 /// The largest catch-up barrier that fits into 48 bits.
@@ -133,7 +133,7 @@ impl Record {
         let owed_high = reader.u16();
         let sequence = reader.u64();
         let synced_end = reader.u64();
-        let group = GroupId::from_bytes(reader.array());
+        let group = RaftGroupId::from_bytes(reader.array());
         let owed_low = reader.u32();
         let vote_term = Term(reader.u64());
         let vote_node = NodeId::from_u64(reader.u64());
@@ -144,7 +144,7 @@ impl Record {
             node: has(FLAG_VOTE_NODE).then_some(vote_node),
             committed: has(FLAG_VOTE_COMMITTED),
         };
-        let record = GroupRecord {
+        let record = VoteRecord {
             vote: has(FLAG_VOTE).then_some(vote),
             commit: has(FLAG_COMMIT).then_some(commit),
             mark,
@@ -181,13 +181,13 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_is_refused() {
+    fn every_flipped_bit_is_rejected() {
         let record = Record {
             sequence: 7,
             synced_end: 6,
             group: Some((
-                GroupId::METADATA,
-                GroupRecord {
+                RaftGroupId::METADATA,
+                VoteRecord {
                     vote: Some(vote(9, Some(2), true)),
                     commit: Some(LogPosition { term: Term(8), index: LogIndex(70) }),
                     mark: LogIndex(60),

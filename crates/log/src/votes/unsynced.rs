@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use tidelog_types::GroupId;
+use tidelog_types::RaftGroupId;
 
 use crate::flusher::{FlushJob, Flusher};
 
@@ -12,12 +12,12 @@ use crate::flusher::{FlushJob, Flusher};
 /// background syncs don't delay the syncs that producers are waiting for.
 #[derive(Default)]
 pub(super) struct Unsynced {
-    jobs: Mutex<BTreeMap<GroupId, Weak<dyn FlushJob>>>,
+    jobs: Mutex<BTreeMap<RaftGroupId, Weak<dyn FlushJob>>>,
     at_work: AtomicBool,
 }
 
 impl Unsynced {
-    pub(super) fn push(&self, group: GroupId, job: &Arc<dyn FlushJob>) {
+    pub(super) fn push(&self, group: RaftGroupId, job: &Arc<dyn FlushJob>) {
         self.jobs().insert(group, Arc::downgrade(job));
     }
 
@@ -30,7 +30,7 @@ impl Unsynced {
         }
     }
 
-    fn jobs(&self) -> MutexGuard<'_, BTreeMap<GroupId, Weak<dyn FlushJob>>> {
+    fn jobs(&self) -> MutexGuard<'_, BTreeMap<RaftGroupId, Weak<dyn FlushJob>>> {
         self.jobs.lock().expect("nothing panics under the lock of unsynced logs")
     }
 }

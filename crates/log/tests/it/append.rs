@@ -17,17 +17,18 @@ fn appended_entries_are_readable_before_they_are_flushed() {
     let disk = SimDisk::new();
     let node = Node::stepped(&disk);
     let log = node.create();
-    let told = Told::default();
-    let headers =
-        log.append(vec![blank(1, 0), records(1, 1, 0, &[batch(3, 10, 5)])], told.done()).unwrap();
+    let completions = Completions::default();
+    let headers = log
+        .append(vec![noop(1, 0), records(1, 1, 0, &[batch(3, 10, 5)])], completions.done())
+        .unwrap();
     assert_eq!(headers[1].base_offset, Offset(0));
     assert_eq!(headers[1].offsets_taken, 3);
     assert_eq!(log.in_memory(LogIndex(0)..LogIndex(9), 1 << 20).unwrap().len(), 2);
     assert_eq!((log.written_end(), log.synced_end()), (Offset(0), LogIndex(0)));
-    assert_eq!(told.all().len(), 0, "nothing is completed before the flush");
+    assert_eq!(completions.all().len(), 0, "nothing is completed before the flush");
 
     node.step();
-    assert_eq!(told.ok(), 1);
+    assert_eq!(completions.ok(), 1);
     assert_eq!((log.written_end(), log.synced_end()), (Offset(3), LogIndex(2)));
 }
 
@@ -40,7 +41,7 @@ fn completions_come_in_order_and_one_flush_takes_all_that_is_pending() {
     for n in 0..5 {
         let order = Arc::clone(&order);
         let done = Box::new(move |_: Result<(), _>| order.lock().unwrap().push(n));
-        log.append(vec![blank(1, n)], done).unwrap();
+        log.append(vec![noop(1, n)], done).unwrap();
     }
     let last = Arc::clone(&order);
     log.after_flush(Box::new(move |_| last.lock().unwrap().push(99)));
@@ -55,9 +56,9 @@ fn completions_come_in_order_and_one_flush_takes_all_that_is_pending() {
 fn after_flush_with_nothing_pending_is_called() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).create();
-    let told = Told::default();
-    log.after_flush(told.done());
-    assert_eq!(told.ok(), 1);
+    let completions = Completions::default();
+    log.after_flush(completions.done());
+    assert_eq!(completions.ok(), 1);
 }
 
 #[test]
@@ -74,27 +75,27 @@ fn listeners_hear_of_each_flush() {
 }
 
 #[test]
-fn entries_that_do_not_follow_are_refused_as_a_whole() {
+fn entries_that_do_not_follow_are_rejected_as_a_whole() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).create();
-    log.append(vec![blank(2, 0)], sure()).unwrap();
+    log.append(vec![noop(2, 0)], must_succeed()).unwrap();
     let cases = [
-        ("a hole", vec![blank(2, 2)]),
-        ("again", vec![blank(2, 0)]),
-        ("an older term", vec![blank(1, 1)]),
-        ("a hole behind a good one", vec![blank(2, 1), blank(2, 3)]),
+        ("a hole", vec![noop(2, 2)]),
+        ("again", vec![noop(2, 0)]),
+        ("an older term", vec![noop(1, 1)]),
+        ("a hole behind a good one", vec![noop(2, 1), noop(2, 3)]),
     ];
     for (name, entries) in cases {
-        let told = Told::default();
-        let err = log.append(entries, told.done()).unwrap_err();
+        let completions = Completions::default();
+        let err = log.append(entries, completions.done()).unwrap_err();
         assert!(matches!(err, Error::NotConsecutive { .. }), "{name}: {err}");
-        assert_eq!(told.failed(), 1, "{name}: completed all the same");
+        assert_eq!(completions.failed(), 1, "{name}: completed all the same");
         assert_eq!(log.last(), Some(at(2, 0)), "{name}");
     }
 }
 
 #[test]
-fn bodies_that_a_kind_does_not_allow_are_refused() {
+fn bodies_that_a_kind_does_not_allow_are_rejected() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).create();
     let good = batch(1, 10, 1);
@@ -120,7 +121,7 @@ fn bodies_that_a_kind_does_not_allow_are_refused() {
 }
 
 #[test]
-fn a_follower_refuses_another_chain_than_the_leaders() {
+fn a_follower_rejects_another_chain_than_the_leaders() {
     let (disk, other) = (SimDisk::new(), SimDisk::new());
     let leader = Node::start(&disk).create();
     let follower = Node::start(&other).create();
@@ -137,10 +138,10 @@ fn a_follower_refuses_another_chain_than_the_leaders() {
         let err = follower.append(vec![copy.clone()], any()).unwrap_err();
         assert!(matches!(err, Error::ChainMismatch { .. }), "{err}");
         copy.expect_chain = Some(entry.header.chain);
-        follower.append(vec![copy], sure()).unwrap();
+        follower.append(vec![copy], must_succeed()).unwrap();
     }
     assert_eq!(contents(&leader), contents(&follower));
-    assert_eq!(leader.frontier(), follower.frontier());
+    assert_eq!(leader.log_tail(), follower.log_tail());
 }
 
 #[test]
@@ -164,7 +165,7 @@ fn records_out_of_turn_are_void_and_take_no_offset() {
     let mut offset = 0;
     for (index, (term, ordinal, void)) in script.into_iter().enumerate() {
         let header = log
-            .append(vec![records(term, index as u64, ordinal, &[b(2), b(3)])], sure())
+            .append(vec![records(term, index as u64, ordinal, &[b(2), b(3)])], must_succeed())
             .unwrap()[0];
         assert_eq!(header.void, void, "entry {index}");
         assert_eq!(header.base_offset, Offset(offset), "entry {index}");
@@ -173,10 +174,10 @@ fn records_out_of_turn_are_void_and_take_no_offset() {
     }
     assert_eq!(log.written_end(), Offset(30));
     assert_eq!(read_all(&log).len(), 12, "void batches are not read");
-    let before = (contents(&log), log.frontier());
+    let before = (contents(&log), log.log_tail());
     drop(log);
     let opened = node.cache_bytes(0).open();
-    assert_eq!((contents(&opened.log), opened.log.frontier()), before);
+    assert_eq!((contents(&opened.log), opened.log.log_tail()), before);
     assert_eq!(read_all(&opened.log).len(), 12);
 }
 
@@ -186,9 +187,9 @@ fn append_times_never_go_back() {
     let log = Node::start(&disk).create();
     let mut times = Vec::new();
     for (index, time) in [10, 5, 20, 19].into_iter().enumerate() {
-        let mut entry = blank(1, index as u64);
+        let mut entry = noop(1, index as u64);
         entry.append_time = Timestamp(time);
-        times.push(log.append(vec![entry], sure()).unwrap()[0].append_time.0);
+        times.push(log.append(vec![entry], must_succeed()).unwrap()[0].append_time.0);
     }
     assert_eq!(times, [10, 10, 20, 20]);
 }
@@ -199,7 +200,7 @@ fn bodies_on_disk_are_stamped_with_the_offset_and_the_entrys_term() {
     let node = Node::start(&disk);
     let log = node.create();
     let batches = [batch(2, 5, 1), batch(4, 5, 2)];
-    log.append(vec![blank(4, 0), records(4, 1, 0, &batches)], sure()).unwrap();
+    log.append(vec![noop(4, 0), records(4, 1, 0, &batches)], must_succeed()).unwrap();
     let in_memory = read_all(&log);
     drop(log);
     let log = node.open().log;
@@ -220,7 +221,7 @@ fn opaque_bodies_come_back() {
     let log = node.create();
     let mut member = command(1, 1, b"who takes part");
     member.kind = Kind::Membership;
-    log.append(vec![command(1, 0, b""), member, command(1, 2, b"do it")], sure()).unwrap();
+    log.append(vec![command(1, 0, b""), member, command(1, 2, b"do it")], must_succeed()).unwrap();
     drop(log);
     let log = node.open().log;
     let bodies: Vec<_> = contents(&log).into_iter().map(|(_, _, body)| body.concat()).collect();
@@ -233,8 +234,8 @@ fn unflushed_entries_stay_in_memory_however_small_the_budget() {
     let node = Node::stepped(&disk).cache_bytes(1000);
     let log = node.create();
     for _ in 0..20 {
-        let entry = next_records(&log.frontier(), 1, 2, 100);
-        log.append(vec![entry], sure()).unwrap();
+        let entry = next_records(&log.log_tail(), 1, 2, 100);
+        log.append(vec![entry], must_succeed()).unwrap();
     }
     assert!(node.config.cache.used() > 1000);
     assert_eq!(log.in_memory(LogIndex(0)..LogIndex(20), 1 << 20).unwrap().len(), 20);
@@ -252,7 +253,7 @@ fn a_busy_log_evicts_an_idle_one() {
     let node = Node::start(&disk).cache_bytes(10_000);
     let idle = node.create();
     fill(&idle, 1, 10);
-    let other = tidelog_types::GroupId::METADATA;
+    let other = tidelog_types::RaftGroupId::METADATA;
     let busy = tidelog_log::Log::create(node.env.clone(), other, node.config.clone()).unwrap();
     fill(&busy, 1, 40);
     assert!(idle.in_memory(LogIndex(0)..LogIndex(9), 1).is_none(), "the oldest goes first");
@@ -286,7 +287,7 @@ fn threads_flush_many_logs_on_a_real_disk() {
             .segment_bytes(16 * 1024)
             .cache_bytes(32 * 1024);
     let groups: Vec<_> = (0..4)
-        .map(|n| tidelog_types::GroupId::new(group().topic, tidelog_types::PartitionId(n)))
+        .map(|n| tidelog_types::RaftGroupId::new(group().topic, tidelog_types::PartitionId(n)))
         .collect();
     let mut written = Vec::new();
     for group in &groups {
@@ -294,7 +295,7 @@ fn threads_flush_many_logs_on_a_real_disk() {
         let (done, wait) = std::sync::mpsc::channel();
         for _ in 0..200 {
             let done = done.clone();
-            let entry = next_records(&log.frontier(), 1, 3, 200);
+            let entry = next_records(&log.log_tail(), 1, 3, 200);
             log.append(vec![entry], Box::new(move |r| done.send(r).unwrap())).unwrap();
         }
         drop(done);
@@ -313,14 +314,14 @@ fn threads_flush_many_logs_on_a_real_disk() {
 }
 
 #[test]
-fn a_log_of_many_terms_survives_a_power_cut() {
+fn a_log_of_many_terms_survives_a_power_loss() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).create();
     for term in 1..10 {
         fill(&log, term, 3);
     }
     let before = contents(&log);
-    assert_eq!(log.frontier().ordinal_term, Term(9));
+    assert_eq!(log.log_tail().ordinal_term, Term(9));
     disk.crash(CrashPlan::LoseAll);
     assert_eq!(contents(&Node::start(&disk).open().log), before);
 }

@@ -32,26 +32,26 @@ fn keyed(records: &[(Option<String>, Option<String>)], codec: Codec) -> Bytes {
 }
 
 /// Appends one random entry: either record batches or an entry without records.
-pub(crate) fn append(log: &Log, dice: &mut Dice, model: &mut Model) {
-    let frontier = log.frontier();
-    let index = frontier.next_index().0;
-    let term = frontier.last.map_or(1, |last| last.term.0) + u64::from(dice.roll(20) == 0);
-    let is_same_term = frontier.last.is_some_and(|last| last.term.0 == term);
-    let ordinal = if is_same_term { frontier.ordinal_next } else { 0 };
-    let mut next = frontier.next_offset.0;
-    let entry = match dice.roll(12) {
-        0 => blank(term, index),
+pub(crate) fn append(log: &Log, rng: &mut Rng, model: &mut Model) {
+    let log_tail = log.log_tail();
+    let index = log_tail.next_index().0;
+    let term = log_tail.last.map_or(1, |last| last.term.0) + u64::from(rng.below(20) == 0);
+    let is_same_term = log_tail.last.is_some_and(|last| last.term.0 == term);
+    let ordinal = if is_same_term { log_tail.ordinal_next } else { 0 };
+    let mut next = log_tail.next_offset.0;
+    let entry = match rng.below(12) {
+        0 => noop(term, index),
         1 => command(term, index, b"a command"),
         kind => {
             let is_void = kind == 2;
             let mut batches = Vec::new();
-            for _ in 0..=dice.roll(3) {
-                let codec = [Codec::None, Codec::Lz4, Codec::Zstd][dice.roll(3) as usize];
-                let records: Vec<_> = (0..=dice.roll(8))
+            for _ in 0..=rng.below(3) {
+                let codec = [Codec::None, Codec::Lz4, Codec::Zstd][rng.below(3) as usize];
+                let records: Vec<_> = (0..=rng.below(8))
                     .map(|_| {
-                        let key = (dice.roll(30) > 0).then(|| format!("key {}", dice.roll(25)));
-                        let filler = "x".repeat(dice.roll(60) as usize);
-                        let value = (dice.roll(5) > 0).then(|| format!("{next} {filler}"));
+                        let key = (rng.below(30) > 0).then(|| format!("key {}", rng.below(25)));
+                        let filler = "x".repeat(rng.below(60) as usize);
+                        let value = (rng.below(5) > 0).then(|| format!("{next} {filler}"));
                         if !is_void {
                             model.insert(next, (key.clone(), value.clone()));
                             next += 1;
@@ -64,7 +64,7 @@ pub(crate) fn append(log: &Log, dice: &mut Dice, model: &mut Model) {
             records(term, index, if is_void { ordinal + 7 } else { ordinal }, &batches)
         }
     };
-    log.append(vec![entry], sure()).unwrap();
+    log.append(vec![entry], must_succeed()).unwrap();
 }
 
 /// Reads all records from `from` on, and checks that the read reaches the end of the log.
@@ -131,16 +131,16 @@ fn scrubbed(log: &Arc<Log>) {
 }
 
 /// Picks a random compaction goal. Usually it covers all closed segments, as a leader's goal does.
-fn goal(log: &Log, dice: &mut Dice) -> Compacted {
+fn goal(log: &Log, rng: &mut Rng) -> Compacted {
     let segments = log.segments();
-    let at = if dice.roll(3) == 0 {
-        dice.roll(segments.len() as u64) as usize
+    let at = if rng.below(3) == 0 {
+        rng.below(segments.len() as u64) as usize
     } else {
         segments.len() - 1
     };
     let to = segments[at].base_offset.max(log.compacted().to);
     let before = log.compacted().tombstones_to;
-    let tombstones_to = if dice.roll(2) == 0 { Offset(dice.roll(to.0 + 1)) } else { before };
+    let tombstones_to = if rng.below(2) == 0 { Offset(rng.below(to.0 + 1)) } else { before };
     Compacted { to, tombstones_to: tombstones_to.max(before) }
 }
 
@@ -148,23 +148,23 @@ fn goal(log: &Log, dice: &mut Dice) -> Compacted {
 fn random_logs_keep_the_newest_record_of_each_key() {
     let mut removed = 0;
     for seed in 0..60 {
-        let mut dice = Dice(seed);
+        let mut rng = Rng(seed);
         let disk = SimDisk::new();
-        let mut node = Node::start(&disk).segment_bytes(1500).cache_bytes(dice.roll(2) << 20);
+        let mut node = Node::start(&disk).segment_bytes(1500).cache_bytes(rng.below(2) << 20);
         let mut log = node.create();
         let mut model = Model::new();
-        for _ in 0..1 + dice.roll(4) {
-            for _ in 0..dice.roll(60) {
-                append(&log, &mut dice, &mut model);
+        for _ in 0..1 + rng.below(4) {
+            for _ in 0..rng.below(60) {
+                append(&log, &mut rng, &mut model);
             }
-            let goal = goal(&log, &mut dice);
-            let before = log.frontier();
+            let goal = goal(&log, &mut rng);
+            let before = log.log_tail();
             removed += compact(&log, goal).removed;
-            assert_eq!(log.frontier(), before, "seed {seed}: the log is the same to Raft");
+            assert_eq!(log.log_tail(), before, "seed {seed}: the log is the same to Raft");
             assert_eq!(log.compacted(), goal, "seed {seed}");
             let expected = expected(&model, goal);
             same(&read_from(&log, 0), &expected, &format!("seed {seed}"));
-            let from = dice.roll(log.written_end().0 + 1);
+            let from = rng.below(log.written_end().0 + 1);
             let rest = expected.clone().split_off(&from);
             same(&read_from(&log, from), &rest, &format!("seed {seed} from {from}"));
             scrubbed(&log);
@@ -184,48 +184,48 @@ fn random_logs_keep_the_newest_record_of_each_key() {
 #[test]
 fn a_replica_that_is_fed_compacted_entries_has_the_same_log() {
     for seed in 0..20 {
-        let mut dice = Dice(1_000 + seed);
+        let mut rng = Rng(1_000 + seed);
         let disk = SimDisk::new();
         let log = Node::start(&disk).create();
         let mut model = Model::new();
         for _ in 0..80 {
-            append(&log, &mut dice, &mut model);
+            append(&log, &mut rng, &mut model);
         }
-        let goal = goal(&log, &mut dice);
+        let goal = goal(&log, &mut rng);
         compact(&log, goal);
         let follower_disk = SimDisk::new();
-        let follower_node = Node::start(&follower_disk).segment_bytes(1000 + dice.roll(4000));
+        let follower_node = Node::start(&follower_disk).segment_bytes(1000 + rng.below(4000));
         let follower = follower_node.create();
-        let all = sent(&log, LogIndex::ZERO..log.frontier().next_index());
+        let all = sent(&log, LogIndex::ZERO..log.log_tail().next_index());
         assert!(all.iter().any(|entry| entry.original.is_some()), "seed {seed}");
         for entry in all {
-            follower.append(vec![entry], sure()).unwrap();
+            follower.append(vec![entry], must_succeed()).unwrap();
         }
-        assert_eq!(follower.frontier(), log.frontier(), "seed {seed}");
+        assert_eq!(follower.log_tail(), log.log_tail(), "seed {seed}");
         same(&read_from(&follower, 0), &expected(&model, goal), &format!("seed {seed}"));
         scrubbed(&follower);
         drop(follower);
         let follower = Node::start(&follower_disk).open().log;
-        assert_eq!(follower.frontier(), log.frontier(), "seed {seed}");
+        assert_eq!(follower.log_tail(), log.log_tail(), "seed {seed}");
         same(&read_from(&follower, 0), &expected(&model, goal), &format!("seed {seed}"));
     }
 }
 
 /// A follower must reject a compacted entry that does not match the leader's chain checksum.
 #[test]
-fn a_compacted_entry_of_another_history_is_refused() {
+fn a_compacted_entry_of_another_history_is_rejected() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).create();
-    let mut dice = Dice(5);
+    let mut rng = Rng(5);
     for _ in 0..60 {
-        append(&log, &mut dice, &mut Model::new());
+        append(&log, &mut rng, &mut Model::new());
     }
     let to = log.segments().last().unwrap().base_offset;
     compact(&log, Compacted { to, tombstones_to: Offset::ZERO });
-    let entries = sent(&log, LogIndex::ZERO..log.frontier().next_index());
+    let entries = sent(&log, LogIndex::ZERO..log.log_tail().next_index());
     let at = entries.iter().position(|entry| entry.original.is_some()).unwrap();
     let follower = Node::start(&SimDisk::new()).create();
-    follower.append(entries[..at].to_vec(), sure()).unwrap();
+    follower.append(entries[..at].to_vec(), must_succeed()).unwrap();
     let whole = &entries[at];
     let original = whole.original.clone().unwrap();
     let mut other = original.clone();
@@ -237,16 +237,16 @@ fn a_compacted_entry_of_another_history_is_refused() {
     }
     let kind = Kind::Command;
     assert!(follower.append(vec![NewEntry { kind, ..whole.clone() }], any()).is_err());
-    follower.append(vec![whole.clone()], sure()).unwrap();
+    follower.append(vec![whole.clone()], must_succeed()).unwrap();
 }
 
 #[test]
 fn a_pass_whose_keys_do_not_fit_goes_on_with_the_next() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).segment_bytes(1500).create();
-    let (mut dice, mut model) = (Dice(3), Model::new());
+    let (mut rng, mut model) = (Rng(3), Model::new());
     for _ in 0..150 {
-        append(&log, &mut dice, &mut model);
+        append(&log, &mut rng, &mut model);
     }
     let goal = Compacted {
         to: log.segments().last().unwrap().base_offset,
@@ -266,26 +266,26 @@ fn a_pass_whose_keys_do_not_fit_goes_on_with_the_next() {
 }
 
 #[test]
-fn what_a_less_compacted_replica_mends_is_compacted_again() {
-    let (mut dice, mut model) = (Dice(9), Model::new());
+fn what_a_less_compacted_replica_repairs_is_compacted_again() {
+    let (mut rng, mut model) = (Rng(9), Model::new());
     let twin_disk = SimDisk::new();
     let twin = Node::start(&twin_disk).create();
     for _ in 0..80 {
-        append(&twin, &mut dice, &mut model);
+        append(&twin, &mut rng, &mut model);
     }
     let disk = SimDisk::new();
     let log = Node::start(&disk).create();
-    for entry in sent(&twin, LogIndex::ZERO..twin.frontier().next_index()) {
-        log.append(vec![entry], sure()).unwrap();
+    for entry in sent(&twin, LogIndex::ZERO..twin.log_tail().next_index()) {
+        log.append(vec![entry], must_succeed()).unwrap();
     }
     let to = log.segments().last().unwrap().base_offset;
     let goal = Compacted { to, tombstones_to: Offset::ZERO };
     compact(&log, goal);
     let segment = log.segments().remove(1);
     disk.flip(&path(segment.first_index.0, "log"), (segment.bytes / 2) * 8).unwrap();
-    let mut mending = log.mend(segment.first_index).unwrap();
-    mending.push(&sent(&twin, mending.wanted())).unwrap();
-    mending.finish().unwrap();
+    let mut repair = log.repair_segment(segment.first_index).unwrap();
+    repair.push(&sent(&twin, repair.wanted())).unwrap();
+    repair.finish().unwrap();
     scrubbed(&log);
     assert!(log.compacted().to <= segment.base_offset, "it says that it is less compacted");
     compact(&log, goal);
@@ -397,7 +397,7 @@ fn a_pass_over_a_log_that_was_closed_leaves_its_files_alone() {
 }
 
 #[test]
-fn a_segment_that_takes_entries_again_is_not_replaced() {
+fn a_segment_that_is_active_again_is_not_replaced() {
     let disk = SimDisk::new();
     let node = Node::start(&disk).segment_bytes(1000);
     let log = node.create();
@@ -417,15 +417,15 @@ fn a_segment_that_takes_entries_again_is_not_replaced() {
         let last = closed[1].end_index.previous();
         log.truncate_after(last).unwrap();
         // This entry fits into the segment that used to be closed.
-        log.append(vec![blank(2, closed[1].end_index.0)], sure()).unwrap();
+        log.append(vec![noop(2, closed[1].end_index.0)], must_succeed()).unwrap();
         assert_eq!(log.segments().len(), 2);
-        let before = log.frontier();
+        let before = log.log_tail();
         // The pass may succeed or fail. Only the resulting log matters.
         let _ended = finish(pass);
         // The pass may have skipped the reopened segment, so it must not count it as compacted.
         assert!(is_over || log.compacted().to <= closed[1].base_offset, "{steps} steps");
         fill(&log, 2, 3);
-        assert_eq!(log.frontier().next_index().0, before.next_index().0 + 3);
+        assert_eq!(log.log_tail().next_index().0, before.next_index().0 + 3);
         let seen = contents(&log);
         drop(log);
         let log = Node::start(&disk).segment_bytes(1000).open().log;
@@ -434,34 +434,34 @@ fn a_segment_that_takes_entries_again_is_not_replaced() {
 }
 
 #[test]
-fn mending_and_compaction_of_one_segment_do_not_meet() {
-    let (mut dice, mut model) = (Dice(21), Model::new());
+fn repair_and_compaction_of_one_segment_do_not_meet() {
+    let (mut rng, mut model) = (Rng(21), Model::new());
     let twin = Node::start(&SimDisk::new()).create();
     for _ in 0..80 {
-        append(&twin, &mut dice, &mut model);
+        append(&twin, &mut rng, &mut model);
     }
-    for (steps, mends_last) in (0..80).flat_map(|steps| [(steps, false), (steps, true)]) {
+    for (steps, repairs_last) in (0..80).flat_map(|steps| [(steps, false), (steps, true)]) {
         let disk = SimDisk::new();
         let log = Node::start(&disk).create();
-        for entry in sent(&twin, LogIndex::ZERO..twin.frontier().next_index()) {
-            log.append(vec![entry], sure()).unwrap();
+        for entry in sent(&twin, LogIndex::ZERO..twin.log_tail().next_index()) {
+            log.append(vec![entry], must_succeed()).unwrap();
         }
         let to = log.segments().last().unwrap().base_offset;
         let goal = Compacted { to, tombstones_to: Offset::ZERO };
         let first = log.segments()[1].first_index;
         let mut pass = Compaction::new(Arc::clone(&log), goal, LIMITS);
-        let mut mending = log.mend(first).unwrap();
+        let mut repair = log.repair_segment(first).unwrap();
         for _ in 0..steps {
             pass.step(700).unwrap();
         }
-        mending.push(&sent(&twin, mending.wanted())).unwrap();
+        repair.push(&sent(&twin, repair.wanted())).unwrap();
         // Either operation may find that the other replaced the segment. Neither may leave a
         // partial one.
-        if mends_last {
+        if repairs_last {
             let _ended = finish(pass);
-            let _mended = mending.finish();
+            let _mended = repair.finish();
         } else {
-            let _mended = mending.finish();
+            let _mended = repair.finish();
             let _ended = finish(pass);
         }
         scrubbed(&log);
@@ -469,19 +469,20 @@ fn mending_and_compaction_of_one_segment_do_not_meet() {
         let log = Node::start(&disk).open().log;
         // The saved progress must be accurate: another pass yields exactly the expected records.
         compact(&log, goal);
-        same(&read_from(&log, 0), &expected(&model, goal), &format!("{steps} {mends_last}"));
+        same(&read_from(&log, 0), &expected(&model, goal), &format!("{steps} {repairs_last}"));
     }
 }
 
 #[test]
-fn a_value_that_cannot_be_seen_keeps_the_tombstones_behind_it() {
+fn an_undecodable_batch_keeps_later_tombstones() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).segment_bytes(700).create();
     let key = || Some("key".to_owned());
     let large = keyed(&[(key(), Some("x".repeat(9_000)))], Codec::Lz4);
     let tombstone = keyed(&[(key(), None)], Codec::None);
     let put = |index: u64, batch: &Bytes| {
-        log.append(vec![records(1, index, index, std::slice::from_ref(batch))], sure()).unwrap();
+        log.append(vec![records(1, index, index, std::slice::from_ref(batch))], must_succeed())
+            .unwrap();
     };
     put(0, &tombstone);
     put(1, &large);
@@ -509,7 +510,7 @@ fn a_log_that_begins_behind_the_goal_is_compacted() {
     let node = Node::start(&disk).segment_bytes(900);
     let log = node.create();
     fill(&log, 1, 20);
-    put_starts(&log);
+    put_checkpoints(&log);
     let segments = log.segments();
     log.purge(segments[2].end_index).unwrap();
     let goal = Compacted { to: segments[1].end_offset, tombstones_to: Offset(1) };

@@ -9,7 +9,7 @@ use tidelog_log::flusher::ThreadFlusher;
 use tidelog_log::sim::{CrashPlan, SimDisk};
 use tidelog_log::{Error, ErrorKind, Log};
 use tidelog_types::batch::{Info, verify_crc};
-use tidelog_types::{GroupId, LogIndex, Offset, PartitionId};
+use tidelog_types::{LogIndex, Offset, PartitionId, RaftGroupId};
 
 use crate::support::*;
 
@@ -21,17 +21,17 @@ struct Truth {
     stop: AtomicBool,
 }
 
-fn read_on(log: &Log, truth: &Truth, mut dice: u64) -> usize {
+fn read_on(log: &Log, truth: &Truth, mut rng: u64) -> usize {
     let mut seen = 0;
     while !truth.stop.load(Ordering::Acquire) {
-        dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let end = truth.high_watermark.load(Ordering::Acquire);
         let start = log.log_start().0;
         if end <= start {
             std::thread::yield_now();
             continue;
         }
-        let from = start + (dice >> 33) % (end - start);
+        let from = start + (rng >> 33) % (end - start);
         match log.read(Offset(from), Offset(end), 3000) {
             Ok(read) => {
                 let truth = truth.batches.lock().unwrap();
@@ -72,11 +72,11 @@ fn readers_see_only_what_was_committed() {
 
     let mut term = 1;
     for round in 0..300_u64 {
-        let committed = log.frontier();
+        let committed = log.log_tail();
         let append = |log: &Log, term| {
-            let entry = next_records(&log.frontier(), term, 2, 200 + (round as usize * 7) % 900);
+            let entry = next_records(&log.log_tail(), term, 2, 200 + (round as usize * 7) % 900);
             let info = Info::read(&entry.body[0]).unwrap();
-            let header = log.append(vec![entry], sure()).unwrap()[0];
+            let header = log.append(vec![entry], must_succeed()).unwrap()[0];
             (header.base_offset.0, info.crc)
         };
         if round % 7 == 3 {
@@ -86,7 +86,7 @@ fn readers_see_only_what_was_committed() {
             }
             log.truncate_after(committed.last.map(|last| last.index)).unwrap();
             term += 1;
-            assert_eq!(log.frontier(), committed);
+            assert_eq!(log.log_tail(), committed);
         }
         let fresh: Vec<_> = (0..3).map(|_| append(&log, term)).collect();
         let (done, wait) = std::sync::mpsc::channel();
@@ -95,7 +95,7 @@ fn readers_see_only_what_was_committed() {
         truth.batches.lock().unwrap().extend(fresh);
         truth.high_watermark.store(log.written_end().0, Ordering::Release);
         if round % 20 == 19 {
-            put_starts(&log);
+            put_checkpoints(&log);
             let last = log.last().unwrap().index;
             log.purge(LogIndex(last.0.saturating_sub(60))).unwrap();
         }
@@ -116,7 +116,7 @@ fn a_log_whose_flush_hangs_holds_up_no_other() {
     let flusher = Arc::new(ThreadFlusher::new(3).unwrap());
     let node = Node::with(Arc::new(disk), data(), flusher, None).unwrap();
     let stuck = node.create();
-    let other = GroupId::new(group().topic, PartitionId(77));
+    let other = RaftGroupId::new(group().topic, PartitionId(77));
     let other = Log::create(node.env.clone(), other, node.config.clone()).unwrap();
 
     let (release, released) = mpsc::channel::<()>();
@@ -127,20 +127,20 @@ fn a_log_whose_flush_hangs_holds_up_no_other() {
         // Block until the sender is dropped.
         let _ = released.recv();
     };
-    stuck.append(vec![blank(1, 0)], Box::new(hang)).unwrap();
+    stuck.append(vec![noop(1, 0)], Box::new(hang)).unwrap();
     begun.wait();
-    let oldest = node.env.votes.underway().oldest();
+    let oldest = node.env.votes.in_flight().oldest();
     for index in 1..10 {
-        stuck.append(vec![blank(1, index)], any()).unwrap();
+        stuck.append(vec![noop(1, index)], any()).unwrap();
     }
     let (done, flushed) = mpsc::channel();
     other
-        .append(vec![blank(1, 0)], Box::new(move |result| done.send(result.is_ok()).unwrap()))
+        .append(vec![noop(1, 0)], Box::new(move |result| done.send(result.is_ok()).unwrap()))
         .unwrap();
     assert_eq!(flushed.recv_timeout(Duration::from_secs(10)), Ok(true));
-    assert!(oldest.is_some() && node.env.votes.underway().oldest() == oldest);
+    assert!(oldest.is_some() && node.env.votes.in_flight().oldest() == oldest);
     drop(release);
-    while node.env.votes.underway().oldest().is_some() {
+    while node.env.votes.in_flight().oldest().is_some() {
         std::thread::yield_now();
     }
 }

@@ -9,11 +9,11 @@ use tidelog_log::{Compacted, Damage, DamagedFile, Log, OpenError};
 use tidelog_types::{LogIndex, Offset};
 
 use crate::compaction;
-use crate::repair::{bytes_of, mend, refill, scrub_all, written};
+use crate::repair::{bytes_of, refill, repair_segment, scrub_all, written};
 use crate::support::*;
 
 #[test]
-fn a_flip_in_every_byte_of_every_file_is_mended_whether_the_log_is_open_or_not() {
+fn a_flip_in_every_byte_of_every_file_is_repaired_whether_the_log_is_open_or_not() {
     let whole = written();
     let twin = Node::start(&whole).open().log;
     // Purge, so that the first segment needs a checkpoint.
@@ -22,14 +22,14 @@ fn a_flip_in_every_byte_of_every_file_is_mended_whether_the_log_is_open_or_not()
 }
 
 #[test]
-fn a_flip_in_every_byte_of_a_compacted_log_is_mended_too() {
+fn a_flip_in_every_byte_of_a_compacted_log_is_repaired_too() {
     let whole = SimDisk::new();
     let node = Node::start(&whole);
     let log = node.create();
-    let (mut dice, mut model) = (Dice(4), compaction::Model::new());
+    let (mut rng, mut model) = (Rng(4), compaction::Model::new());
     while log.segments().len() < 4 {
-        compaction::append(&log, &mut dice, &mut model);
-        put_starts(&log);
+        compaction::append(&log, &mut rng, &mut model);
+        put_checkpoints(&log);
     }
     let to = log.segments().last().unwrap().base_offset;
     let report = compact(&log, Compacted { to, tombstones_to: Offset(to.0 / 2) });
@@ -86,16 +86,16 @@ fn heal(disk: &SimDisk, open: Option<Arc<Log>>, twin: &Log) -> (Arc<Log>, bool) 
         Err(err) => panic!("{err}"),
     };
     let (log, was_met) = open.map_or_else(reopen, |log| (log, false));
-    let (found, blanked) = scrub_all(&log);
+    let (found, zeroed) = scrub_all(&log);
     for Damage { segment, place, is_last, .. } in &found {
         match place {
-            DamagedFile::Start => log.forget_start(*segment).unwrap(),
-            DamagedFile::Entries if !is_last => drop(mend(&log, *segment, twin).unwrap()),
+            DamagedFile::Start => log.remove_checkpoint(*segment).unwrap(),
+            DamagedFile::Entries if !is_last => drop(repair_segment(&log, *segment, twin).unwrap()),
             DamagedFile::Entries | DamagedFile::FirstStart => {
                 log.retire();
                 return refilled();
             }
         }
     }
-    (log, was_met || found.len() + blanked > 0)
+    (log, was_met || found.len() + zeroed > 0)
 }

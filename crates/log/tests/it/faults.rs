@@ -7,14 +7,14 @@ use tidelog_types::{LogIndex, NodeId, Term};
 use crate::support::*;
 
 /// Appends until an append fails, and returns how many succeeded.
-fn append_until_refused(log: &tidelog_log::Log, told: &Told) -> usize {
+fn append_until_failure(log: &tidelog_log::Log, completions: &Completions) -> usize {
     for _ in 0..200 {
-        let entry = next_records(&log.frontier(), 1, 2, 100);
-        if log.append(vec![entry], told.done()).is_err() {
+        let entry = next_records(&log.log_tail(), 1, 2, 100);
+        if log.append(vec![entry], completions.done()).is_err() {
             break;
         }
     }
-    told.ok()
+    completions.ok()
 }
 
 #[test]
@@ -31,16 +31,16 @@ fn the_first_failure_poisons_the_log_and_nothing_is_lost() {
             let node = Node::start(&disk);
             let log = node.create();
             disk.fail(Fault { action, path: path.into(), after, times: 1 });
-            let told = Told::default();
-            let acked = append_until_refused(&log, &told);
-            assert!(told.failed() >= 1, "{action:?} {after}");
+            let completions = Completions::default();
+            let acked = append_until_failure(&log, &completions);
+            assert!(completions.failed() >= 1, "{action:?} {after}");
             assert!(log.poisoned().is_some());
             assert_eq!(log.synced_end(), LogIndex(acked as u64));
 
             // Even after the disk recovers, the log must not retry.
             disk.heal();
-            let later = Told::default();
-            let err = log.append(vec![blank(9, log.frontier().next_index().0)], later.done());
+            let later = Completions::default();
+            let err = log.append(vec![noop(9, log.log_tail().next_index().0)], later.done());
             assert!(matches!(err.unwrap_err(), Error::Poisoned { .. }));
             log.after_flush(later.done());
             assert_eq!((later.ok(), later.failed()), (0, 2));
@@ -91,21 +91,21 @@ fn a_failed_read_is_an_error_and_not_the_end_of_the_log() {
 }
 
 #[test]
-fn a_failure_while_a_log_is_cut_leaves_a_log_that_opens() {
+fn a_failure_while_a_log_is_truncated_leaves_a_log_that_opens() {
     let actions = [Action::Open, Action::Write, Action::Sync, Action::SyncDir, Action::Rename];
-    type Cut = fn(&tidelog_log::Log) -> Result<(), Error>;
-    let cuts: [(&str, Cut, std::ops::RangeInclusive<usize>); 2] = [
+    type Truncation = fn(&tidelog_log::Log) -> Result<(), Error>;
+    let truncations: [(&str, Truncation, std::ops::RangeInclusive<usize>); 2] = [
         ("truncate", |log| log.truncate_after(Some(LogIndex(7))), 8..=30),
         ("purge", |log| log.purge(LogIndex(29)), 1..=30),
     ];
-    for (name, cut, left) in cuts {
+    for (name, cut, left) in truncations {
         for action in actions {
             for after in 0..12 {
                 let disk = SimDisk::new();
                 let node = Node::start(&disk);
                 let log = node.create();
                 fill(&log, 1, 30);
-                put_starts(&log);
+                put_checkpoints(&log);
                 node.env.votes.tick();
                 let before = contents(&log);
                 disk.fail(Fault { action, path: String::new(), after, times: 1 });
@@ -140,7 +140,7 @@ fn what_a_failed_sync_left_in_the_page_cache_is_written_again() {
         disk.fail(Fault { action: Action::Sync, path: path.into(), after: 0, times: 1 });
         let vote = Vote { term: Term(7), node: Some(NodeId::new(1, 1)), committed: false };
         node.env.votes.save_vote(group(), vote, any());
-        let entry = next_records(&log.frontier(), 1, 2, 100);
+        let entry = next_records(&log.log_tail(), 1, 2, 100);
         log.append(vec![entry], any()).unwrap();
         disk.kill();
 

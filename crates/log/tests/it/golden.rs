@@ -45,16 +45,17 @@ fn sample() -> SimDisk {
     let node = Node::start(&disk).segment_bytes(900);
     let log = node.create();
     let vote = Vote { term: Term(1), node: Some(NODE), committed: true };
-    node.env.votes.save_vote(group(), vote, sure());
+    node.env.votes.save_vote(group(), vote, must_succeed());
     let mut member = command(1, 1, b"who takes part");
     member.kind = Kind::Membership;
-    log.append(vec![blank(1, 0), member], sure()).unwrap();
-    log.append(vec![records(1, 2, 0, &[batch(2, 20, 5000), batch(1, 7, 6000)])], sure()).unwrap();
-    log.append(vec![records(1, 3, 7, &[batch(1, 3, 7000)])], sure()).unwrap();
-    log.append(vec![command(2, 4, b"a command")], sure()).unwrap();
-    log.append(vec![records(2, 5, 0, &[batch(1, 300, 8000)])], sure()).unwrap();
+    log.append(vec![noop(1, 0), member], must_succeed()).unwrap();
+    log.append(vec![records(1, 2, 0, &[batch(2, 20, 5000), batch(1, 7, 6000)])], must_succeed())
+        .unwrap();
+    log.append(vec![records(1, 3, 7, &[batch(1, 3, 7000)])], must_succeed()).unwrap();
+    log.append(vec![command(2, 4, b"a command")], must_succeed()).unwrap();
+    log.append(vec![records(2, 5, 0, &[batch(1, 300, 8000)])], must_succeed()).unwrap();
     assert_eq!(log.segments().len(), 2, "it rolled once");
-    put_starts(&log);
+    put_checkpoints(&log);
     node.env.votes.note_commit(group(), at(2, 4));
     node.env.votes.tick();
     disk
@@ -70,9 +71,9 @@ fn files_are_what_they_always_were() {
     let taking = path(first, "log");
     let end = entries_end(&disk, &taking);
     let taking = bytes_of(&disk, &taking);
-    let (entries, room) = taking.split_at(end as usize);
+    let (entries, free_bytes) = taking.split_at(end as usize);
     compare("next_segment.log", entries);
-    assert!(room.iter().all(|byte| *byte == 0));
+    assert!(free_bytes.iter().all(|byte| *byte == 0));
     compare("next_segment.start", &bytes_of(&disk, &path(first, "start")));
     compare("votes.log", &bytes_of(&disk, &data().join("votes.log")));
 }
@@ -100,12 +101,12 @@ fn compacted_files_are_what_they_always_were() {
 }
 
 #[test]
-fn files_of_old_are_read() {
+fn golden_files_are_readable() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().to_owned();
     let log_dir = data.join(group().to_string());
     std::fs::create_dir(&log_dir).unwrap();
-    let start = dump::start_point(&OsDisk, &golden("next_segment.start")).unwrap();
+    let start = dump::checkpoint(&OsDisk, &golden("next_segment.start")).unwrap();
     let next = start.index.0;
     for (name, to) in [
         ("segment.log", log_dir.join(format!("{:020}.log", 0))),

@@ -10,12 +10,13 @@ const MIB: u64 = 1 << 20;
 
 fn write_mib(log: &Log, count: usize) {
     for _ in 0..count {
-        log.append(vec![next_records(&log.frontier(), 1, 1, MIB as usize)], sure()).unwrap();
+        log.append(vec![next_records(&log.log_tail(), 1, 1, MIB as usize)], must_succeed())
+            .unwrap();
     }
 }
 
 #[test]
-fn bytes_are_let_go_once_and_only_while_no_reader_is_expected() {
+fn pages_are_dropped_once_and_only_without_expected_readers() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).segment_bytes(64 * MIB).create();
     write_mib(&log, 3);
@@ -29,7 +30,7 @@ fn bytes_are_let_go_once_and_only_while_no_reader_is_expected() {
 }
 
 #[test]
-fn what_runs_ahead_of_the_disk_is_let_go_once_it_is_synced() {
+fn deferred_writes_leave_the_page_cache_once_synced() {
     let disk = SimDisk::new();
     let node = Node::start(&disk).segment_bytes(64 * MIB);
     let log = node.create();

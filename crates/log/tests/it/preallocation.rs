@@ -6,7 +6,7 @@ use tidelog_log::sim::{CrashPlan, Op, SimDisk};
 use crate::support::*;
 
 #[test]
-fn small_writes_fill_room_that_is_there() {
+fn small_writes_use_preallocated_space() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).segment_bytes(1 << 20).create();
     fill(&log, 1, 100);
@@ -21,7 +21,7 @@ fn small_writes_fill_room_that_is_there() {
 }
 
 #[test]
-fn a_restart_cuts_blank_room_and_calls_nothing_torn() {
+fn a_restart_truncates_preallocated_space_and_calls_nothing_torn() {
     let disk = SimDisk::new();
     let node = Node::start(&disk).segment_bytes(1 << 20);
     fill(&node.create(), 1, 30);

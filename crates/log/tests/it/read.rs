@@ -56,7 +56,7 @@ fn reads_stop_at_until() {
 #[test]
 fn entries_are_found_by_index() {
     check(30, |log| {
-        let end = log.frontier().next_index();
+        let end = log.log_tail().next_index();
         for from in 0..30 {
             let entries = log.entries(LogIndex(from)..end, 1 << 20).unwrap();
             assert_eq!(entries[0].header.position, at(1, from));
@@ -110,7 +110,7 @@ fn timestamps_that_go_back_are_found_where_they_come_first() {
     let log = node.create();
     let times = [100, 900, 50, 200, 950, 10, 960];
     for (n, time) in (0..).zip(times) {
-        log.append(vec![records(1, n, n, &[batch(1, 700, time)])], sure()).unwrap();
+        log.append(vec![records(1, n, n, &[batch(1, 700, time)])], must_succeed()).unwrap();
     }
     assert!(log.segments().len() >= 3);
     drop(log);
@@ -135,7 +135,7 @@ fn a_time_is_found_within_a_compressed_batch() {
         builder.push(&record).unwrap();
     }
     let batch = builder.finish(Codec::Lz4, None).unwrap();
-    log.append(vec![records(1, 0, 0, &[batch])], sure()).unwrap();
+    log.append(vec![records(1, 0, 0, &[batch])], must_succeed()).unwrap();
     let found = log.offset_at(Timestamp(150), offset(0)..offset(3)).unwrap();
     assert_eq!(found, Some((offset(1), Timestamp(200))));
 }
@@ -146,7 +146,7 @@ fn a_lost_or_damaged_index_is_rebuilt() {
     let node = Node::start(&disk);
     let log = node.create();
     fill(&log, 1, 30);
-    put_starts(&log);
+    put_checkpoints(&log);
     let segments = log.segments();
     let before = contents(&log);
     drop(log);
@@ -190,11 +190,11 @@ fn retention_names_whole_closed_segments() {
 #[test]
 fn append_times_are_those_of_the_entries() {
     check(30, |log| {
-        let entries = log.entries(LogIndex(0)..log.frontier().next_index(), 1 << 20).unwrap();
+        let entries = log.entries(LogIndex(0)..log.log_tail().next_index(), 1 << 20).unwrap();
         let mut looked = 0;
         for entry in entries.iter().filter(|entry| entry.header.kind == tidelog_log::Kind::Records)
         {
-            for at in entry.header.base_offset.0..entry.header.frontier().next_offset.0 {
+            for at in entry.header.base_offset.0..entry.header.log_tail().next_offset.0 {
                 let found = log.append_time_at(offset(at), offset(60)).unwrap();
                 assert_eq!(found, Some(entry.header.append_time), "offset {at}");
                 looked += 1;

@@ -112,7 +112,7 @@ fn one_lost_write_inside_an_unsynced_flush_is_torn() {
 
 fn fill_without_flush(log: &tidelog_log::Log, count: usize) {
     for _ in 0..count {
-        let entry = next_records(&log.frontier(), 1, 2, 100);
+        let entry = next_records(&log.log_tail(), 1, 2, 100);
         log.append(vec![entry], any()).unwrap();
     }
 }
@@ -154,7 +154,7 @@ fn a_missing_segment_is_corrupt() {
         let log = node.create();
         fill(&log, 1, 30);
         let first = log.segments()[missing].first_index;
-        put_starts(&log);
+        put_checkpoints(&log);
         node.env.votes.tick();
         drop(log);
         disk.remove_file(&path(first.0, "log")).unwrap();
@@ -163,7 +163,7 @@ fn a_missing_segment_is_corrupt() {
 }
 
 #[test]
-fn a_bad_head_is_corrupt_and_a_head_that_was_never_finished_is_swept_away() {
+fn a_bad_header_is_corrupt_and_a_header_that_was_never_finished_is_swept_away() {
     let disk = SimDisk::new();
     let node = Node::start(&disk);
     let log = node.create();
@@ -195,7 +195,7 @@ fn a_bad_head_is_corrupt_and_a_head_that_was_never_finished_is_swept_away() {
 }
 
 #[test]
-fn a_newer_format_is_refused_with_a_sentence() {
+fn a_newer_format_is_rejected_with_a_sentence() {
     let disk = written(2);
     let file = disk.open(&path(0, "log"), Open::Write).unwrap();
     let mut head = [0; HEAD_BYTES as usize - 4];
@@ -209,9 +209,9 @@ fn a_newer_format_is_refused_with_a_sentence() {
 }
 
 #[test]
-fn a_segment_of_another_group_is_refused() {
+fn a_segment_of_another_group_is_rejected() {
     let disk = written(2);
-    let other = tidelog_types::GroupId::METADATA;
+    let other = tidelog_types::RaftGroupId::METADATA;
     let node = Node::start(&disk);
     tidelog_log::Log::create(node.env.clone(), other, node.config.clone()).unwrap();
     let theirs = data().join("metadata").join(format!("{:020}.log", 0));
@@ -296,7 +296,7 @@ fn rot(
 
 /// Preallocated space that reappeared in a closed segment would be mistaken for corruption.
 #[test]
-fn a_cut_whose_sync_failed_is_made_again() {
+fn a_truncation_whose_sync_failed_is_made_again() {
     let disk = written(3);
     let (name, end) = (path(0, "log"), entries_end(&disk, &path(0, "log")));
     let file = disk.open(&name, Open::Write).unwrap();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tidelog_log::disk::{Disk, OsDisk};
 use tidelog_log::flusher::InlineFlusher;
 use tidelog_log::sim::{CrashPlan, Op, SimDisk};
-use tidelog_log::{Log, OpenError, SPARE_ROUNDS, dump};
+use tidelog_log::{Log, OpenError, RECYCLE_ROUNDS, dump};
 use tidelog_types::{Durability, LogIndex, Offset};
 
 use crate::support::*;
@@ -13,14 +13,14 @@ use crate::support::*;
 /// Fills some segments and deletes all but the last.
 fn fill_and_purge(log: &Log) {
     fill(log, 1, 30);
-    put_starts(log);
+    put_checkpoints(log);
     log.purge(LogIndex(u64::MAX - 1)).unwrap();
 }
 
 /// Creates a log that has files ready for recycling.
 fn busy(node: &Node) -> Arc<Log> {
     let log = node.create();
-    log.age_spares(16);
+    log.age_recycled(16);
     fill_and_purge(&log);
     log
 }
@@ -32,13 +32,13 @@ fn roll(log: &Log) -> u64 {
     log.segments().last().unwrap().first_index.0
 }
 
-fn spares(disk: &SimDisk) -> Vec<String> {
+fn recycled_files(disk: &SimDisk) -> Vec<String> {
     disk.list(&dir()).unwrap().into_iter().filter(|name| name.ends_with(".spare")).collect()
 }
 
 fn round(log: &Log, max: usize) {
-    if log.age_spares(max) {
-        log.drop_spares().unwrap();
+    if log.age_recycled(max) {
+        log.drop_recycled().unwrap();
     }
 }
 
@@ -47,10 +47,10 @@ fn a_log_that_is_purged_as_fast_as_it_grows_makes_no_segment_files() {
     let disk = SimDisk::new();
     let log = busy(&Node::start(&disk).cache_bytes(0));
     disk.record();
-    for _ in 0..3 * SPARE_ROUNDS {
+    for _ in 0..3 * RECYCLE_ROUNDS {
         fill(&log, 1, 15);
         assert!(!read_all(&log).is_empty());
-        put_starts(&log);
+        put_checkpoints(&log);
         log.purge(LogIndex(u64::MAX - 1)).unwrap();
         round(&log, 16);
     }
@@ -59,7 +59,7 @@ fn a_log_that_is_purged_as_fast_as_it_grows_makes_no_segment_files() {
 }
 
 #[test]
-fn what_a_file_held_is_neither_entries_nor_damage_nor_torn() {
+fn old_data_in_a_recycled_file_is_ignored() {
     let disk = SimDisk::new();
     let log = busy(&Node::start(&disk));
     let path = path(roll(&log), "log");
@@ -71,7 +71,7 @@ fn what_a_file_held_is_neither_entries_nor_damage_nor_torn() {
     disk.crash(CrashPlan::LoseAll);
     let opened = Node::start(&disk).open();
     assert_eq!((opened.torn_bytes, contents(&opened.log)), (0, held));
-    assert_eq!((disk.file_len(&path).unwrap(), spares(&disk)), (end, vec![]));
+    assert_eq!((disk.file_len(&path).unwrap(), recycled_files(&disk)), (end, vec![]));
 }
 
 #[test]
@@ -86,17 +86,17 @@ fn damage_in_a_recycled_file_is_found() {
 }
 
 #[test]
-fn deleted_records_leave_the_disk_after_some_rounds_or_when_no_spares_are_allowed() {
-    for (max, rounds) in [(16, SPARE_ROUNDS), (0, 1)] {
+fn deleted_records_leave_the_disk_after_some_rounds_or_when_no_recycled_files_are_allowed() {
+    for (max, rounds) in [(16, RECYCLE_ROUNDS), (0, 1)] {
         let disk = SimDisk::new();
         let log = busy(&Node::start(&disk));
         let path = path(roll(&log), "log");
         let end = log.segments().last().unwrap().bytes;
         for _ in 0..rounds {
-            assert!(!spares(&disk).is_empty() && disk.file_len(&path).unwrap() > end);
+            assert!(!recycled_files(&disk).is_empty() && disk.file_len(&path).unwrap() > end);
             round(&log, max);
         }
-        assert_eq!((disk.file_len(&path).unwrap(), spares(&disk)), (end, vec![]));
+        assert_eq!((disk.file_len(&path).unwrap(), recycled_files(&disk)), (end, vec![]));
     }
 }
 
@@ -106,39 +106,39 @@ fn a_log_keeps_no_more_files_than_it_has_begun_segments_of_late_or_may() {
         let disk = SimDisk::new();
         let log = Node::start(&disk).create();
         fill(&log, 1, 30);
-        (0..SPARE_ROUNDS).for_each(|_| round(&log, max));
+        (0..RECYCLE_ROUNDS).for_each(|_| round(&log, max));
         (0..begun).for_each(|_| _ = roll(&log));
-        put_starts(&log);
+        put_checkpoints(&log);
         log.purge(LogIndex(u64::MAX - 1)).unwrap();
-        assert_eq!(spares(&disk).len(), kept);
+        assert_eq!(recycled_files(&disk).len(), kept);
     }
 }
 
 #[test]
-fn a_file_that_somebody_reads_is_not_kept() {
+fn a_file_with_a_reader_is_not_recycled() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).cache_bytes(0).create();
-    log.age_spares(16);
+    log.age_recycled(16);
     fill(&log, 1, 10);
     let _on_disk = log.entries(LogIndex(0)..LogIndex(1), 1000).unwrap();
     fill_and_purge(&log);
-    assert!(!spares(&disk).is_empty() && !disk.exists(&path(0, "spare")).unwrap());
+    assert!(!recycled_files(&disk).is_empty() && !disk.exists(&path(0, "spare")).unwrap());
 }
 
 #[test]
 fn a_file_in_which_damage_was_met_is_not_kept() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).cache_bytes(0).create();
-    log.age_spares(16);
+    log.age_recycled(16);
     fill(&log, 1, 10);
     disk.flip(&path(0, "log"), 300 * 8).unwrap();
     log.read(Offset(0), Offset(1), 1).unwrap_err();
     fill_and_purge(&log);
-    assert!(!spares(&disk).is_empty() && !disk.exists(&path(0, "spare")).unwrap());
+    assert!(!recycled_files(&disk).is_empty() && !disk.exists(&path(0, "spare")).unwrap());
 }
 
 #[test]
-fn writes_that_run_ahead_in_a_recycled_file_are_torn_by_a_power_cut_and_never_damage() {
+fn unsynced_writes_to_a_recycled_file_are_torn_and_never_corrupt() {
     for seed in 0..200 {
         let disk = SimDisk::new();
         let log = busy(&Node::start(&disk));
@@ -153,10 +153,10 @@ fn writes_that_run_ahead_in_a_recycled_file_are_torn_by_a_power_cut_and_never_da
 }
 
 #[test]
-fn a_log_goes_on_whose_spares_were_taken_away() {
+fn a_log_goes_on_whose_recycled_files_were_taken_away() {
     let disk = SimDisk::new();
     let log = busy(&Node::start(&disk));
-    spares(&disk).iter().for_each(|name| disk.remove_file(&dir().join(name)).unwrap());
+    recycled_files(&disk).iter().for_each(|name| disk.remove_file(&dir().join(name)).unwrap());
     roll(&log);
     round(&log, 0);
     assert_eq!(contents(&log), contents(&Node::start(&disk).open().log));
@@ -168,7 +168,7 @@ fn a_backup_by_hard_links_is_not_written_over() {
     let flusher = Arc::new(InlineFlusher::default());
     let node = Node::with(Arc::new(OsDisk), root.path().join("data"), flusher, None).unwrap();
     let log = node.create();
-    log.age_spares(16);
+    log.age_recycled(16);
     fill(&log, 1, 10);
     let first = node.env.data.join(group().to_string()).join(format!("{:020}.log", 0));
     let backup = root.path().join("backup");

@@ -20,9 +20,10 @@ pub(crate) fn written() -> SimDisk {
     let log = node.create();
     for _ in 0..20 {
         fill(&log, 1, 1);
-        put_starts(&log);
-        log.append(vec![command(1, log.frontier().next_index().0, b"command")], sure()).unwrap();
-        put_starts(&log);
+        put_checkpoints(&log);
+        log.append(vec![command(1, log.log_tail().next_index().0, b"command")], must_succeed())
+            .unwrap();
+        put_checkpoints(&log);
     }
     node.env.votes.tick();
     assert!(log.segments().len() >= 4, "{:?}", log.segments());
@@ -37,13 +38,13 @@ fn scrub(log: &Arc<Log>) -> Vec<Damage> {
 /// Like [`scrub`], but also returns how many steps zeroed corrupt padding.
 pub(crate) fn scrub_all(log: &Arc<Log>) -> (Vec<Damage>, usize) {
     let mut pass = Scrub::new(Arc::clone(log));
-    let (mut found, mut blanked) = (Vec::new(), 0);
+    let (mut found, mut zeroed) = (Vec::new(), 0);
     loop {
         match pass.step(300).unwrap() {
             Scrubbed::Clean(_) => {}
-            Scrubbed::Blanked(_) => blanked += 1,
+            Scrubbed::Blanked(_) => zeroed += 1,
             Scrubbed::Damaged(damage) => found.push(damage),
-            Scrubbed::Over => return (found, blanked),
+            Scrubbed::Over => return (found, zeroed),
         }
     }
 }
@@ -69,12 +70,16 @@ pub(crate) fn sent(from: &Log, range: std::ops::Range<LogIndex>) -> Vec<NewEntry
     out
 }
 
-pub(crate) fn mend(log: &Arc<Log>, segment: LogIndex, twin: &Log) -> Result<PathBuf, Error> {
-    let mut mending = log.mend(segment)?;
-    while !mending.wanted().is_empty() {
-        mending.push(&sent(twin, mending.wanted()))?;
+pub(crate) fn repair_segment(
+    log: &Arc<Log>,
+    segment: LogIndex,
+    twin: &Log,
+) -> Result<PathBuf, Error> {
+    let mut repair = log.repair_segment(segment)?;
+    while !repair.wanted().is_empty() {
+        repair.push(&sent(twin, repair.wanted()))?;
     }
-    mending.finish()
+    repair.finish()
 }
 
 pub(crate) fn bytes_of(disk: &SimDisk, path: &Path) -> Vec<u8> {
@@ -85,7 +90,7 @@ pub(crate) fn bytes_of(disk: &SimDisk, path: &Path) -> Vec<u8> {
 }
 
 #[test]
-fn a_flip_anywhere_in_a_closed_segment_is_found_and_mended_to_the_bit() {
+fn a_flip_anywhere_in_a_closed_segment_is_found_and_repaired_to_the_bit() {
     let template = written().image();
     let twin_disk = SimDisk::of(template.clone());
     let twin = Node::start(&twin_disk).open().log;
@@ -97,15 +102,15 @@ fn a_flip_anywhere_in_a_closed_segment_is_found_and_mended_to_the_bit() {
             let disk = SimDisk::of(template.clone());
             let log = Node::start(&disk).open().log;
             disk.flip(&name, byte * 8 + byte % 8).unwrap();
-            let (found, blanked) = scrub_all(&log);
-            if blanked == 1 {
+            let (found, zeroed) = scrub_all(&log);
+            if zeroed == 1 {
                 assert_eq!((found, bytes_of(&disk, &name)), (vec![], whole.clone()), "byte {byte}");
                 continue;
             }
             assert_eq!(found.len(), 1, "byte {byte}: {found:?}");
             assert_eq!(found[0].segment, segment.first_index);
             assert_eq!((found[0].place, found[0].is_last), (DamagedFile::Entries, false));
-            let aside = mend(&log, found[0].segment, &twin).unwrap();
+            let aside = repair_segment(&log, found[0].segment, &twin).unwrap();
             assert_eq!(scrub(&log), []);
             assert_eq!(contents(&log), contents(&twin));
             assert_eq!(read_all(&log), read_all(&twin));
@@ -174,7 +179,7 @@ fn a_pass_tells_of_every_byte_that_it_reads() {
 }
 
 #[test]
-fn an_index_that_is_damaged_or_gone_is_written_anew() {
+fn an_index_that_is_damaged_or_gone_is_rewritten() {
     let template = written().image();
     let disk = SimDisk::of(template.clone());
     let log = Node::start(&disk).open().log;
@@ -190,7 +195,7 @@ fn an_index_that_is_damaged_or_gone_is_written_anew() {
 }
 
 #[test]
-fn a_segment_that_cannot_be_read_is_mended_as_damage_is() {
+fn a_segment_that_cannot_be_read_is_repaired_as_damage_is() {
     let disk = written();
     let twin = Node::start(&SimDisk::of(disk.image())).open().log;
     let log = Node::start(&disk).cache_bytes(0).open().log;
@@ -202,11 +207,11 @@ fn a_segment_that_cannot_be_read_is_mended_as_damage_is() {
     assert_eq!((found[0].segment, found[0].place), (second.first_index, DamagedFile::Entries));
     let read = log.read(second.base_offset, second.end_offset, 1).unwrap_err();
     assert_eq!(read.kind(), ErrorKind::Corrupt, "{read}");
-    let mut mending = log.mend(second.first_index).unwrap();
-    mending.push(&sent(&twin, mending.wanted())).unwrap();
+    let mut repair = log.repair_segment(second.first_index).unwrap();
+    repair.push(&sent(&twin, repair.wanted())).unwrap();
     // The new file uses other sectors, which are readable.
     disk.heal();
-    mending.finish().unwrap();
+    repair.finish().unwrap();
     assert_eq!(scrub(&log), []);
     assert_eq!(contents(&log), contents(&twin));
 }
@@ -225,7 +230,7 @@ fn padding(disk: &SimDisk, file: &Path) -> Vec<u64> {
 /// Corrupt padding loses no data, so it must not need a repair: a single replica has no peer to
 /// ask.
 #[test]
-fn padding_that_has_rotted_keeps_nothing_from_being_read_and_is_blanked() {
+fn padding_that_is_corrupt_keeps_nothing_from_being_read_and_is_zeroed() {
     let disk = written();
     let log = Node::start(&disk).open().log;
     let all = read_all(&log);
@@ -240,9 +245,9 @@ fn padding_that_has_rotted_keeps_nothing_from_being_read_and_is_blanked() {
     let opened = Node::start(&disk).cache_bytes(0).open();
     assert_eq!(opened.torn_bytes, 0);
     assert_eq!(read_all(&opened.log), all);
-    let (found, blanked) = scrub_all(&opened.log);
+    let (found, zeroed) = scrub_all(&opened.log);
     assert_eq!(found, []);
-    assert!(blanked >= files.len(), "{blanked}");
+    assert!(zeroed >= files.len(), "{zeroed}");
     assert_eq!(scrub_all(&opened.log), (vec![], 0));
     disk.crash(CrashPlan::LoseAll);
     for (bytes, file) in files {
@@ -276,7 +281,7 @@ fn an_index_that_cannot_be_read_is_derived_again() {
 }
 
 #[test]
-fn a_log_opens_though_what_only_saves_work_can_be_neither_read_nor_written() {
+fn a_log_opens_even_if_optional_files_fail() {
     let disk = written();
     let log = Node::start(&disk).open().log;
     compact(&log, Compacted { to: log.written_end(), ..Compacted::default() });
@@ -291,7 +296,7 @@ fn a_log_opens_though_what_only_saves_work_can_be_neither_read_nor_written() {
 }
 
 #[test]
-fn a_start_point_that_cannot_be_read_is_damaged() {
+fn a_checkpoint_that_cannot_be_read_is_damaged() {
     let disk = written();
     let log = Node::start(&disk).open().log;
     let third = log.segments()[2].first_index;
@@ -312,8 +317,8 @@ fn recovery_takes_what_cannot_be_read_for_damage() {
     // Let the first read, of the segment header, succeed.
     disk.fail(Fault { action: Action::Read, path: last, after: 1, times: 4 });
     let node = Node::start(&disk);
-    let refused = node.try_open().map(|opened| opened.log).unwrap_err();
-    assert!(matches!(refused, OpenError::Corrupt { .. }), "{refused}");
+    let rejected = node.try_open().map(|opened| opened.log).unwrap_err();
+    assert!(matches!(rejected, OpenError::Corrupt { .. }), "{rejected}");
     match Log::salvage(&node.env, group(), &node.config).unwrap() {
         Salvaged::Prefix(log) => assert_eq!(log.segments().len(), all.len() - 1),
         Salvaged::Nothing => panic!("the other segments are whole"),
@@ -336,14 +341,14 @@ fn what_was_kept_of_a_damaged_segment_goes_with_it() {
     let log = Node::start(&disk).open().log;
     let first = log.segments()[0].first_index;
     disk.flip(&path(first.0, "log"), 8 * 200).unwrap();
-    let aside = mend(&log, scrub(&log)[0].segment, &twin).unwrap();
+    let aside = repair_segment(&log, scrub(&log)[0].segment, &twin).unwrap();
     assert!(disk.exists(&aside).unwrap());
     log.purge(LogIndex(log.segments()[1].first_index.0 - 1)).unwrap();
     assert!(!disk.exists(&aside).unwrap());
 }
 
 #[test]
-fn a_damaged_start_point_is_found_and_one_behind_the_first_can_be_forgotten() {
+fn a_damaged_checkpoint_is_found_and_one_behind_the_first_can_be_forgotten() {
     let disk = written();
     let log = Node::start(&disk).open().log;
     let third = log.segments()[2].first_index;
@@ -351,7 +356,7 @@ fn a_damaged_start_point_is_found_and_one_behind_the_first_can_be_forgotten() {
     let found = scrub(&log);
     assert_eq!(found.len(), 1, "{found:?}");
     assert_eq!((found[0].segment, found[0].place), (third, DamagedFile::Start));
-    log.forget_start(third).unwrap();
+    log.remove_checkpoint(third).unwrap();
     assert_eq!(scrub(&log), []);
     drop(log);
 
@@ -361,7 +366,7 @@ fn a_damaged_start_point_is_found_and_one_behind_the_first_can_be_forgotten() {
     assert_eq!(log.first_index(), second);
     disk.flip(&path(second.0, "start"), 400).unwrap();
     assert_eq!(scrub(&log)[0].place, DamagedFile::FirstStart);
-    assert!(matches!(log.forget_start(second), Err(Error::Refused { .. })));
+    assert!(matches!(log.remove_checkpoint(second), Err(Error::Refused { .. })));
 }
 
 /// A new leader's followers may be stuck at the corrupt entry. After it they have no entries, or
@@ -380,19 +385,19 @@ fn only_what_is_damaged_is_asked_of_others() {
         for damaged in [0, 1, 3] {
             disk.flip(&file, (places[damaged] + into) * 8).unwrap();
         }
-        let mut mending = log.mend(LogIndex::ZERO).unwrap();
+        let mut repair = log.repair_segment(LogIndex::ZERO).unwrap();
         for wanted in [LogIndex(0)..LogIndex(2), LogIndex(3)..LogIndex(4)] {
-            assert_eq!(mending.wanted(), wanted, "byte {into}");
-            mending.push(&sent(&twin, wanted)).unwrap();
+            assert_eq!(repair.wanted(), wanted, "byte {into}");
+            repair.push(&sent(&twin, wanted)).unwrap();
         }
-        mending.finish().unwrap();
+        repair.finish().unwrap();
         assert_eq!(scrub(&log), [], "byte {into}");
         assert_eq!(contents(&log), contents(&twin), "byte {into}");
     }
 }
 
 #[test]
-fn entries_of_another_history_do_not_mend_a_segment() {
+fn entries_of_another_history_do_not_repair_a_segment() {
     let disk = written();
     let log = Node::start(&disk).open().log;
     let first = log.segments()[0].clone();
@@ -401,23 +406,23 @@ fn entries_of_another_history_do_not_mend_a_segment() {
     let other_disk = SimDisk::new();
     let other = Node::start(&other_disk).create();
     fill(&other, 1, 40);
-    let mut mending = log.mend(LogIndex::ZERO).unwrap();
-    let refused = mending.push(&sent(&other, mending.wanted()));
-    assert!(matches!(refused, Err(Error::ChainMismatch { .. })), "{refused:?}");
+    let mut repair = log.repair_segment(LogIndex::ZERO).unwrap();
+    let rejected = repair.push(&sent(&other, repair.wanted()));
+    assert!(matches!(rejected, Err(Error::ChainMismatch { .. })), "{rejected:?}");
 
-    let mut mending = log.mend(LogIndex::ZERO).unwrap();
-    let mut unvouched = sent(&other, mending.wanted().start..first.end_index);
+    let mut repair = log.repair_segment(LogIndex::ZERO).unwrap();
+    let mut unvouched = sent(&other, repair.wanted().start..first.end_index);
     unvouched.iter_mut().for_each(|entry| entry.expect_chain = None);
-    mending.push(&unvouched).unwrap();
-    assert!(matches!(mending.finish(), Err(Error::Refused { .. })));
+    repair.push(&unvouched).unwrap();
+    assert!(matches!(repair.finish(), Err(Error::Refused { .. })));
 
-    let missing = log.mend(LogIndex::ZERO).unwrap();
+    let missing = log.repair_segment(LogIndex::ZERO).unwrap();
     assert!(matches!(missing.finish(), Err(Error::Refused { .. })));
     assert_eq!(scrub(&log).len(), 1, "nothing was put in its place");
 }
 
 #[test]
-fn power_may_go_at_any_moment_of_a_mending() {
+fn power_may_go_at_any_moment_of_a_repair() {
     let template = written().image();
     let twin_disk = SimDisk::of(template.clone());
     let twin = Node::start(&twin_disk).open().log;
@@ -428,7 +433,7 @@ fn power_may_go_at_any_moment_of_a_mending() {
     disk.flip(&name, (second.bytes / 2) * 8).unwrap();
     disk.record();
     let mut timeline = Timeline::new(disk.image());
-    mend(&log, second.first_index, &twin).unwrap();
+    repair_segment(&log, second.first_index, &twin).unwrap();
     drop(log);
     let mut mended = 0;
     for op in disk.recorded() {
@@ -439,7 +444,7 @@ fn power_may_go_at_any_moment_of_a_mending() {
             if scrub(&log).is_empty() {
                 mended += 1;
             } else {
-                mend(&log, second.first_index, &twin).unwrap();
+                repair_segment(&log, second.first_index, &twin).unwrap();
             }
             assert_eq!(contents(&log), contents(&twin));
         }
@@ -456,24 +461,24 @@ pub(crate) fn refill(disk: &SimDisk, twin: &Log, crash: bool) {
         let log = match Log::salvage(&node.env, group(), &node.config).unwrap() {
             Salvaged::Prefix(log) => log,
             Salvaged::Nothing => {
-                let start = twin.oldest_start().unwrap();
+                let start = twin.oldest_checkpoint().unwrap();
                 Log::begin_again(&node.env, group(), &node.config, start.as_ref()).unwrap()
             }
         };
-        let (from, end) = (log.frontier().next_index(), twin.frontier().next_index());
+        let (from, end) = (log.log_tail().next_index(), twin.log_tail().next_index());
         for (n, entry) in sent(twin, from..end).into_iter().enumerate() {
-            log.append(vec![entry], sure()).unwrap();
+            log.append(vec![entry], must_succeed()).unwrap();
             if crash && !crashed && n == 3 {
                 crashed = true;
                 break;
             }
         }
-        if crashed && log.frontier() != twin.frontier() {
+        if crashed && log.log_tail() != twin.log_tail() {
             node.env.votes.tick();
             drop(log);
             disk.crash(CrashPlan::LoseAll);
-            let refused = Node::start(disk).try_open();
-            assert!(matches!(refused, Err(OpenError::Unfinished { .. })), "{refused:?}");
+            let rejected = Node::start(disk).try_open();
+            assert!(matches!(rejected, Err(OpenError::Unfinished { .. })), "{rejected:?}");
             continue;
         }
         return log.finish_salvage().unwrap();
@@ -481,11 +486,11 @@ pub(crate) fn refill(disk: &SimDisk, twin: &Log, crash: bool) {
 }
 
 #[test]
-fn what_recovery_refuses_is_salvaged_and_filled_up_again() {
+fn what_recovery_rejects_is_salvaged_and_filled_up_again() {
     let template = written().image();
     let twin_disk = SimDisk::of(template.clone());
     let twin = Node::start(&twin_disk).open().log;
-    let mut refused = 0;
+    let mut rejected = 0;
     let segments = twin.segments();
     for (n, segment) in segments.iter().enumerate() {
         // Corrupt every segment's header, but only the entries that recovery verifies.
@@ -496,7 +501,7 @@ fn what_recovery_refuses_is_salvaged_and_filled_up_again() {
             match Node::start(&disk).try_open() {
                 Ok(opened) => assert_eq!(contents(&opened.log), contents(&twin)),
                 Err(OpenError::Corrupt { .. }) => {
-                    refused += 1;
+                    rejected += 1;
                     refill(&disk, &twin, byte % 2 == 0);
                     let opened = Node::start(&disk).open();
                     assert_eq!(contents(&opened.log), contents(&twin), "byte {byte} of {n}");
@@ -509,12 +514,12 @@ fn what_recovery_refuses_is_salvaged_and_filled_up_again() {
             }
         }
     }
-    println!("{refused} damaged logs filled up again");
-    assert!(refused > 20);
+    println!("{rejected} damaged logs filled up again");
+    assert!(rejected > 20);
 }
 
 #[test]
-fn a_log_without_its_first_start_point_begins_again_where_its_leader_does() {
+fn a_log_without_its_first_checkpoint_begins_again_where_its_leader_does() {
     let template = {
         let disk = written();
         let node = Node::start(&disk);

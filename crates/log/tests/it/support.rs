@@ -12,18 +12,18 @@ use tidelog_log::dump;
 use tidelog_log::flusher::{Flusher, InlineFlusher, StepFlusher};
 use tidelog_log::sim::SimDisk;
 use tidelog_log::{
-    CacheBudget, CompactLimits, CompactReport, CompactStep, Compacted, Compaction, Config, Done,
-    Entry, Env, Frontier, Kind, Log, NewEntry, OpenError, Opened, StartPoint, VotesLog,
+    CacheBudget, Checkpoint, CompactLimits, CompactReport, CompactStep, Compacted, Compaction,
+    Config, Done, Entry, Env, Kind, Log, LogTail, NewEntry, OpenError, Opened, VotesLog,
 };
 use tidelog_types::batch::{Builder, Codec, NewRecord};
 use tidelog_types::{
-    GroupId, LogIndex, LogPosition, NodeId, Offset, PartitionId, Term, Timestamp, TopicId,
+    LogIndex, LogPosition, NodeId, Offset, PartitionId, RaftGroupId, Term, Timestamp, TopicId,
 };
 
 pub(crate) const NODE: NodeId = NodeId::new(1, 1);
 
-pub(crate) fn group() -> GroupId {
-    GroupId::new(TopicId(0xabcd_0000_0000_4000_8000_0000_0000_0001), PartitionId(3))
+pub(crate) fn group() -> RaftGroupId {
+    RaftGroupId::new(TopicId(0xabcd_0000_0000_4000_8000_0000_0000_0001), PartitionId(3))
 }
 
 pub(crate) fn data() -> PathBuf {
@@ -117,13 +117,13 @@ fn make_dir(disk: &dyn Disk, data: &Path) {
 
 /// Collects the results of completion callbacks.
 #[derive(Clone, Default)]
-pub(crate) struct Told(Arc<Mutex<Vec<Result<(), String>>>>);
+pub(crate) struct Completions(Arc<Mutex<Vec<Result<(), String>>>>);
 
-impl Told {
+impl Completions {
     pub(crate) fn done(&self) -> Done {
-        let told = Arc::clone(&self.0);
+        let completions = Arc::clone(&self.0);
         Box::new(move |result| {
-            told.lock().unwrap().push(result.map_err(|err| err.to_string()));
+            completions.lock().unwrap().push(result.map_err(|err| err.to_string()));
         })
     }
 
@@ -141,7 +141,7 @@ impl Told {
 }
 
 /// A completion callback that panics on an error.
-pub(crate) fn sure() -> Done {
+pub(crate) fn must_succeed() -> Done {
     Box::new(|result| result.expect("flush succeeds"))
 }
 
@@ -170,7 +170,7 @@ pub(crate) fn at(term: u64, index: u64) -> LogPosition {
     LogPosition { term: Term(term), index: LogIndex(index) }
 }
 
-pub(crate) fn blank(term: u64, index: u64) -> NewEntry {
+pub(crate) fn noop(term: u64, index: u64) -> NewEntry {
     entry(term, index, Kind::Blank, 0, smallvec![])
 }
 
@@ -195,17 +195,17 @@ fn entry(term: u64, index: u64, kind: Kind, ordinal: u64, body: SmallVec<[Bytes;
 }
 
 /// The next entry of a log with one batch of `count` records.
-pub(crate) fn next_records(frontier: &Frontier, term: u64, count: u32, bytes: usize) -> NewEntry {
-    let index = frontier.next_index().0;
-    let ordinal = if frontier.ordinal_term == Term(term) { frontier.ordinal_next } else { 0 };
+pub(crate) fn next_records(log_tail: &LogTail, term: u64, count: u32, bytes: usize) -> NewEntry {
+    let index = log_tail.next_index().0;
+    let ordinal = if log_tail.ordinal_term == Term(term) { log_tail.ordinal_next } else { 0 };
     records(term, index, ordinal, &[batch(count, bytes, 1_000_000 + index as i64 * 10)])
 }
 
 /// Appends `count` entries of records, each on its own.
 pub(crate) fn fill(log: &Log, term: u64, count: usize) {
     for _ in 0..count {
-        let entry = next_records(&log.frontier(), term, 2, 100);
-        log.append(vec![entry], sure()).expect("append");
+        let entry = next_records(&log.log_tail(), term, 2, 100);
+        log.append(vec![entry], must_succeed()).expect("append");
     }
 }
 
@@ -226,7 +226,7 @@ pub(crate) fn contents(log: &Log) -> Vec<(LogPosition, u32, Vec<Bytes>)> {
 
 pub(crate) fn all(log: &Log) -> Vec<Entry> {
     let mut out: Vec<Entry> = Vec::new();
-    let end = log.frontier().next_index();
+    let end = log.log_tail().next_index();
     let mut from = log.first_index();
     while from < end {
         let entries = log.entries(from..end, 1000).expect("entries");
@@ -271,21 +271,21 @@ pub(crate) fn compact(log: &Arc<Log>, goal: Compacted) -> CompactReport {
     }
 }
 
-pub(crate) fn start_at(log: &Log, index: LogIndex) -> StartPoint {
-    let frontier = match index.previous() {
-        None => Frontier::default(),
-        Some(last) => log.entries(last..index, 0).expect("entry before")[0].header.frontier(),
+pub(crate) fn checkpoint_at(log: &Log, index: LogIndex) -> Checkpoint {
+    let log_tail = match index.previous() {
+        None => LogTail::default(),
+        Some(last) => log.entries(last..index, 0).expect("entry before")[0].header.log_tail(),
     };
-    StartPoint { index, frontier, machine: Bytes::from(format!("state before {index}")) }
+    Checkpoint { index, log_tail, machine: Bytes::from(format!("state before {index}")) }
 }
 
 /// Supplies a checkpoint for every segment that needs one, as the state machine does.
-pub(crate) fn put_starts(log: &Log) {
-    let end = log.frontier().next_index();
+pub(crate) fn put_checkpoints(log: &Log) {
+    let end = log.log_tail().next_index();
     let mut index = log.first_index();
     while index < end {
-        if log.starts_at(index) {
-            log.put_start(start_at(log, index)).expect("start point fits");
+        if log.needs_checkpoint_at(index) {
+            log.put_checkpoint(checkpoint_at(log, index)).expect("start point fits");
         }
         index = index.next();
     }
@@ -296,10 +296,10 @@ pub(crate) fn offset(n: u64) -> Offset {
 }
 
 /// A deterministic random number generator (SplitMix64).
-pub(crate) struct Dice(pub(crate) u64);
+pub(crate) struct Rng(pub(crate) u64);
 
-impl Dice {
-    pub(crate) fn roll(&mut self, sides: u64) -> u64 {
+impl Rng {
+    pub(crate) fn below(&mut self, sides: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use tidelog_log::sim::{CrashPlan, SimDisk};
-use tidelog_log::{Error, ErrorKind, Frontier, Log, OpenError, StartPoint};
+use tidelog_log::{Checkpoint, Error, ErrorKind, Log, LogTail, OpenError};
 use tidelog_types::{LogIndex, Offset, Term, Timestamp};
 
 use crate::support::*;
 
 #[test]
-fn truncated_logs_go_on_where_they_were_cut() {
+fn truncated_logs_go_on_where_they_were_truncated() {
     // Truncate at every index, both cached and on disk, and then append in a new term.
     let original = {
         let log = Node::start(&SimDisk::new()).create();
@@ -33,7 +33,7 @@ fn truncated_logs_go_on_where_they_were_cut() {
             disk.crash(CrashPlan::LoseAll);
             let log = Node::start(&disk).open().log;
             assert_eq!(contents(&log), after, "keep {keep}");
-            assert_eq!(log.frontier().ordinal_term, Term(2));
+            assert_eq!(log.log_tail().ordinal_term, Term(2));
         }
     }
 }
@@ -43,24 +43,24 @@ fn truncation_completes_what_is_pending_without_the_pool() {
     let disk = SimDisk::new();
     let node = Node::stepped(&disk);
     let log = node.create();
-    let told = Told::default();
+    let completions = Completions::default();
     for n in 0..5 {
-        log.append(vec![blank(1, n)], told.done()).unwrap();
+        log.append(vec![noop(1, n)], completions.done()).unwrap();
     }
     log.truncate_after(Some(LogIndex(2))).unwrap();
-    assert_eq!(told.ok(), 5);
+    assert_eq!(completions.ok(), 5);
     assert_eq!(log.last(), Some(at(1, 2)));
     node.step();
     assert_eq!(log.synced_end(), LogIndex(3));
 }
 
 #[test]
-fn truncation_behind_the_end_changes_nothing_and_before_the_beginning_is_refused() {
+fn truncation_behind_the_end_changes_nothing_and_before_the_beginning_is_rejected() {
     let disk = SimDisk::new();
     let node = Node::start(&disk);
     let log = node.create();
     fill(&log, 1, 30);
-    put_starts(&log);
+    put_checkpoints(&log);
     log.truncate_after(Some(LogIndex(29))).unwrap();
     log.truncate_after(Some(LogIndex(99))).unwrap();
     assert_eq!(log.last(), Some(at(1, 29)));
@@ -88,7 +88,7 @@ fn a_slice_of_a_truncated_entry_is_gone_and_never_other_bytes() {
 }
 
 #[test]
-fn purge_drops_whole_segments_that_a_start_point_follows() {
+fn purge_drops_whole_segments_that_a_checkpoint_follows() {
     let disk = SimDisk::new();
     let node = Node::start(&disk);
     let log = node.create();
@@ -97,16 +97,16 @@ fn purge_drops_whole_segments_that_a_start_point_follows() {
     log.purge(LogIndex(29)).unwrap();
     assert_eq!(log.first_index(), LogIndex(0), "without start points nothing goes");
 
-    let expected = start_at(&log, firsts[2]);
-    log.put_start(expected.clone()).unwrap();
+    let expected = checkpoint_at(&log, firsts[2]);
+    log.put_checkpoint(expected.clone()).unwrap();
     log.purge(LogIndex(firsts[2].0 - 2)).unwrap();
     assert_eq!(log.first_index(), LogIndex(0), "not all entries are below");
     log.purge(LogIndex(firsts[2].0 - 1)).unwrap();
     assert_eq!(log.first_index(), firsts[2]);
     assert_eq!(log.purged(), Some(at(1, firsts[2].0 - 1)));
-    assert_eq!(log.oldest_start().unwrap(), Some(expected));
+    assert_eq!(log.oldest_checkpoint().unwrap(), Some(expected));
 
-    put_starts(&log);
+    put_checkpoints(&log);
     log.purge(LogIndex(1000)).unwrap();
     assert_eq!(log.first_index(), firsts[firsts.len() - 1], "the last segment stays");
     let before = (contents(&log), log.purged(), log.log_start());
@@ -122,8 +122,8 @@ fn purge_drops_whole_segments_that_a_start_point_follows() {
     fill(&log, 1, 3);
 }
 
-fn snapshot(index: u64) -> StartPoint {
-    let frontier = Frontier {
+fn snapshot(index: u64) -> Checkpoint {
+    let log_tail = LogTail {
         last: Some(at(7, index - 1)),
         next_offset: Offset(5000),
         ordinal_term: Term(7),
@@ -131,7 +131,7 @@ fn snapshot(index: u64) -> StartPoint {
         append_time: Timestamp(9_000_000),
         chain: 0x1234_5678,
     };
-    StartPoint { index: LogIndex(index), frontier, machine: Bytes::from_static(b"machine") }
+    Checkpoint { index: LogIndex(index), log_tail, machine: Bytes::from_static(b"machine") }
 }
 
 #[test]
@@ -145,9 +145,9 @@ fn reset_begins_the_log_at_a_snapshot_wherever_it_lies() {
         log.reset(snapshot(index)).unwrap();
         assert_eq!(log.first_index(), LogIndex(index));
         assert_eq!(log.purged(), Some(at(7, index - 1)));
-        assert_eq!(log.frontier(), snapshot(index).frontier);
-        assert_eq!(log.oldest_start().unwrap(), Some(snapshot(index)));
-        assert_eq!(log.newest_start().unwrap(), Some(snapshot(index)));
+        assert_eq!(log.log_tail(), snapshot(index).log_tail);
+        assert_eq!(log.oldest_checkpoint().unwrap(), Some(snapshot(index)));
+        assert_eq!(log.newest_checkpoint().unwrap(), Some(snapshot(index)));
         assert!(all(&log).is_empty());
         for entry in held {
             // The body is either cached or gone. It must never be another entry's.
@@ -161,12 +161,12 @@ fn reset_begins_the_log_at_a_snapshot_wherever_it_lies() {
         disk.crash(CrashPlan::LoseAll);
         let log = Node::start(&disk).open().log;
         assert_eq!(contents(&log), before);
-        assert_eq!(log.oldest_start().unwrap(), Some(snapshot(index)));
+        assert_eq!(log.oldest_checkpoint().unwrap(), Some(snapshot(index)));
     }
 }
 
 #[test]
-fn a_start_point_that_does_not_end_at_its_index_is_refused() {
+fn a_checkpoint_that_does_not_end_at_its_index_is_rejected() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).create();
     let mut start = snapshot(10);
@@ -175,7 +175,7 @@ fn a_start_point_that_does_not_end_at_its_index_is_refused() {
 }
 
 #[test]
-fn create_refuses_what_exists_and_open_what_is_missing() {
+fn create_rejects_what_exists_and_open_what_is_missing() {
     let disk = SimDisk::new();
     let node = Node::start(&disk);
     assert!(matches!(node.try_open().unwrap_err(), OpenError::Missing { .. }));
@@ -199,7 +199,7 @@ fn a_deleted_log_is_gone_and_its_vote_is_not_forgotten() {
     let log = node.create();
     fill(&log, 1, 10);
     let vote = tidelog_log::Vote { term: Term(6), node: Some(NODE), committed: true };
-    node.env.votes.save_vote(group(), vote, sure());
+    node.env.votes.save_vote(group(), vote, must_succeed());
     drop(log);
     Log::delete(&node.env, group()).unwrap();
     Log::delete(&node.env, group()).expect("may be finished again");

@@ -59,9 +59,10 @@ fn records_are_found_by_their_own_timestamps() {
     node.config.index_every_bytes = 1;
     let log = node.create();
     for n in 0..BATCHES {
-        log.append(vec![records(1, n, n, &[unset(1_000 + 10 * n as i64)])], sure()).unwrap();
+        log.append(vec![records(1, n, n, &[unset(1_000 + 10 * n as i64)])], must_succeed())
+            .unwrap();
     }
-    put_starts(&log);
+    put_checkpoints(&log);
     assert_all_found(&log);
 
     let segments = log.segments();

@@ -6,7 +6,7 @@ use tidelog_log::disk::{Disk, Open};
 use tidelog_log::flusher::{InlineFlusher, StepFlusher};
 use tidelog_log::sim::{Action, CrashPlan, Fault, SimDisk};
 use tidelog_log::{OpenError, Vote, VotesLog};
-use tidelog_types::{GroupId, LogIndex, NodeId, PartitionId, Term};
+use tidelog_types::{LogIndex, NodeId, PartitionId, RaftGroupId, Term};
 
 use crate::support::*;
 
@@ -25,18 +25,18 @@ fn vote(term: u64) -> Vote {
     Vote { term: Term(term), node: Some(NODE), committed: false }
 }
 
-fn other() -> GroupId {
-    GroupId::new(group().topic, PartitionId(99))
+fn other() -> RaftGroupId {
+    RaftGroupId::new(group().topic, PartitionId(99))
 }
 
 #[test]
-fn votes_survive_a_power_cut() {
+fn votes_survive_a_power_loss() {
     let disk = SimDisk::new();
     let votes = open(&disk).unwrap();
-    votes.create(group(), sure());
-    votes.create(other(), sure());
+    votes.create(group(), must_succeed());
+    votes.create(other(), must_succeed());
     for term in 1..20 {
-        votes.save_vote(group(), vote(term), sure());
+        votes.save_vote(group(), vote(term), must_succeed());
     }
     votes.note_commit(other(), at(3, 8));
     votes.raise_mark(other(), LogIndex(7));
@@ -61,39 +61,39 @@ fn many_votes_share_one_sync() {
     let disk = SimDisk::new();
     let steps = Arc::new(StepFlusher::default());
     let votes = VotesLog::open(Arc::new(disk.clone()), file(), steps.clone(), NODE).unwrap();
-    let told = Told::default();
+    let completions = Completions::default();
     for n in 0..500 {
-        let group = GroupId::new(group().topic, PartitionId(n));
-        votes.create(group, told.done());
-        votes.save_vote(group, vote(4), told.done());
+        let group = RaftGroupId::new(group().topic, PartitionId(n));
+        votes.create(group, completions.done());
+        votes.save_vote(group, vote(4), completions.done());
     }
-    assert_eq!((steps.queued(), told.ok()), (1, 0));
+    assert_eq!((steps.queued(), completions.ok()), (1, 0));
     steps.run();
-    assert_eq!((told.ok(), votes.stats().syncs()), (1000, 1));
+    assert_eq!((completions.ok(), votes.stats().syncs()), (1000, 1));
     assert_eq!(open(&disk).unwrap().groups().len(), 500);
 }
 
 #[test]
-fn a_vote_that_goes_back_is_refused() {
+fn a_vote_that_goes_back_is_rejected() {
     let votes = open(&SimDisk::new()).unwrap();
-    let told = Told::default();
-    votes.save_vote(group(), vote(1), told.done());
-    assert_eq!(told.failed(), 1, "unknown group");
-    votes.create(group(), sure());
-    votes.save_vote(group(), vote(5), sure());
-    votes.save_vote(group(), vote(4), told.done());
+    let completions = Completions::default();
+    votes.save_vote(group(), vote(1), completions.done());
+    assert_eq!(completions.failed(), 1, "unknown group");
+    votes.create(group(), must_succeed());
+    votes.save_vote(group(), vote(5), must_succeed());
+    votes.save_vote(group(), vote(4), completions.done());
     let rival = Vote { node: Some(NodeId::new(2, 1)), ..vote(5) };
-    votes.save_vote(group(), rival, told.done());
-    assert_eq!(told.failed(), 3);
+    votes.save_vote(group(), rival, completions.done());
+    assert_eq!(completions.failed(), 3);
     assert_eq!(votes.get(group()).unwrap().vote, Some(vote(5)));
-    votes.save_vote(group(), Vote { committed: true, ..rival }, sure());
+    votes.save_vote(group(), Vote { committed: true, ..rival }, must_succeed());
 }
 
 #[test]
 fn a_lowered_mark_is_durable_on_return() {
     let disk = SimDisk::new();
     let votes = open(&disk).unwrap();
-    votes.create(group(), sure());
+    votes.create(group(), must_succeed());
     votes.raise_mark(group(), LogIndex(50));
     votes.tick();
     votes.lower_mark(group(), LogIndex(20)).unwrap();
@@ -106,13 +106,13 @@ fn the_file_is_compacted_and_stays_small() {
     let disk = SimDisk::new();
     let votes = open(&disk).unwrap();
     for n in 0..10 {
-        votes.create(GroupId::new(group().topic, PartitionId(n)), sure());
+        votes.create(RaftGroupId::new(group().topic, PartitionId(n)), must_succeed());
     }
     for term in 1..5000 {
         votes.save_vote(
-            GroupId::new(group().topic, PartitionId(term as u32 % 10)),
+            RaftGroupId::new(group().topic, PartitionId(term as u32 % 10)),
             vote(term),
-            sure(),
+            must_succeed(),
         );
     }
     assert!(disk.file_len(&file()).unwrap() < 70 * 1024);
@@ -128,12 +128,12 @@ fn the_file_is_compacted_and_stays_small() {
 fn deleted_groups_that_never_come_again_are_forgotten() {
     let disk = SimDisk::new();
     let votes = open(&disk).unwrap();
-    let of = |n| GroupId::new(group().topic, PartitionId(n));
+    let of = |n| RaftGroupId::new(group().topic, PartitionId(n));
     for n in 0..1000 {
-        votes.create(of(n), sure());
-        votes.save_vote(of(n), vote(1), sure());
+        votes.create(of(n), must_succeed());
+        votes.save_vote(of(n), vote(1), must_succeed());
         if n != 7 {
-            votes.delete(of(n), sure());
+            votes.delete(of(n), must_succeed());
         }
     }
     // A replica that was reassigned may return, so it keeps its vote.
@@ -142,19 +142,19 @@ fn deleted_groups_that_never_come_again_are_forgotten() {
         |votes: &VotesLog| votes.groups().iter().map(|(group, _)| *group).collect::<Vec<_>>();
     assert_eq!(known(&votes), [of(3), of(7)]);
     for term in 2..3000 {
-        votes.save_vote(of(7), vote(term), sure());
+        votes.save_vote(of(7), vote(term), must_succeed());
     }
     disk.crash(CrashPlan::LoseAll);
     assert_eq!(known(&open(&disk).unwrap()), [of(3), of(7)]);
 }
 
 #[test]
-fn damage_to_a_vote_that_was_vouched_for_is_an_error_at_every_bit() {
+fn damage_to_a_vote_that_was_sealed_is_an_error_at_every_bit() {
     let disk = SimDisk::new();
     let votes = open(&disk).unwrap();
-    votes.create(group(), sure());
-    votes.save_vote(group(), vote(1), sure());
-    votes.save_vote(group(), vote(2), sure());
+    votes.create(group(), must_succeed());
+    votes.save_vote(group(), vote(1), must_succeed());
+    votes.save_vote(group(), vote(2), must_succeed());
     let newest = HEAD_BYTES + 2 * RECORD_BYTES;
     assert_eq!(disk.file_len(&file()).unwrap(), newest + RECORD_BYTES);
     let unsealed = disk.image();
@@ -187,10 +187,10 @@ fn damage_to_a_vote_that_was_vouched_for_is_an_error_at_every_bit() {
 fn damage_to_a_compacted_file_is_an_error() {
     let disk = SimDisk::new();
     let votes = open(&disk).unwrap();
-    votes.create(group(), sure());
+    votes.create(group(), must_succeed());
     let mut term = 1;
     while disk.file_len(&file()).unwrap() != HEAD_BYTES + RECORD_BYTES || term < 100 {
-        votes.save_vote(group(), vote(term), sure());
+        votes.save_vote(group(), vote(term), must_succeed());
         term += 1;
     }
     disk.flip(&file(), (HEAD_BYTES + 60) * 8).unwrap();
@@ -201,11 +201,11 @@ fn damage_to_a_compacted_file_is_an_error() {
 fn damage_that_is_found_while_votes_are_open_is_written_over_at_every_bit() {
     let disk = SimDisk::new();
     let votes = open(&disk).unwrap();
-    votes.create(group(), sure());
-    votes.create(other(), sure());
-    votes.save_vote(group(), vote(1), sure());
+    votes.create(group(), must_succeed());
+    votes.create(other(), must_succeed());
+    votes.save_vote(group(), vote(1), must_succeed());
     votes.tick();
-    votes.save_vote(group(), vote(2), sure());
+    votes.save_vote(group(), vote(2), must_succeed());
     assert_eq!(votes.scrub().unwrap(), None);
     let bits = disk.file_len(&file()).unwrap() * 8;
     let mut last = 0;
@@ -222,16 +222,16 @@ fn damage_that_is_found_while_votes_are_open_is_written_over_at_every_bit() {
         last = bit;
     }
     assert!(last > 3_000, "{last}");
-    votes.save_vote(group(), vote(3), sure());
+    votes.save_vote(group(), vote(3), must_succeed());
     assert_eq!(open(&disk).unwrap().get(group()).unwrap().vote, Some(vote(3)));
 }
 
 #[test]
-fn votes_that_are_not_read_again_for_want_of_something_are_not_damaged() {
+fn a_read_error_other_than_eio_is_not_corruption() {
     let disk = SimDisk::new();
     let votes = open(&disk).unwrap();
-    votes.create(group(), sure());
-    disk.refuse(Fault { action: Action::Read, path: "votes".into(), after: 0, times: 1 });
+    votes.create(group(), must_succeed());
+    disk.fail_with_enospc(Fault { action: Action::Read, path: "votes".into(), after: 0, times: 1 });
     votes.scrub().unwrap_err();
     assert!(votes.poisoned().is_none());
     assert_eq!(votes.scrub().unwrap(), None);
@@ -242,9 +242,9 @@ fn votes_that_are_not_read_again_for_want_of_something_are_not_damaged() {
 
 /// Truncated records that reappeared after newer ones would be mistaken for the newest.
 #[test]
-fn a_cut_whose_sync_failed_is_made_again() {
+fn a_truncation_whose_sync_failed_is_made_again() {
     let disk = SimDisk::new();
-    open(&disk).unwrap().create(group(), sure());
+    open(&disk).unwrap().create(group(), must_succeed());
     let votes = disk.open(&file(), Open::Write).unwrap();
     votes.set_len(HEAD_BYTES).unwrap();
     disk.fail(Fault { action: Action::Sync, path: "votes".into(), after: 0, times: 1 });
@@ -255,7 +255,7 @@ fn a_cut_whose_sync_failed_is_made_again() {
 }
 
 #[test]
-fn votes_of_another_node_are_refused() {
+fn votes_of_another_node_are_rejected() {
     let disk = SimDisk::new();
     open(&disk).unwrap();
     let stranger = NodeId::new(2, 1);
@@ -269,13 +269,13 @@ fn the_first_failure_poisons_the_votes() {
     for action in [Action::Write, Action::Sync] {
         let disk = SimDisk::new();
         let votes = open(&disk).unwrap();
-        votes.create(group(), sure());
-        votes.save_vote(group(), vote(1), sure());
+        votes.create(group(), must_succeed());
+        votes.save_vote(group(), vote(1), must_succeed());
         disk.fail(Fault { action, path: "votes".into(), after: 0, times: 1 });
-        let told = Told::default();
-        votes.save_vote(group(), vote(2), told.done());
-        votes.save_vote(group(), vote(3), told.done());
-        assert_eq!(told.failed(), 2, "the second though the disk is well again");
+        let completions = Completions::default();
+        votes.save_vote(group(), vote(2), completions.done());
+        votes.save_vote(group(), vote(3), completions.done());
+        assert_eq!(completions.failed(), 2, "the second though the disk is well again");
         assert!(votes.poisoned().is_some());
         assert!(votes.lower_mark(group(), LogIndex(0)).is_err());
         disk.crash(CrashPlan::LoseAll);

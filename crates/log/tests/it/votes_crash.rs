@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use tidelog_log::flusher::{InlineFlusher, StepFlusher};
 use tidelog_log::sim::{CrashPlan, Op, SimDisk, Timeline};
 use tidelog_log::{Vote, VotesLog};
-use tidelog_types::{GroupId, LogIndex, PartitionId, Term};
+use tidelog_types::{LogIndex, PartitionId, RaftGroupId, Term};
 
 use crate::support::*;
 
@@ -15,12 +15,12 @@ const GROUPS: u32 = 6;
 /// A Raft group's vote in a term, recorded before and after its fsync.
 #[derive(Clone, Copy)]
 enum Event {
-    Trying(GroupId, u64),
-    Safe(GroupId, u64),
+    Trying(RaftGroupId, u64),
+    Safe(RaftGroupId, u64),
 }
 
-fn nth(n: u32) -> GroupId {
-    GroupId::new(group().topic, PartitionId(n))
+fn nth(n: u32) -> RaftGroupId {
+    RaftGroupId::new(group().topic, PartitionId(n))
 }
 
 fn file() -> std::path::PathBuf {
@@ -39,7 +39,7 @@ fn run() -> (Vec<Op>, Vec<Event>) {
         disk.note(events.len() as u64);
         events.push(event);
     };
-    (0..GROUPS).for_each(|n| votes.create(nth(n), sure()));
+    (0..GROUPS).for_each(|n| votes.create(nth(n), must_succeed()));
     for term in 1..330 {
         for n in (0..GROUPS).filter(|n| !(term + u64::from(*n)).is_multiple_of(3)) {
             let group = nth(n);
@@ -75,8 +75,8 @@ fn no_vote_is_forgotten_or_invented_at_any_crash() {
     assert!(compactions.len() >= 2, "made once, compacted at least once");
 
     let mut timeline = Timeline::default();
-    let mut safe: BTreeMap<GroupId, u64> = BTreeMap::new();
-    let mut tried: BTreeMap<GroupId, u64> = BTreeMap::new();
+    let mut safe: BTreeMap<RaftGroupId, u64> = BTreeMap::new();
+    let mut tried: BTreeMap<RaftGroupId, u64> = BTreeMap::new();
     let (mut states, mut tried_after) = (HashSet::new(), 0);
     for (n, op) in ops.iter().enumerate() {
         timeline.step(op);

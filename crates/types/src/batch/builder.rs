@@ -84,10 +84,10 @@ impl Builder {
         // Compare the extremes, not the base: any record can become the base when a batch is split.
         let min = self.min_timestamp.min(record.timestamp);
         let max = self.max_timestamp.max(record.timestamp);
-        self.has_room(record) && max.0.checked_sub(min.0).is_some()
+        self.has_capacity(record) && max.0.checked_sub(min.0).is_some()
     }
 
-    fn has_room(&self, record: &NewRecord<'_>) -> bool {
+    fn has_capacity(&self, record: &NewRecord<'_>) -> bool {
         self.count < RECORDS_MAX && self.headers + record.headers.len() <= HEADERS_MAX
     }
 
@@ -97,7 +97,7 @@ impl Builder {
     /// The batch would exceed 2 GiB, or one of the limits that [`Builder::may_hold`] checks.
     pub fn push(&mut self, record: &NewRecord<'_>) -> Result<(), BatchError> {
         const BYTES_MAX: usize = i32::MAX as usize;
-        if !self.has_room(record) {
+        if !self.has_capacity(record) {
             let reason = "exceeds the limit on records or headers per batch";
             return Err(BatchError::Record { index: self.count, reason });
         }

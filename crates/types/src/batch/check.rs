@@ -73,9 +73,9 @@ pub fn verify_crc(bytes: &[u8]) -> Result<(), BatchError> {
 /// # Errors
 /// A record has no key or is malformed, or the records decompress to more than
 /// `decompressed_bytes_max`.
-pub fn check_keys(bytes: &[u8], inflate_bytes_max: usize) -> Result<(), BatchError> {
+pub fn check_keys(bytes: &[u8], decompressed_bytes_max: usize) -> Result<(), BatchError> {
     let (mut index, mut without) = (0, None);
-    super::each_key(bytes, inflate_bytes_max, |record| {
+    super::each_key(bytes, decompressed_bytes_max, |record| {
         if record.key.is_none() {
             without.get_or_insert(index);
         }
@@ -96,16 +96,16 @@ fn check_attributes(batch: &BatchView<'_>) -> Result<(), BatchError> {
         | layout::TRANSACTIONAL_BIT
         | layout::CONTROL_BIT;
     let attributes = batch.attributes();
-    let refuse = |mark| Err(BatchError::Attributes { attributes, mark });
+    let reject = |mark| Err(BatchError::Attributes { attributes, mark });
     if batch.is_control() {
-        return refuse("control");
+        return reject("control");
     }
     // There is no transaction coordinator, so the transaction would never commit or abort.
     if batch.is_transactional() {
-        return refuse("transactional");
+        return reject("transactional");
     }
     if attributes & !KNOWN != 0 {
-        return refuse("with an unknown bit");
+        return reject("with an unknown bit");
     }
     if batch.timestamp_type() == TimestampType::LogAppend {
         return Err(BatchError::Timestamp {
@@ -123,8 +123,8 @@ fn check_count(batch: &BatchView<'_>) -> Result<(), BatchError> {
         let last_offset_delta = batch.last_offset_delta();
         return Err(BatchError::Count { count: count as i32, last_offset_delta });
     }
-    let inflated = batch.records_bytes().len() as u64 * batch.codec().ratio_max();
-    let count_max = inflated / RECORD_BYTES_MIN;
+    let decompressed = batch.records_bytes().len() as u64 * batch.codec().ratio_max();
+    let count_max = decompressed / RECORD_BYTES_MIN;
     if u64::from(count) > count_max {
         return Err(BatchError::Record {
             index: count_max as u32,

@@ -160,7 +160,11 @@ fn compress(codec: Codec, block: &[u8]) -> Result<Vec<u8>, BatchError> {
 }
 
 /// Decompresses `block`. Fails if the output would exceed `bytes_max`.
-pub(super) fn inflate(codec: Codec, block: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
+pub(super) fn decompress(
+    codec: Codec,
+    block: &[u8],
+    bytes_max: usize,
+) -> Result<Vec<u8>, BatchError> {
     match codec {
         Codec::None if block.len() <= bytes_max => Ok(block.to_vec()),
         Codec::None => Err(BatchError::TooLarge { bytes: block.len(), bytes_max }),
@@ -177,7 +181,7 @@ pub(super) fn inflate(codec: Codec, block: &[u8], bytes_max: usize) -> Result<Ve
     }
 }
 
-/// Rejects framing errors that [`inflate`] tolerates in stored batches but other clients do not.
+/// Rejects framing errors that [`decompress`] tolerates in stored batches but other clients do not.
 #[cfg_attr(not(feature = "lz4"), expect(unused_variables, reason = "only LZ4 is tolerant"))]
 pub(super) fn check_framing(codec: Codec, block: &[u8]) -> Result<(), BatchError> {
     #[cfg(feature = "lz4")]

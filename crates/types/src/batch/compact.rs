@@ -37,12 +37,12 @@ impl<'a> Keyed<'a> {
 /// than `decompressed_bytes_max`. `each` may already have been called for earlier records.
 pub fn each_key(
     batch: &[u8],
-    inflate_bytes_max: usize,
+    decompressed_bytes_max: usize,
     mut each: impl FnMut(Keyed<'_>),
 ) -> Result<(), BatchError> {
     let view = BatchView::new(batch)?;
-    let mut inflated = Vec::new();
-    let block = block(&view, &mut inflated, inflate_bytes_max)?;
+    let mut decompressed = Vec::new();
+    let block = block(&view, &mut decompressed, decompressed_bytes_max)?;
     let mut walk = Walk::new(&view);
     while let Some(span) = walk.step(block) {
         each(Keyed::of(&span?, block));
@@ -56,12 +56,12 @@ pub fn each_key(
 /// The same as for [`each_key`], or the records cannot be recompressed.
 pub fn retain(
     batch: &[u8],
-    inflate_bytes_max: usize,
+    decompressed_bytes_max: usize,
     mut keep: impl FnMut(Keyed<'_>) -> bool,
 ) -> Result<Option<Bytes>, BatchError> {
     let view = BatchView::new(batch)?;
-    let mut inflated = Vec::new();
-    let block = block(&view, &mut inflated, inflate_bytes_max)?;
+    let mut decompressed = Vec::new();
+    let block = block(&view, &mut decompressed, decompressed_bytes_max)?;
     let mut out = BytesMut::with_capacity(HEADER_BYTES + block.len());
     out.extend_from_slice(&batch[..HEADER_BYTES]);
     let mut kept = 0_u32;
@@ -89,14 +89,14 @@ pub fn retain(
 
 fn block<'a>(
     view: &BatchView<'a>,
-    inflated: &'a mut Vec<u8>,
-    inflate_bytes_max: usize,
+    decompressed: &'a mut Vec<u8>,
+    decompressed_bytes_max: usize,
 ) -> Result<&'a [u8], BatchError> {
     match view.codec() {
         Codec::None => Ok(view.records_bytes()),
         codec => {
-            *inflated = codec::inflate(codec, view.records_bytes(), inflate_bytes_max)?;
-            Ok(inflated)
+            *decompressed = codec::decompress(codec, view.records_bytes(), decompressed_bytes_max)?;
+            Ok(decompressed)
         }
     }
 }

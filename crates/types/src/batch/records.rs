@@ -17,8 +17,8 @@ use super::{BatchError, BatchView, Codec, Record, codec};
 /// # Errors
 /// The header is malformed, the codec is not in this build, or decompression fails or exceeds the
 /// limit. For a malformed record, the iterator yields an error and then ends.
-pub fn records(batch: &Bytes, inflate_bytes_max: usize) -> Result<Records, BatchError> {
-    Records::of(&BatchView::new(batch)?, batch, inflate_bytes_max)
+pub fn records(batch: &Bytes, decompressed_bytes_max: usize) -> Result<Records, BatchError> {
+    Records::of(&BatchView::new(batch)?, batch, decompressed_bytes_max)
 }
 
 /// The iterator of [`records`].
@@ -33,11 +33,11 @@ impl Records {
     pub(super) fn of(
         view: &BatchView<'_>,
         batch: &Bytes,
-        inflate_bytes_max: usize,
+        decompressed_bytes_max: usize,
     ) -> Result<Self, BatchError> {
         let block = match view.codec() {
             Codec::None => batch.slice(HEADER_BYTES..),
-            codec => codec::inflate(codec, view.records_bytes(), inflate_bytes_max)?.into(),
+            codec => codec::decompress(codec, view.records_bytes(), decompressed_bytes_max)?.into(),
         };
         Ok(Self { block, walk: Walk::new(view) })
     }

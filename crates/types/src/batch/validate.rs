@@ -45,7 +45,7 @@ pub fn validate(batch: Bytes, rules: &Rules) -> Result<Batch, BatchError> {
         codec => {
             codec::check_framing(codec, view.records_bytes())?;
             let records =
-                codec::inflate(codec, view.records_bytes(), rules.decompressed_bytes_max)?;
+                codec::decompress(codec, view.records_bytes(), rules.decompressed_bytes_max)?;
             validate_records(&view, &records, rules)?
         }
     };

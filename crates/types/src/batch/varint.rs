@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_64_bits_are_refused() {
+    fn more_than_64_bits_are_rejected() {
         assert_eq!(read(&[0xff; 11], &mut 0), None);
         let mut too_much = [0xff; 10];
         too_much[9] = 0x02;

@@ -208,7 +208,7 @@ impl Batch {
     ///
     /// # Errors
     /// The records cannot be decompressed within `decompressed_bytes_max`.
-    pub fn records(&self, inflate_bytes_max: usize) -> Result<Records, BatchError> {
-        Records::of(&self.view(), &self.bytes, inflate_bytes_max)
+    pub fn records(&self, decompressed_bytes_max: usize) -> Result<Records, BatchError> {
+        Records::of(&self.view(), &self.bytes, decompressed_bytes_max)
     }
 }

@@ -16,7 +16,7 @@ fn numbers_and_names_lead_back() {
 }
 
 #[test]
-fn a_codec_outside_this_build_is_refused_by_name() {
+fn a_codec_outside_this_build_is_rejected_by_name() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         if codec.is_built_in() {
             continue;
@@ -41,7 +41,7 @@ fn the_header_check_accepts_every_codec_without_decompressing() {
 }
 
 #[test]
-fn a_batch_cannot_count_more_records_than_its_bytes_inflate_to() {
+fn a_batch_cannot_count_more_records_than_its_bytes_decompress_to() {
     let limits = Limits { batch_bytes_max: 10_000 };
     for codec in [Codec::None, Codec::Lz4, Codec::Zstd] {
         let attributes = i16::from(codec.number()).to_be_bytes();
@@ -72,7 +72,7 @@ fn compression_is_used_where_it_pays() {
 }
 
 #[test]
-fn a_bomb_does_not_inflate_past_the_bound() {
+fn a_bomb_does_not_decompress_past_the_bound() {
     const RECORD_BYTES: usize = 1 << 23;
     let bomb = Sample { value: Some(vec![0; RECORD_BYTES]), ..Sample::new("k", "") };
     for codec in codecs().into_iter().filter(|codec| *codec != Codec::None) {
@@ -88,7 +88,7 @@ fn a_bomb_does_not_inflate_past_the_bound() {
 }
 
 #[test]
-fn what_does_not_inflate_is_corrupt() {
+fn what_does_not_decompress_is_corrupt() {
     for codec in codecs().into_iter().filter(|codec| *codec != Codec::None) {
         let attributes = i16::from(codec.number()).to_be_bytes();
         let error = read(&patched(&three(), 21, &attributes), 1000).unwrap_err();

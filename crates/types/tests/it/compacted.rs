@@ -7,7 +7,7 @@ use tidelog_types::{Offset, ProducerEpoch, ProducerId};
 
 use crate::sample::{self, Sample, build, seeded};
 
-const INFLATE_BYTES_MAX: usize = 1 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
 
 /// Keeps the records whose offset selects a set bit in `mask`.
 fn wanted(mask: u64) -> impl Fn(Keyed<'_>) -> bool {
@@ -27,7 +27,7 @@ proptest! {
     ) {
         let mut whole = build(&samples, codec, producer).to_vec();
         batch::stamp_in_place(&mut whole, Offset(base), 7);
-        let Some(left) = batch::retain(&whole, INFLATE_BYTES_MAX, wanted(mask)).unwrap() else {
+        let Some(left) = batch::retain(&whole, DECOMPRESSED_BYTES_MAX, wanted(mask)).unwrap() else {
             let all = (0..samples.len() as u64).all(|n| mask >> ((base + n) % 64) & 1 == 1);
             prop_assert!(all, "nothing was to be taken out");
             return Ok(());
@@ -45,7 +45,7 @@ proptest! {
             .zip(samples)
             .filter(|(offset, _)| mask >> (offset % 64) & 1 == 1)
             .collect();
-        let read = batch::records(&left, INFLATE_BYTES_MAX).unwrap();
+        let read = batch::records(&left, DECOMPRESSED_BYTES_MAX).unwrap();
         let read: Vec<_> = read
             .map(|record| record.map(|record| (record.offset.0, Sample::of(&record))))
             .collect::<Result<_, _>>()
@@ -59,7 +59,7 @@ proptest! {
         prop_assert_eq!(theirs, expected.iter().map(|(offset, _)| *offset).collect::<Vec<_>>());
 
         // Compacting again with the same filter changes nothing.
-        prop_assert_eq!(batch::retain(&left, INFLATE_BYTES_MAX, wanted(mask)).unwrap(), None);
+        prop_assert_eq!(batch::retain(&left, DECOMPRESSED_BYTES_MAX, wanted(mask)).unwrap(), None);
     }
 }
 
@@ -69,7 +69,7 @@ fn a_batch_without_records_is_its_header_and_keeps_its_producer() {
     for codec in sample::codecs() {
         let producer = Some((ProducerId(9), ProducerEpoch(3), 41));
         let whole = build(&samples, codec, producer);
-        let left = batch::retain(&whole, INFLATE_BYTES_MAX, |_| false).unwrap().unwrap();
+        let left = batch::retain(&whole, DECOMPRESSED_BYTES_MAX, |_| false).unwrap().unwrap();
         assert_eq!(left.len(), batch::HEADER_BYTES);
         let view = BatchView::new(&left).unwrap();
         assert_eq!((view.records_held(), view.last_offset_delta()), (0, 1));
@@ -94,7 +94,7 @@ fn keys_are_shown_in_order_with_what_is_deleted() {
         let each = |record: Keyed<'_>| {
             seen.push((record.offset.0, record.key.map(<[u8]>::to_vec), record.is_tombstone));
         };
-        batch::each_key(&whole, INFLATE_BYTES_MAX, each).unwrap();
+        batch::each_key(&whole, DECOMPRESSED_BYTES_MAX, each).unwrap();
         let key = |key: &str| Some(key.as_bytes().to_vec());
         assert_eq!(seen, [(0, key("a"), false), (1, key("b"), true), (2, None, false)]);
     }

@@ -122,7 +122,7 @@ fn every_framing_is_accepted_unchanged_read_and_compacted() {
 }
 
 #[test]
-fn every_framing_is_refused_when_truncated_padded_or_too_large() {
+fn every_framing_is_rejected_when_truncated_padded_or_too_large() {
     let plain = build(&samples(), Codec::None, None);
     let records = &plain[HEADER_BYTES..];
     for (name, codec, block) in framings(records) {
@@ -146,7 +146,7 @@ fn every_framing_is_refused_when_truncated_padded_or_too_large() {
 }
 
 #[test]
-fn a_zstd_window_that_stock_decoders_refuse_is_refused() {
+fn a_zstd_window_that_stock_decoders_reject_is_rejected() {
     let plain = build(&samples(), Codec::None, None);
     let sent = with_block(&plain, Codec::Zstd, &zstd_stream(&plain[HEADER_BYTES..], 1, 28));
     assert_eq!(batch::validate(sent, &RULES).unwrap_err().error_code(), ErrorCode::CorruptMessage);

@@ -12,7 +12,7 @@ use tidelog_types::{ProducerEpoch, ProducerId};
 
 use crate::sample::{self, Producer, Sample, build, seeded};
 
-const INFLATE_BYTES_MAX: usize = 1 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
 
 fn theirs(codec: Codec) -> Compression {
     match codec {
@@ -91,10 +91,10 @@ proptest! {
         RecordBatchEncoder::encode(&mut bytes, &records, &options).unwrap();
         let bytes = bytes.freeze();
 
-        let info = batch::validate(bytes.clone(), &Rules::new(bytes.len(), INFLATE_BYTES_MAX)).unwrap().info();
+        let info = batch::validate(bytes.clone(), &Rules::new(bytes.len(), DECOMPRESSED_BYTES_MAX)).unwrap().info();
         prop_assert_eq!(info.codec, codec);
         prop_assert_eq!(info.has_producer(), producer.is_some());
-        let read = sample::read(&bytes, INFLATE_BYTES_MAX).unwrap();
+        let read = sample::read(&bytes, DECOMPRESSED_BYTES_MAX).unwrap();
         prop_assert_eq!(read.iter().map(Sample::of).collect::<Vec<_>>(), samples);
     }
 }

@@ -8,7 +8,7 @@ use tidelog_types::{Offset, ProducerEpoch, ProducerId};
 
 use crate::sample::{self, Sample, build, seeded};
 
-const INFLATE_BYTES_MAX: usize = 1 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
 const LIMITS: Limits = Limits { batch_bytes_max: 1 << 20 };
 
 /// Widely spread timestamps whose differences still fit an `i64`.
@@ -22,11 +22,11 @@ fn use_all(bytes: &Bytes) {
         Info::read(bytes).is_ok(),
         batch::check(bytes, &LIMITS).is_ok(),
         batch::verify_crc(bytes).is_ok(),
-        batch::check_keys(bytes, INFLATE_BYTES_MAX).is_ok(),
+        batch::check_keys(bytes, DECOMPRESSED_BYTES_MAX).is_ok(),
         batch::split(bytes).map(|batch| batch.is_ok()).collect::<Vec<_>>(),
         batch::set_producer(bytes.clone(), Some((ProducerId(1), ProducerEpoch(1), 1))).is_ok(),
     );
-    let records = batch::records(bytes, INFLATE_BYTES_MAX).map(|records| {
+    let records = batch::records(bytes, DECOMPRESSED_BYTES_MAX).map(|records| {
         let most = records.size_hint().1.unwrap();
         let read = records.count();
         assert!(read <= most, "{read} records came, at most {most} were announced");
@@ -61,7 +61,7 @@ proptest! {
         let view = BatchView::new(&stamped).unwrap();
         prop_assert_eq!((view.base_offset(), view.leader_epoch()), (Offset(base_offset), epoch));
 
-        let read = sample::read(&Bytes::from(stamped), INFLATE_BYTES_MAX).unwrap();
+        let read = sample::read(&Bytes::from(stamped), DECOMPRESSED_BYTES_MAX).unwrap();
         let expected = (base_offset..).take(samples.len()).map(Offset);
         prop_assert!(read.iter().map(|record| record.offset).eq(expected));
         prop_assert_eq!(read.iter().map(Sample::of).collect::<Vec<_>>(), samples);
@@ -132,7 +132,7 @@ proptest! {
     #![proptest_config(seeded(16))]
 
     #[test]
-    fn every_flipped_bit_is_refused(
+    fn every_flipped_bit_is_rejected(
         samples in sample::samples(timestamps()),
         codec in sample::any_codec(),
     ) {
@@ -149,7 +149,7 @@ proptest! {
     }
 
     #[test]
-    fn every_cut_is_refused(
+    fn every_cut_is_rejected(
         samples in sample::samples(timestamps()),
         codec in sample::any_codec(),
     ) {
@@ -158,7 +158,7 @@ proptest! {
             let part = whole.slice(..cut);
             prop_assert!(batch::check(&part, &LIMITS).is_err(), "cut to {}", cut);
             prop_assert!(batch::verify_crc(&part).is_err(), "cut to {}", cut);
-            prop_assert!(batch::records(&part, INFLATE_BYTES_MAX).is_err(), "cut to {}", cut);
+            prop_assert!(batch::records(&part, DECOMPRESSED_BYTES_MAX).is_err(), "cut to {}", cut);
             prop_assert!(batch::split(&part).all(|batch| batch.is_err()), "cut to {}", cut);
         }
     }

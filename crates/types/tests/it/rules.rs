@@ -16,7 +16,7 @@ fn check(name: &str, batch: &[u8], expected: ErrorCode) {
 }
 
 #[test]
-fn headers_that_break_a_rule_are_refused_by_kafkas_names() {
+fn headers_that_break_a_rule_are_rejected_by_kafkas_names() {
     use ErrorCode::{CorruptMessage, InvalidRecord, InvalidTimestamp, UnsupportedCompression};
     let good = three();
     assert!(batch::check(&good, &LIMITS).is_ok());
@@ -91,7 +91,7 @@ fn of_record(record: &[u8]) -> Bytes {
 }
 
 #[test]
-fn malformed_records_are_refused_and_end_a_read() {
+fn malformed_records_are_rejected_and_end_a_read() {
     // length · attributes · timestamp delta · offset delta · key · value · headers
     assert!(batch::check(&of_record(&[12, 0, 0, 0, 1, 1, 0]), &LIMITS).is_ok());
     let cases: [(&str, &[u8]); 14] = [
@@ -141,8 +141,8 @@ fn a_batch_holds_so_many_headers_and_no_more() {
     record[9..13].copy_from_slice(&varint(batch::HEADERS_MAX + 1));
     let batch = of_record(&record);
     let limits = Limits { batch_bytes_max: batch.len() };
-    for refused in [batch::check(&batch, &limits).unwrap_err(), read(&batch, 0).unwrap_err()] {
-        assert!(refused.to_string().contains("limit on headers"), "{refused}");
+    for rejected in [batch::check(&batch, &limits).unwrap_err(), read(&batch, 0).unwrap_err()] {
+        assert!(rejected.to_string().contains("limit on headers"), "{rejected}");
     }
 }
 
@@ -158,12 +158,12 @@ fn a_compressed_batch_claims_so_many_records_and_no_more() {
         batch::check(&batch, &Limits { batch_bytes_max: batch.len() })
     };
     assert_eq!(claims(batch::RECORDS_MAX).unwrap().count, batch::RECORDS_MAX);
-    let refused = claims(batch::RECORDS_MAX + 1).unwrap_err();
-    assert!(refused.to_string().contains("limit on records"), "{refused}");
+    let rejected = claims(batch::RECORDS_MAX + 1).unwrap_err();
+    assert!(rejected.to_string().contains("limit on records"), "{rejected}");
 }
 
 #[test]
-fn a_record_without_key_is_refused_where_keys_are_needed() {
+fn a_record_without_key_is_rejected_where_keys_are_needed() {
     let with_key = Sample::new("k", "v");
     let without = Sample { key: None, ..with_key.clone() };
     for codec in sample::codecs() {
@@ -206,7 +206,7 @@ fn log_append_time_is_the_time_of_all_records() {
 }
 
 #[test]
-fn a_header_name_that_is_not_text_is_mended() {
+fn invalid_utf8_in_a_header_name_is_replaced() {
     let headers = [("name", None)];
     let mut builder = Builder::new();
     builder.push(&NewRecord { headers: &headers, ..NewRecord::default() }).unwrap();
@@ -218,7 +218,7 @@ fn a_header_name_that_is_not_text_is_mended() {
 }
 
 #[test]
-fn a_builder_refuses_what_its_format_cannot_say() {
+fn a_builder_rejects_what_its_format_cannot_say() {
     let error = Builder::new().finish(Codec::None, None).unwrap_err();
     assert_eq!(error.error_code(), ErrorCode::InvalidRecord);
 

@@ -93,8 +93,11 @@ pub(crate) fn three() -> Bytes {
     build(&samples, Codec::None, None)
 }
 
-pub(crate) fn read(batch: &Bytes, inflate_bytes_max: usize) -> Result<Vec<Record>, BatchError> {
-    batch::records(batch, inflate_bytes_max)?.collect()
+pub(crate) fn read(
+    batch: &Bytes,
+    decompressed_bytes_max: usize,
+) -> Result<Vec<Record>, BatchError> {
+    batch::records(batch, decompressed_bytes_max)?.collect()
 }
 
 /// Overwrites the bytes at `at` with `field`, and recomputes the CRC.

@@ -66,7 +66,7 @@ fn a_damaged_batch_never_gets_a_new_crc() {
 }
 
 #[test]
-fn records_that_contradict_the_header_are_refused() {
+fn records_that_contradict_the_header_are_rejected() {
     for codec in codecs() {
         let good = compressed(&samples(), codec);
         let counted = |batch: &[u8], count: i32| {

@@ -38,7 +38,7 @@ impl Pool {
     }
 
     /// Closes files until one more may be opened, or until none can be closed.
-    fn make_room(&self) {
+    fn close_excess_files(&self) {
         while self.table.open_files() >= self.open_files_max {
             if !self.has_warned.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
@@ -105,7 +105,7 @@ impl Handle {
             return Ok(Arc::clone(file));
         }
         let path = pool.table.path(self.id).ok_or(io::ErrorKind::NotFound)?;
-        pool.make_room();
+        pool.close_excess_files();
         let file = pool.disk.open(&path, open)?;
         pool.table.opened(self);
         Ok(Arc::clone(state.file.insert(file)))

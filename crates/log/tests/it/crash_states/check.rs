@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tidelog_log::flusher::InlineFlusher;
 use tidelog_log::sim::{CrashPlan, SimDisk, Timeline};
-use tidelog_log::{Kind, Log, OpenError, StartPoint, Vote};
+use tidelog_log::{Checkpoint, Kind, Log, OpenError, Vote};
 use tidelog_types::batch;
 use tidelog_types::{LogIndex, LogPosition, Offset};
 
@@ -24,11 +24,11 @@ pub(super) enum Event {
     /// An append completed: all entries below this index are durable.
     Acked(u64),
     Cutting(u64),
-    Cut,
+    Truncation,
     /// A purge has started, so the log may begin at any of these indexes.
     Purging(Vec<u64>),
     Purged(u64),
-    Resetting(StartPoint),
+    Resetting(Checkpoint),
     Reset,
     /// A compaction has started, so superseded records below this offset may be gone.
     Compacting(u64),
@@ -45,7 +45,7 @@ pub(super) struct Expected {
     acked_end: u64,
     cutting: Option<u64>,
     firsts: BTreeSet<u64>,
-    resetting: Option<StartPoint>,
+    resetting: Option<Checkpoint>,
     /// Whether compaction may have removed records from entries.
     compacted: bool,
     /// The newest record below this offset must still exist.
@@ -72,7 +72,7 @@ impl Expected {
                 // compacted. This script can, so the newest record may be gone.
                 self.newest_below = None;
             }
-            Event::Cut => {
+            Event::Truncation => {
                 let end = self.cutting.take().expect("a cut began");
                 self.log.split_off(&end);
             }
@@ -132,20 +132,20 @@ pub(super) fn check(disk: &SimDisk, expected: &Expected) -> Result<(), String> {
     let reset_done = expected
         .resetting
         .as_ref()
-        .is_some_and(|start| seen.is_empty() && log.frontier() == start.frontier);
+        .is_some_and(|start| seen.is_empty() && log.log_tail() == start.frontier);
     if !reset_done {
         check_entries(&log, &seen, expected)?;
     }
-    let start = log.oldest_start().map_err(|err| err.to_string())?;
+    let start = log.oldest_checkpoint().map_err(|err| err.to_string())?;
     if start.is_none() != (log.first_index() == LogIndex::ZERO) {
         return Err("a log that does not begin at 0 has no start point".into());
     }
-    log.newest_start().map_err(|err| err.to_string())?;
+    log.newest_checkpoint().map_err(|err| err.to_string())?;
 
     // The log must accept new entries, and they must survive another power loss.
-    let entry = next_records(&log.frontier(), 9, 1, 50);
+    let entry = next_records(&log.log_tail(), 9, 1, 50);
     log.append(vec![entry], Box::new(|_| {})).map_err(|err| err.to_string())?;
-    if log.synced_end() != log.frontier().next_index() {
+    if log.synced_end() != log.log_tail().next_index() {
         return Err("the log does not go on".into());
     }
     let seen = try_contents(&log)?;
@@ -212,7 +212,7 @@ fn check_newest(log: &Log, expected: &Expected) -> Result<(), String> {
 
 pub(super) fn try_contents(log: &Log) -> Result<Vec<Seen>, String> {
     let mut seen = Vec::new();
-    let (mut from, end) = (log.first_index(), log.frontier().next_index());
+    let (mut from, end) = (log.first_index(), log.log_tail().next_index());
     while from < end {
         for entry in log.load(from..end, 1 << 20).map_err(|err| err.to_string())? {
             let body = entry.body.load().map_err(|err| err.to_string())?;

@@ -8,17 +8,17 @@ use tidelog_log::disk::Disk;
 use tidelog_log::flusher::InlineFlusher;
 use tidelog_log::sim::{Action, CrashPlan, Fault, Op, SimDisk};
 use tidelog_log::{Log, NewLog, OpenError};
-use tidelog_types::{GroupId, LogIndex, PartitionId};
+use tidelog_types::{LogIndex, PartitionId, RaftGroupId};
 
-use super::liar::{Liar, Skipped};
+use super::liar::{Skipped, SkippingDisk};
 use super::{brief, count, plans};
 use crate::support::{Node, at, command, data, group};
 
-fn groups(count: u32) -> impl Iterator<Item = GroupId> {
-    (0..count).map(|partition| GroupId::new(group().topic, PartitionId(partition)))
+fn groups(count: u32) -> impl Iterator<Item = RaftGroupId> {
+    (0..count).map(|partition| RaftGroupId::new(group().topic, PartitionId(partition)))
 }
 
-fn build(node: &Node, group: GroupId) -> Result<NewLog, OpenError> {
+fn build(node: &Node, group: RaftGroupId) -> Result<NewLog, OpenError> {
     NewLog::build(node.env.clone(), group, node.config.clone(), Some(command(0, 0, b"first")))
 }
 
@@ -27,12 +27,12 @@ fn create(node: &Node, count: u32) -> Vec<Result<Arc<Log>, OpenError>> {
 }
 
 /// Opens or creates a log as a broker does, and checks its first entry.
-fn take_up(node: &Node, group: GroupId) -> Result<(), String> {
+fn take_up(node: &Node, group: RaftGroupId) -> Result<(), String> {
     let log = match node.env.votes.get(group) {
         Some(_) => Log::open(node.env.clone(), group, node.config.clone()).map(|opened| opened.log),
         None => build(node, group).and_then(|new| NewLog::place_all(vec![new]).remove(0)),
     };
-    match log.map_err(|err| err.to_string())?.frontier().last {
+    match log.map_err(|err| err.to_string())?.log_tail().last {
         Some(last) if last == at(0, 0) => Ok(()),
         last => Err(format!("{group} ends with {last:?}")),
     }
@@ -43,7 +43,9 @@ fn take_up(node: &Node, group: GroupId) -> Result<(), String> {
 fn violation(skipped: Option<Skipped>) -> Option<String> {
     let (sim, armed) = (SimDisk::new(), Arc::new(AtomicBool::new(false)));
     let disk: Arc<dyn Disk> = match skipped {
-        Some(skipped) => Arc::new(Liar { disk: sim.clone(), armed: Arc::clone(&armed), skipped }),
+        Some(skipped) => {
+            Arc::new(SkippingDisk { disk: sim.clone(), armed: Arc::clone(&armed), skipped })
+        }
         None => Arc::new(sim.clone()),
     };
     let node = Node::with(disk, data(), Arc::new(InlineFlusher::default()), None).unwrap();
@@ -91,12 +93,12 @@ fn each_takes_two_syncs_and_all_share_three() {
 }
 
 #[test]
-fn all_hear_that_there_is_no_room_and_are_finished_later() {
+fn a_full_disk_fails_all_creations_which_finish_later() {
     for (action, path) in [(Action::Write, "votes.log"), (Action::Rename, "-1")] {
         let disk = SimDisk::new();
         let node = Node::start(&disk);
         let built = groups(3).map(|group| build(&node, group).unwrap()).collect();
-        disk.refuse(Fault { action, path: path.into(), after: 0, times: 1 });
+        disk.fail_with_enospc(Fault { action, path: path.into(), after: 0, times: 1 });
         let placed = NewLog::place_all(built);
         let is_full = |placed: &Result<_, _>| matches!(placed, Err(OpenError::Full { .. }));
         assert_eq!(placed.iter().map(is_full).collect::<Vec<_>>(), [true; 3], "{placed:?}");
@@ -110,11 +112,11 @@ fn all_hear_that_there_is_no_room_and_are_finished_later() {
 }
 
 #[test]
-fn nothing_stays_of_a_first_entry_that_finds_no_room() {
+fn nothing_stays_of_a_first_entry_that_finds_no_space() {
     for (action, after) in [(Action::Write, 0), (Action::Write, 1), (Action::Sync, 0)] {
         let disk = SimDisk::new();
         let node = Node::start(&disk);
-        disk.refuse(Fault { action, path: "0.log".into(), after, times: 1 });
+        disk.fail_with_enospc(Fault { action, path: "0.log".into(), after, times: 1 });
         let built = build(&node, group());
         assert!(matches!(built, Err(OpenError::Full { .. })), "{action:?} {after}: {built:?}");
         assert_eq!(disk.list(&data()).unwrap(), ["votes.log"]);

@@ -29,18 +29,18 @@ pub(super) enum Skipped {
     /// The fdatasync of the votes file.
     Votes,
     /// The fsync of a checkpoint before it is renamed into place.
-    StartPoint,
+    Checkpoint,
 }
 
 /// A disk that, once armed, reports success for an fsync that it skipped.
 #[derive(Debug)]
-pub(super) struct Liar {
+pub(super) struct SkippingDisk {
     pub(super) disk: SimDisk,
     pub(super) armed: Arc<AtomicBool>,
     pub(super) skipped: Skipped,
 }
 
-impl Liar {
+impl SkippingDisk {
     fn skips(&self, skipped: Skipped) -> bool {
         self.skipped == skipped && self.armed.load(Ordering::Relaxed)
     }
@@ -56,7 +56,7 @@ pub(super) struct LyingFile {
     skips_cut: bool,
 }
 
-impl Disk for Liar {
+impl Disk for SkippingDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn File>> {
         let file = self.disk.open(path, open)?;
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -64,7 +64,7 @@ impl Disk for Liar {
         let made = open == Open::Create;
         let new_segment = made && is_log && self.skips(Skipped::NewSegment);
         let recycled = name.ends_with(".spare") && self.skips(Skipped::RecycledHead);
-        let start = made && name.ends_with(".tmp") && self.skips(Skipped::StartPoint);
+        let start = made && name.ends_with(".tmp") && self.skips(Skipped::Checkpoint);
         Ok(Arc::new(LyingFile {
             file,
             armed: Arc::clone(&self.armed),

@@ -14,7 +14,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use check::{Event, Expected, check, check_kill};
-use liar::{Liar, Skipped};
+use liar::{Skipped, SkippingDisk};
 use script::{run, run_random, run_recycling};
 use tidelog_log::sim::{CrashPlan, Image, Op, SimDisk, Timeline};
 
@@ -24,10 +24,13 @@ fn plans(unsynced: &[Op], seed: u64) -> Vec<CrashPlan> {
     plans.extend((0..unsynced.len()).flat_map(|n| [CrashPlan::LoseOne(n), CrashPlan::KeepOne(n)]));
     if let Some((nth, Op::Write { bytes, .. })) = unsynced.iter().enumerate().next_back() {
         let len = bytes.len();
-        let cuts = (1..len).step_by(if len < 300 { 1 } else { 23 });
+        let truncations = (1..len).step_by(if len < 300 { 1 } else { 23 });
         let sectors = (512..len).step_by(512);
         plans.extend(
-            cuts.chain(sectors.clone()).chain([len - 1]).map(|keep| CrashPlan::Tear { nth, keep }),
+            truncations
+                .chain(sectors.clone())
+                .chain([len - 1])
+                .map(|keep| CrashPlan::Tear { nth, keep }),
         );
         plans.extend(sectors.chain([0]).map(|at| CrashPlan::Hole { nth, at }));
     }
@@ -128,7 +131,8 @@ fn every_crash_state_of_recycled_files_recovers() {
     assert_eq!(found.violation, None);
 
     for skipped in [Skipped::RecycledHead, Skipped::Directory, Skipped::Entries] {
-        let (ops, events) = run_recycling(|disk, armed| Arc::new(Liar { disk, armed, skipped }));
+        let (ops, events) =
+            run_recycling(|disk, armed| Arc::new(SkippingDisk { disk, armed, skipped }));
         assert!(enumerate(&ops, &events).violation.is_some(), "{skipped:?} was not missed");
     }
 }
@@ -146,10 +150,10 @@ fn leaving_out_any_one_fsync_is_caught() {
         Skipped::Directory,
         Skipped::DataDirectory,
         Skipped::Votes,
-        Skipped::StartPoint,
+        Skipped::Checkpoint,
     ];
     for skipped in kinds {
-        let (ops, events) = run(|disk, armed| Arc::new(Liar { disk, armed, skipped }));
+        let (ops, events) = run(|disk, armed| Arc::new(SkippingDisk { disk, armed, skipped }));
         let found = enumerate(&ops, &events);
         let violation = found.violation.unwrap_or_else(|| panic!("{skipped:?} was not missed"));
         println!("without {skipped:?}: {}", violation.lines().next().unwrap_or_default());

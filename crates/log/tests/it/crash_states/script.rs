@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tidelog_log::disk::Disk;
 use tidelog_log::flusher::StepFlusher;
 use tidelog_log::sim::{Op, SimDisk};
-use tidelog_log::{Compacted, Frontier, Kind, Log, NewEntry, StartPoint, Vote};
+use tidelog_log::{Checkpoint, Compacted, Kind, Log, LogTail, NewEntry, Vote};
 use tidelog_types::{LogIndex, NodeId, Offset, Term, Timestamp};
 
 use super::check::Event;
@@ -63,7 +63,7 @@ impl Script {
                 Kind::Records => part.slice(16..),
                 _ => part.clone(),
             });
-            let header = self.log().frontier().step(&entry).expect("entry fits");
+            let header = self.log().log_tail().step(&entry).expect("entry fits");
             let seen = (entry.position, header.chain, body.collect());
             self.event(Event::Appended(vec![seen]));
             let (disk, events) = (self.disk.clone(), Arc::clone(&self.events));
@@ -78,12 +78,12 @@ impl Script {
     }
 
     pub(super) fn next_entry(&self, size: usize) -> NewEntry {
-        let frontier = self.log().frontier();
-        let index = frontier.next_index().0;
+        let log_tail = self.log().log_tail();
+        let index = log_tail.next_index().0;
         match size {
-            0 => blank(self.term, index),
+            0 => noop(self.term, index),
             1 => command(self.term, index, b"a command"),
-            size => next_records(&frontier, self.term, 3, size / 3),
+            size => next_records(&log_tail, self.term, 3, size / 3),
         }
     }
 
@@ -112,11 +112,11 @@ impl Script {
     pub(super) fn truncate(&self, end: u64) {
         self.event(Event::Cutting(end));
         self.log().truncate_after(end.checked_sub(1).map(LogIndex)).expect("truncate");
-        self.event(Event::Cut);
+        self.event(Event::Truncation);
     }
 
-    pub(super) fn starts(&self) {
-        put_starts(self.log());
+    pub(super) fn checkpoints(&self) {
+        put_checkpoints(self.log());
         self.node.step();
     }
 
@@ -128,9 +128,9 @@ impl Script {
     }
 
     /// Starts the next segment recycling round.
-    pub(super) fn age_spares(&self, max: usize) {
-        if self.log().age_spares(max) {
-            self.log().drop_spares().expect("spares are dropped");
+    pub(super) fn age_recycled(&self, max: usize) {
+        if self.log().age_recycled(max) {
+            self.log().drop_recycled().expect("spares are dropped");
         }
     }
 
@@ -143,7 +143,7 @@ impl Script {
     }
 
     pub(super) fn reset(&self, index: u64) {
-        let frontier = Frontier {
+        let log_tail = LogTail {
             last: Some(at(self.term, index - 1)),
             next_offset: Offset(900),
             ordinal_term: Term(self.term),
@@ -152,7 +152,7 @@ impl Script {
             chain: 0xfeed,
         };
         let machine = Bytes::from(vec![0x5a; 700]);
-        let start = StartPoint { index: LogIndex(index), frontier, machine };
+        let start = Checkpoint { index: LogIndex(index), log_tail, machine };
         self.event(Event::Resetting(start.clone()));
         self.log().reset(start).expect("reset");
         self.event(Event::Reset);
@@ -176,10 +176,10 @@ pub(super) fn run(
     script.append(&[300, 1, 700]);
     script.append(&[5000]);
     script.append(&[2500, 100, 100]); // rolls
-    script.starts();
+    script.checkpoints();
     script.append(&[6000, 2000, 6000]); // rolls twice in one flush
     script.tick();
-    script.starts();
+    script.checkpoints();
     script.vote(2);
     script.append(&[0, 1200]);
     script.truncate(9); // removes whole segments and part of another
@@ -190,12 +190,12 @@ pub(super) fn run(
     script.append(&[0, 900]);
     script.tick();
     script.append(&[7000, 800]); // rolls
-    script.starts();
+    script.checkpoints();
     script.append(&[300]);
     script.compact();
     script.purge(10);
     script.append(&[8000, 400]); // rolls
-    script.starts();
+    script.checkpoints();
     script.purge(1000);
     script.tick();
     script.append(&[200, 1000]);
@@ -203,12 +203,12 @@ pub(super) fn run(
     script.append(&[0, 1500]);
     script.vote(4);
     script.append(&[8000, 100]); // rolls
-    script.starts();
+    script.checkpoints();
     script.tick();
     script.reset(201); // before the end of the log
     script.append(&[2000, 7500, 1]); // rolls
     script.compact();
-    script.starts();
+    script.checkpoints();
     script.purge(1000);
     script.append(&[100]);
     script.truncate(202);
@@ -224,9 +224,9 @@ pub(super) fn run_recycling(
 ) -> (Vec<Op>, Vec<Event>) {
     let mut script = Script::new(wrap);
     script.create();
-    script.age_spares(16);
+    script.age_recycled(16);
     script.append(&[8000, 5000, 6000, 7000, 3000]); // rolls four times
-    script.starts();
+    script.checkpoints();
     script.tick();
     script.purge(1000);
     script.append(&[6500]); // rolls into a longer file
@@ -238,7 +238,7 @@ pub(super) fn run_recycling(
     script.truncate(12); // into a recycled file
     script.append(&[100]);
     script.append(&[7800]); // rolls
-    script.age_spares(0); // truncates the old data
+    script.age_recycled(0); // truncates the old data
     script.append(&[2000]); // rolls into a new file
 
     let events = script.events.lock().expect("events").clone();
@@ -247,32 +247,32 @@ pub(super) fn run_recycling(
 
 /// A random script, generated from `seed`.
 pub(super) fn run_random(seed: u64) -> (Vec<Op>, Vec<Event>) {
-    let mut dice = Dice(seed);
+    let mut rng = Rng(seed);
     let mut script = Script::new(|disk, _| Arc::new(disk));
     script.create();
     script.vote(1);
-    script.age_spares(seed as usize % 3);
+    script.age_recycled(seed as usize % 3);
     let mut next_term = 2;
     for _ in 0..16 {
-        let (first, end) = (script.log().first_index().0, script.log().frontier().next_index().0);
-        match dice.roll(13) {
+        let (first, end) = (script.log().first_index().0, script.log().log_tail().next_index().0);
+        match rng.below(13) {
             0 => {
                 script.vote(next_term);
                 next_term += 1;
             }
             1 => script.tick(),
-            2 if end > first => script.truncate(first + dice.roll(end - first + 1)),
-            3 => script.starts(),
+            2 if end > first => script.truncate(first + rng.below(end - first + 1)),
+            3 => script.checkpoints(),
             4 => {
-                script.starts();
-                script.purge(first + dice.roll(end - first + 2));
+                script.checkpoints();
+                script.purge(first + rng.below(end - first + 2));
             }
-            5 if dice.roll(2) == 0 => script.reset(1 + dice.roll(end + 20)),
+            5 if rng.below(2) == 0 => script.reset(1 + rng.below(end + 20)),
             6 => script.compact(),
             _ => {
                 let sizes = [0, 1, 60, 300, 1200, 4200, 9500];
                 let sizes: Vec<_> =
-                    (0..1 + dice.roll(4)).map(|_| sizes[dice.roll(7) as usize]).collect();
+                    (0..1 + rng.below(4)).map(|_| sizes[rng.below(7) as usize]).collect();
                 script.append(&sizes);
             }
         }

@@ -15,9 +15,9 @@ pub(super) fn collect(
     decompress: fn(&[u8], &mut Output) -> io::Result<()>,
 ) -> Result<Vec<u8>, BatchError> {
     let capacity = block.len().saturating_mul(RATIO_GUESS).min(bytes_max);
-    let mut output = Output { bytes: Vec::with_capacity(capacity), bytes_max, refused: None };
+    let mut output = Output { bytes: Vec::with_capacity(capacity), bytes_max, rejected: None };
     let ended = decompress(block, &mut output);
-    if let Some(bytes) = output.refused {
+    if let Some(bytes) = output.rejected {
         return Err(BatchError::TooLarge { bytes, bytes_max });
     }
     ended.map(|()| output.bytes).map_err(super::failed(codec))
@@ -28,15 +28,15 @@ pub(super) struct Output {
     bytes: Vec<u8>,
     bytes_max: usize,
     /// The output size at which the limit was exceeded, if it was.
-    refused: Option<usize>,
+    rejected: Option<usize>,
 }
 
 impl Output {
     /// Appends the output of `decoder`, reading at most one byte past the limit.
     #[cfg(any(feature = "gzip", feature = "lz4", feature = "zstd"))]
     pub(super) fn read_from(&mut self, decoder: impl io::Read) -> io::Result<()> {
-        let room = (self.bytes_max - self.bytes.len()) as u64;
-        io::Read::read_to_end(&mut decoder.take(room.saturating_add(1)), &mut self.bytes)?;
+        let remaining = (self.bytes_max - self.bytes.len()) as u64;
+        io::Read::read_to_end(&mut decoder.take(remaining.saturating_add(1)), &mut self.bytes)?;
         self.check_size(self.bytes.len())
     }
 
@@ -51,7 +51,7 @@ impl Output {
 
     fn check_size(&mut self, bytes: usize) -> io::Result<()> {
         if bytes > self.bytes_max {
-            self.refused = Some(bytes);
+            self.rejected = Some(bytes);
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         Ok(())
