@@ -1,4 +1,4 @@
-//! Feature levels, which make rolling upgrades safe (like Kafka's `metadata.version`, KIP-584).
+//! Feature levels, which make rolling upgrades safe (like Kafka's feature versions, KIP-584).
 //!
 //! A cluster has one level, and each build supports a range of levels. A feature that older brokers
 //! would not understand stays off until the level is raised, so brokers can be upgraded one at a

@@ -1,26 +1,18 @@
 //! Flushing: writing pending entries to the active segment and syncing them.
 
-use std::io::{self, IoSlice};
-use std::ops::Range;
+use std::io;
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
-use smallvec::SmallVec;
-use tidelog_types::LogIndex;
-use tidelog_types::batch::{CRC_FROM, STAMP_BYTES};
-use tidelog_types::canary;
+use tidelog_types::{LogIndex, canary};
 
+use super::encode::Encoded;
 use super::env::Done;
 use super::state::CachedEntry;
 use super::{Log, file_name, lock};
-use crate::entry::{Kind, NewEntry};
-use crate::envelope;
+use crate::entry::NewEntry;
 use crate::flusher::FlushJob;
 use crate::full_disk::Failure;
 use crate::segment::{Head, Segment};
-
-/// The maximum number of slices in one vectored write.
-const SLICES_MAX: usize = 1024;
 
 impl FlushJob for Log {
     fn flush(&self) {
@@ -280,98 +272,6 @@ impl Log {
         if syncs {
             state.synced_end = state.written.next_index();
         }
-        Ok(())
-    }
-}
-
-/// Entries encoded for a vectored write. Envelopes and padding share one buffer, and bodies are
-/// referenced without copying.
-pub(super) struct Encoded {
-    arena: Vec<u8>,
-    pieces: Vec<Piece>,
-    bytes: u64,
-    /// The end marker that follows the last entry in a recycled file. `bytes` does not include it.
-    end_mark: Vec<u8>,
-}
-
-enum Piece {
-    Ours(Range<usize>),
-    Body(Bytes),
-}
-
-impl Encoded {
-    pub(super) fn of(
-        run: &[CachedEntry],
-        start: u64,
-        generation: u64,
-        synced_end: LogIndex,
-    ) -> Self {
-        let arena = Vec::with_capacity(run.len() * 128);
-        let mut encoded = Self { arena, pieces: Vec::new(), bytes: 0, end_mark: Vec::new() };
-        for cached in run {
-            assert_eq!(
-                cached.position,
-                start + encoded.bytes,
-                "an entry is written where it was planned"
-            );
-            encoded.push(cached, generation, synced_end);
-        }
-        encoded
-    }
-
-    fn push(&mut self, cached: &CachedEntry, generation: u64, synced_end: LogIndex) {
-        let header = &cached.header;
-        let from = self.arena.len();
-        envelope::encode(header, &cached.table, &mut self.arena);
-        let heads: SmallVec<[[u8; CRC_FROM]; 1]> = cached
-            .batches
-            .iter()
-            .zip(&cached.body)
-            .map(|(info, part)| {
-                envelope::stamped_head(part, info.base_offset, header.position.term)
-            })
-            .collect();
-        let sealed = heads.iter().map(|head| head.as_slice());
-        envelope::seal(&mut self.arena[from..], synced_end, sealed, generation);
-
-        let mut ours = from;
-        for (n, part) in cached.body.iter().enumerate() {
-            let rest = match header.kind {
-                Kind::Records => {
-                    self.arena.extend_from_slice(&heads[n][..STAMP_BYTES]);
-                    part.slice(STAMP_BYTES..)
-                }
-                _ => part.clone(),
-            };
-            self.pieces.push(Piece::Ours(ours..self.arena.len()));
-            self.pieces.push(Piece::Body(rest));
-            ours = self.arena.len();
-        }
-        let bytes = cached.table.entry_bytes();
-        let unpadded = cached.table.envelope_bytes() + cached.table.body_bytes() as usize;
-        self.arena.resize(self.arena.len() + bytes as usize - unpadded, 0);
-        self.pieces.push(Piece::Ours(ours..self.arena.len()));
-        self.bytes += bytes;
-    }
-
-    pub(super) fn write(&self, file: &dyn crate::disk::File, start: u64) -> io::Result<()> {
-        let slices: Vec<IoSlice<'_>> = self
-            .pieces
-            .iter()
-            .map(|piece| match piece {
-                Piece::Ours(range) => IoSlice::new(&self.arena[range.clone()]),
-                Piece::Body(bytes) => IoSlice::new(bytes),
-            })
-            .chain([IoSlice::new(&self.end_mark)])
-            .filter(|slice| !slice.is_empty())
-            .collect();
-        let mut position = start;
-        for slices in slices.chunks(SLICES_MAX) {
-            file.write_at(slices, position)?;
-            position += slices.iter().map(|slice| slice.len() as u64).sum::<u64>();
-        }
-        let end = start + self.bytes + self.end_mark.len() as u64;
-        assert_eq!(position, end, "what was planned is what was written");
         Ok(())
     }
 }

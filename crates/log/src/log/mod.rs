@@ -1,4 +1,4 @@
-//! The log of one Raft group. Each submodule implements one group of operations on [`Log`].
+//! The log of one Raft group. Each submodule implements one set of operations on [`Log`].
 //!
 //! Lock order: the maintenance lock, the flush lock, the sync lock, then the state lock.
 
@@ -9,6 +9,7 @@ mod compacted;
 mod create;
 mod deferred_sync;
 mod describe;
+mod encode;
 mod env;
 mod flush;
 mod lookup;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use tidelog_types::{LogIndex, Offset};
 
-use super::flush::Encoded;
+use super::encode::Encoded;
 use super::state::CachedEntry;
 use super::{Log, lock};
 use crate::disk::{self, File};
@@ -168,7 +168,7 @@ impl Rewrite {
         log.alive()?;
         let first = segment.first_index();
         let is_closed = !log.state().is_last(&segment);
-        if !log.contains_segment(&segment) || !segment.is_uncut_since(truncations) || !is_closed {
+        if !log.contains_segment(&segment) || segment.truncations() != truncations || !is_closed {
             return Err(Error::Gone { index: first });
         }
         if self.log_tail != end {

@@ -413,11 +413,6 @@ impl Segment {
         Ok(())
     }
 
-    /// Whether the truncation count is still `truncations`.
-    pub(crate) fn is_uncut_since(&self, truncations: usize) -> bool {
-        self.truncations() == truncations
-    }
-
     /// How many times the segment has been truncated.
     pub(crate) fn truncations(&self) -> usize {
         lock(&self.truncations).len()

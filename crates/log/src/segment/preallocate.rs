@@ -2,7 +2,7 @@
 //!
 //! If a file has grown, `fdatasync` must also write its metadata. On one disk, syncing a 1.2 KB
 //! write took 300 µs when the file grew and 185 µs when it didn't. So a small write that grows the
-//! file also writes zeros after itself. A large write doesn't, because the zeros would double its
+//! file also writes zeros after itself. A large write doesn't, because the zeros would add to its
 //! I/O. The zeros are truncated when the segment is closed, and by recovery.
 
 use std::io::{self, IoSlice};

@@ -7,6 +7,7 @@
 //! record.
 
 mod file;
+mod flush;
 mod record;
 mod unsynced;
 
@@ -174,18 +175,6 @@ impl VotesLog {
         self.change(done, |state| state.update(group, |record| record.runs_ahead = true));
     }
 
-    /// Schedules `job`, which syncs a Raft group's log, for the next [`VotesLog::tick`].
-    pub(crate) fn sync_later(&self, group: RaftGroupId, job: &Arc<dyn FlushJob>) {
-        self.unsynced.push(group, job);
-    }
-
-    /// Runs the sync `job` now. If other overdue syncs are still running, it runs with the next
-    /// call instead.
-    pub(crate) fn sync_soon(&self, group: RaftGroupId, job: &Arc<dyn FlushJob>) {
-        self.overdue.push(group, job);
-        self.overdue.start(&*self.flusher);
-    }
-
     /// Updates the commit hint in memory. It is written with the next flush or [`VotesLog::tick`].
     /// Losing it only delays recovery.
     pub fn note_commit(&self, group: RaftGroupId, commit: LogPosition) {
@@ -345,138 +334,9 @@ impl VotesLog {
     fn submit(&self) {
         self.submitted.submit(&self.me, &*self.flusher, &self.in_flight);
     }
-
-    /// Retries writing this Raft group's record if it is waiting for disk space.
-    pub(crate) fn retry_pending(&self, group: RaftGroupId) -> Result<(), Failure> {
-        match self.check_written(group) {
-            Err(Failure::Full(_)) => self.flush_now(group),
-            check_written => check_written,
-        }
-    }
-
-    /// Flushes on the caller's thread. Waiting for the pool could deadlock: its threads may be
-    /// waiting for a lock that the caller holds.
-    fn flush_now(&self, group: RaftGroupId) -> Result<(), Failure> {
-        self.flush();
-        self.check_written(group)
-    }
-
-    fn check_written(&self, group: RaftGroupId) -> Result<(), Failure> {
-        // Wait for any running flush. It has taken the dirty records, and may yet put them back.
-        let _written = self.file();
-        let state = self.state();
-        match &state.poison {
-            Some(poison) => Err(Failure::Final(as_io(poison))),
-            None if state.waits_for_space && state.dirty.contains(&group) => {
-                Err(Failure::Full(io::ErrorKind::StorageFull.into()))
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Requeues a batch that hit a full disk, for a later retry.
-    fn put_back(&self, batch: Batch) {
-        let mut state = self.state();
-        state.waits_for_space = true;
-        state.dirty.extend(batch.dirty.into_iter().map(|(group, _)| group));
-        state.urgent |= batch.urgent;
-        state.seal |= batch.seal;
-        state.corrupt |= batch.corrupt;
-        let newer = std::mem::replace(&mut state.done, batch.done);
-        state.done.extend(newer);
-        drop(state);
-        self.space_waiters.register(self.me.clone());
-    }
-
-    fn poison(&self, done: Vec<Done>, err: io::Error) {
-        let poison = Arc::new(err);
-        let more = {
-            let mut state = self.state();
-            state.poison = Some(Arc::clone(&poison));
-            std::mem::take(&mut state.done)
-        };
-        done.into_iter().chain(more).for_each(|done| done(Err(Arc::clone(&poison))));
-    }
-}
-
-impl FlushJob for VotesLog {
-    fn flush(&self) {
-        let mut file = self.file();
-        // As in a log, take the lock first, so a hung file blocks at most one more flusher thread.
-        let _running = self.submitted.begin(&self.in_flight);
-        let batch = {
-            let mut state = self.state();
-            match state.poison.clone() {
-                Some(poison) => Err((poison, std::mem::take(&mut state.done))),
-                None => Ok(state.take(&file)),
-            }
-        };
-        let batch = match batch {
-            Ok(batch) => batch,
-            Err((poison, done)) => {
-                done.into_iter().for_each(|done| done(Err(Arc::clone(&poison))));
-                return;
-            }
-        };
-        match batch.write(&mut file) {
-            Ok(bytes) => {
-                if bytes > 0 {
-                    self.stats.count(bytes);
-                }
-                if std::mem::take(&mut self.state().waits_for_space) {
-                    let me: Weak<dyn FlushJob> = self.me.clone();
-                    self.space_waiters.leave(&me);
-                }
-                batch.done.into_iter().for_each(|done| done(Ok(())));
-            }
-            Err(Failure::Full(_)) => self.put_back(batch),
-            Err(Failure::Final(err)) => self.poison(batch.done, err),
-        }
-    }
-}
-
-/// The records and callbacks of one flush.
-struct Batch {
-    dirty: Vec<(RaftGroupId, VoteRecord)>,
-    /// All records, if the file is to be compacted.
-    all: Option<Vec<(RaftGroupId, VoteRecord)>>,
-    done: Vec<Done>,
-    urgent: bool,
-    seal: bool,
-    corrupt: bool,
-}
-
-impl Batch {
-    fn write(&self, file: &mut VotesFile) -> Result<u64, Failure> {
-        if let Some(all) = &self.all {
-            match file.compact(all) {
-                // Compaction does not fit on the disk, but appending only the changes may.
-                Err(Failure::Full(_)) if !self.corrupt => {}
-                compacted => return compacted,
-            }
-        }
-        file.append(&self.dirty, self.urgent, self.seal)
-    }
 }
 
 impl State {
-    fn take(&mut self, file: &VotesFile) -> Batch {
-        let dirty = std::mem::take(&mut self.dirty);
-        let dirty: Vec<_> =
-            dirty.into_iter().filter_map(|g| Some((g, *self.groups.get(&g)?))).collect();
-        let corrupt = std::mem::take(&mut self.corrupt);
-        let rewrites = corrupt || file.wants_compaction(dirty.len(), self.groups.len());
-        let all = rewrites.then(|| self.groups.iter().map(|(g, r)| (*g, *r)).collect());
-        Batch {
-            dirty,
-            all,
-            done: std::mem::take(&mut self.done),
-            urgent: std::mem::take(&mut self.urgent),
-            seal: std::mem::take(&mut self.seal),
-            corrupt,
-        }
-    }
-
     fn create(&mut self, group: RaftGroupId, mark: LogIndex) {
         let record = self.groups.entry(group).or_default();
         let VoteRecord { vote, owed, .. } = *record;
@@ -515,41 +375,4 @@ impl State {
 
 fn as_io(err: &Arc<io::Error>) -> io::Error {
     io::Error::new(err.kind(), Arc::clone(err))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-    use std::thread;
-
-    use tidelog_types::{PartitionId, TopicId};
-
-    use super::*;
-    use crate::flusher::InlineFlusher;
-    use crate::sim::SimDisk;
-
-    #[test]
-    fn retry_pending_waits_for_a_concurrent_flush() {
-        let (disk, group) = (SimDisk::new(), RaftGroupId::new(TopicId(1), PartitionId(0)));
-        disk.create_dir(Path::new("/data")).unwrap();
-        let (flusher, path) =
-            (Arc::new(InlineFlusher::default()), PathBuf::from("/data/votes.log"));
-        let votes =
-            VotesLog::open(Arc::new(disk.clone()), path, flusher, NodeId::new(1, 1)).unwrap();
-        disk.limit(0);
-        votes.create(group, Box::new(|_| {}));
-        assert!(votes.waits_for_space());
-        thread::scope(|scope| {
-            let file = votes.file();
-            let batch = votes.state().take(&file);
-            let asked = scope.spawn(|| votes.retry_pending(group));
-            // Give an implementation that wrongly does not wait enough time to finish.
-            for _ in 0..100_000 {
-                thread::yield_now();
-            }
-            votes.put_back(batch);
-            drop(file);
-            assert!(matches!(asked.join().unwrap(), Err(Failure::Full(_))));
-        });
-    }
 }

@@ -6,7 +6,22 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tidelog_types::RaftGroupId;
 
+use super::VotesLog;
 use crate::flusher::{FlushJob, Flusher};
+
+impl VotesLog {
+    /// Schedules `job`, which syncs a Raft group's log, for the next [`VotesLog::tick`].
+    pub(crate) fn sync_later(&self, group: RaftGroupId, job: &Arc<dyn FlushJob>) {
+        self.unsynced.push(group, job);
+    }
+
+    /// Runs the sync `job` now. If other overdue syncs are still running, it runs with the next
+    /// call instead.
+    pub(crate) fn sync_soon(&self, group: RaftGroupId, job: &Arc<dyn FlushJob>) {
+        self.overdue.push(group, job);
+        self.overdue.start(&*self.flusher);
+    }
+}
 
 /// One deferred sync job per log. The jobs run sequentially on one flusher thread, so that these
 /// background syncs don't delay the syncs that producers are waiting for.
@@ -17,7 +32,7 @@ pub(super) struct Unsynced {
 }
 
 impl Unsynced {
-    pub(super) fn push(&self, group: RaftGroupId, job: &Arc<dyn FlushJob>) {
+    fn push(&self, group: RaftGroupId, job: &Arc<dyn FlushJob>) {
         self.jobs().insert(group, Arc::downgrade(job));
     }
 
