@@ -88,7 +88,8 @@ impl CacheBudget {
     }
 
     pub(crate) fn give_back(&self, bytes: u64) {
-        self.used.fetch_sub(bytes, Ordering::Relaxed);
+        let used = self.used.fetch_sub(bytes, Ordering::Relaxed);
+        assert!(bytes <= used, "only cached bytes are freed");
     }
 
     /// Marks the entries of `log` below `end` as evictable, then evicts the oldest entries until

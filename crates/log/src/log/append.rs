@@ -67,10 +67,10 @@ impl Log {
         let headers = placed.iter().map(|placed| placed.header).collect();
         let mut cost = 0;
         for ((entry, body), placed) in entries.into_iter().zip(bodies).zip(placed) {
-            let cached = state.cache_entry(entry, body, placed, segment_bytes);
-            cost += cached;
+            cost += state.cache_entry(entry, body, placed, segment_bytes);
         }
         self.config.cache.take(cost);
+        state.assert_invariants();
         state.done.extend(done.take());
         Ok(headers)
     }
@@ -118,6 +118,8 @@ impl State {
         segment_bytes: u64,
     ) -> u64 {
         let Placed { header, batches } = placed;
+        assert_eq!(header.index(), self.log_tail.next_index(), "indexes are contiguous");
+        assert_eq!(header.base_offset, self.log_tail.next_offset, "offsets are contiguous");
         let bytes = body.table.entry_bytes();
         let is_full = self.rolls || self.fill + bytes > segment_bytes;
         let begins = self.fill > Head::BYTES as u64 && is_full;

@@ -117,6 +117,7 @@ impl Log {
         self.uncache(&segment, bytes);
         let mut state = self.state();
         state.synced_end = state.synced_end.max(end);
+        state.assert_invariants();
         self.env.votes.raise_mark(self.group, state.synced_end);
     }
 

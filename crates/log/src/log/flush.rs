@@ -59,6 +59,10 @@ impl Log {
 
         let wrote = match self.write(&pending, segment, syncs) {
             Ok(()) => {
+                debug_assert!(
+                    !syncs || self.state().is_synced(),
+                    "appends complete after their fsync"
+                );
                 done.into_iter().for_each(|done| done(Ok(())));
                 Ok(())
             }
@@ -226,6 +230,9 @@ impl Log {
         let segment = Arc::new(self.next_file(path, head)?);
         self.env.votes.stats().count(Head::BYTES as u64);
         let mut state = self.state();
+        assert_eq!(log_tail, state.written, "a segment starts where the previous one ends");
+        assert!(state.last().first_index() < segment.first_index(), "a closed segment has entries");
+        assert!(state.is_synced(), "a segment is synced before the next one is created");
         state.planned.pop_front();
         let closed = Arc::clone(state.last());
         state.unindexed.push_back(closed);
@@ -268,10 +275,16 @@ impl Log {
             run.iter().map(|cached| (&cached.header, cached.max_timestamp(), cached.position));
         segment.extend(points, self.config.index_every_bytes, start + encoded.bytes);
         let mut state = self.state();
+        assert_eq!(
+            run[0].header.index(),
+            state.written.next_index(),
+            "entries are written in order"
+        );
         state.written = last.header.log_tail();
         if syncs {
             state.synced_end = state.written.next_index();
         }
+        state.assert_invariants();
         Ok(())
     }
 }

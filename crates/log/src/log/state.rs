@@ -105,6 +105,10 @@ pub(super) struct State {
 impl State {
     /// The state of a log that ends at `written` and is fully synced.
     pub(super) fn new(segments: VecDeque<Arc<Segment>>, written: LogTail) -> Self {
+        debug_assert!(
+            segments.iter().is_sorted_by(|a, b| a.first_index() < b.first_index()),
+            "segments are ordered by first index"
+        );
         let fill = segments.back().map_or(Head::BYTES as u64, |last| last.end());
         Self {
             log_tail: written,
@@ -127,6 +131,18 @@ impl State {
             rolls: false,
             recycled_files: RecycledFiles::default(),
         }
+    }
+
+    /// Panics if the positions or the cache contradict each other. It takes constant time.
+    pub(super) fn assert_invariants(&self) {
+        let (written_end, log_end) = (self.written.next_index(), self.log_tail.next_index());
+        assert!(self.last().first_index() <= self.synced_end, "closed segments are synced");
+        assert!(self.synced_end <= written_end, "only written entries are synced");
+        assert!(written_end <= log_end, "only appended entries are written");
+        assert!(self.written.next_offset <= self.log_tail.next_offset, "offsets never decrease");
+        let cache_start = self.cached.front().map_or(log_end, |first| first.header.index());
+        assert!(cache_start <= written_end, "unwritten entries are cached");
+        assert_eq!(cache_start.plus(self.cached.len() as u64), log_end, "the cache has no gaps");
     }
 
     pub(super) fn first(&self) -> &Arc<Segment> {
@@ -191,6 +207,7 @@ impl State {
             self.cached.pop_front();
         }
         shrink_queue(&mut self.cached);
+        self.assert_invariants();
         freed
     }
 

@@ -64,7 +64,9 @@ impl Log {
             self.mark_behind_if_unsynced();
             poisoned
         })?;
-        self.state().synced_end = truncation.end;
+        let mut state = self.state();
+        state.synced_end = truncation.end;
+        state.assert_invariants();
         Ok(())
     }
 
@@ -106,6 +108,7 @@ impl Log {
             let keep =
                 state.segment_of(LogIndex(truncation.end.0.saturating_sub(1))).unwrap_or(0) + 1;
             let dropped: Vec<_> = state.segments.drain(keep..).collect();
+            assert!(state.is_last(&truncation.segment), "the truncated segment becomes active");
             dropped.iter().for_each(|segment| segment.kill());
             truncation.segment.truncate(truncation.position);
             truncation.segment.set_index(truncation.index.clone());
@@ -220,6 +223,7 @@ impl Log {
             state.compacted = Compacted::default();
             state.rolls = false;
             state.uncompactions += 1;
+            state.assert_invariants();
             freed
         };
         self.config.cache.give_back(freed);

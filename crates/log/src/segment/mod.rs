@@ -211,6 +211,7 @@ impl Segment {
         every_bytes: u64,
         end: u64,
     ) {
+        assert!(self.end() < end, "an append grows the segment");
         if let Some(index) = &mut *lock(&self.index) {
             for (header, max_timestamp, position) in entries {
                 index.note(header, max_timestamp, position, every_bytes);
