@@ -51,6 +51,7 @@ mod feature_level;
 mod group_name;
 mod ids;
 mod names;
+pub mod partitioner;
 mod positions;
 #[cfg(tidelog_faults)]
 pub mod repeats;
@@ -105,4 +106,3 @@ macro_rules! failpoint {
 macro_rules! failpoint {
     ($what:literal, $step:literal, $phase:ident) => {};
 }
-pub mod partitioner;
