@@ -89,16 +89,7 @@ impl TopicId {
 
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let b = self.0;
-        write!(
-            f,
-            "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
-            (b >> 96) as u32,
-            (b >> 80) as u16,
-            (b >> 64) as u16,
-            (b >> 48) as u16,
-            b & 0xffff_ffff_ffff,
-        )
+        uuid::Uuid::from_u128(self.0).hyphenated().fmt(f)
     }
 }
 
@@ -112,7 +103,9 @@ impl FromStr for TopicId {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let hex: String = text.chars().filter(|c| *c != '-').collect();
+        // More lenient than `Uuid::try_parse`: the four hyphens may be anywhere. Clients choose
+        // some ids, so a stricter parser could reject requests that are accepted today.
+        let hex = text.replace('-', "");
         if hex.len() != 32 || text.len() != 36 {
             return Err(InvalidId);
         }
@@ -233,5 +226,19 @@ impl From<u64> for NodeId {
     /// The same as [`NodeId::from_u64`].
     fn from(packed: u64) -> Self {
         Self::from_u64(packed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_id_is_written_as_a_lowercase_hyphenated_uuid() {
+        let id = TopicId(0x0123_4567_89ab_cdef_0011_2233_4455_66ff);
+        let text = "01234567-89ab-cdef-0011-2233445566ff";
+        assert_eq!(id.to_string(), text);
+        assert_eq!(text.to_uppercase().parse(), Ok(id));
+        assert_eq!(text.replace('-', "").parse::<TopicId>(), Err(InvalidId));
     }
 }
