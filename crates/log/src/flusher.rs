@@ -147,7 +147,8 @@ impl fmt::Debug for ThreadFlusher {
 }
 
 impl ThreadFlusher {
-    /// Starts `threads` threads, at least one. 8 to 16 keep one disk busy; more only queue in the kernel.
+    /// Starts `threads` threads, at least one. 8 to 16 keep one disk busy; more only queue in the
+    /// kernel.
     pub fn new(threads: usize) -> io::Result<Self> {
         let shared = Arc::new((Mutex::new(Queue::default()), Condvar::new()));
         let threads = (0..threads.max(1))

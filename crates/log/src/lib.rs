@@ -74,8 +74,8 @@
 //!   of synced data. It truncates a torn tail. It reports corruption, because truncating
 //!   acknowledged entries could lose committed records.
 //! - A [`Scrub`] rereads the segments to find bit rot.
-//! - A [`SegmentRepair`] rewrites a corrupt closed segment from another replica while the Raft group
-//!   keeps running. In other cases, [`Log::salvage`] keeps the intact prefix and the replica
+//! - A [`SegmentRepair`] rewrites a corrupt closed segment from another replica while the Raft
+//!   group keeps running. In other cases, [`Log::salvage`] keeps the intact prefix and the replica
 //!   refetches the rest before it may vote.
 //! - A failed write or fsync *poisons* the log or the votes file: all later writes fail. The fsync
 //!   is never retried, because the kernel may already have dropped the dirty pages.

@@ -2,11 +2,11 @@
 //!
 //! # Identities
 //!
-//! Each partition is replicated by its own Raft group, identified by a [`RaftGroupId`]: the [`TopicId`]
-//! and the [`PartitionId`]. As in KIP-516, a topic is identified by a UUID, so a recreated topic
-//! cannot be confused with its predecessor. The cluster metadata and the consumer group
-//! coordinators are Raft groups too, under reserved topic ids. A *consumer* group is identified by
-//! a [`GroupName`].
+//! Each partition is replicated by its own Raft group, identified by a [`RaftGroupId`]: the
+//! [`TopicId`] and the [`PartitionId`]. As in KIP-516, a topic is identified by a UUID, so a
+//! recreated topic cannot be confused with its predecessor. The cluster metadata and the consumer
+//! group coordinators are Raft groups too, under reserved topic ids. A *consumer* group is
+//! identified by a [`GroupName`].
 //!
 //! A member of a Raft group is a [`NodeId`]: a [`BrokerId`] and an [`Incarnation`]. Raft requires
 //! that a voter never forgets its vote or its log (Raft paper, figure 2), so a broker that lost its

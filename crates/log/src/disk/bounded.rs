@@ -1,17 +1,18 @@
 //! A disk that keeps a bounded number of file descriptors open.
 //!
-//! A broker can host more replicas than it may open files. [`BoundedDisk`] closes the descriptor behind
-//! an idle handle when another file needs one, and reopens it on the next use. Callers cannot tell:
+//! A broker can host more replicas than it may open files. [`BoundedDisk`] closes the descriptor
+//! behind an idle handle when another file needs one, and reopens it on the next use. Callers
+//! cannot tell:
 //!
-//! - **No fsync error is lost.** The kernel reports a failed writeback only to descriptors that were
-//!   open at the time. So a file with unsynced writes is synced before it is closed, and if that fails,
-//!   every later sync on its handle fails too.
-//! - **A handle keeps its file.** Handles follow renames of the file and of its directories. A file that
-//!   is removed or replaced has no name to reopen it by, so its descriptor stays open until the handle is
-//!   dropped. All renames and removals must go through this disk.
+//! - **No fsync error is lost.** The kernel reports a failed writeback only to descriptors that
+//!   were open at the time. So a file with unsynced writes is synced before it is closed, and if
+//!   that fails, every later sync on its handle fails too.
+//! - **A handle keeps its file.** Handles follow renames of the file and of its directories. A file
+//!   that is removed or replaced has no name to reopen it by, so its descriptor stays open until
+//!   the handle is dropped. All renames and removals must go through this disk.
 //!
-//! The bound is soft: if every descriptor is in use, one more is opened. An operation on an open file
-//! takes only the lock of its own handle, and does not hold it during the I/O.
+//! The bound is soft: if every descriptor is in use, one more is opened. An operation on an open
+//! file takes only the lock of its own handle, and does not hold it during the I/O.
 //!
 //! Lock order: a handle's lock, then the table's. The locks of other handles are only tried.
 
@@ -48,8 +49,8 @@ impl BoundedDisk {
         change: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let handles = self.pool.table.begin_change(from, to);
-        // Hold the affected files open: until the table has the new names, they cannot be reopened. A
-        // file that fails to open here reports that to the handle's owner on the next use.
+        // Hold the affected files open: until the table has the new names, they cannot be reopened.
+        // A file that fails to open here reports that to the handle's owner on the next use.
         let _open: Vec<_> = handles.iter().map(|handle| handle.file(&self.pool)).collect();
         let changed = change();
         // After an error the names are uncertain, so the files stay open like removed ones.

@@ -67,8 +67,8 @@ impl RecycledFiles {
 
 impl Log {
     /// Starts the next recycling round, in which up to `max` deleted segment files are kept. Before
-    /// the first call, none are kept. Returns whether [`Log::drop_recycled`] has work to do. Does no
-    /// I/O.
+    /// the first call, none are kept. Returns whether [`Log::drop_recycled`] has work to do. Does
+    /// no I/O.
     pub fn age_recycled(&self, max: usize) -> bool {
         let mut state = self.state();
         // A poisoned log must not touch its files. The next recovery removes them.
@@ -83,8 +83,8 @@ impl Log {
         oldest.is_some_and(|oldest| files.is_overdue(oldest.round)) || files.is_taken_overdue()
     }
 
-    /// Removes the remaining data of segments that were deleted [`RECYCLE_ROUNDS`] rounds ago, or of
-    /// all deleted segments if recycling is off. Blocks.
+    /// Removes the remaining data of segments that were deleted [`RECYCLE_ROUNDS`] rounds ago, or
+    /// of all deleted segments if recycling is off. Blocks.
     ///
     /// # Errors
     /// An I/O error, which poisons the log.

@@ -1,9 +1,9 @@
 //! Salvages the intact prefix of a log that recovery rejected, so the rest can be fetched from the
 //! leader.
 //!
-//! Unlike a segment repair ([`Log::repair_segment`]), this happens while the replica is quarantined. The
-//! entries before the corruption are kept, the remaining files are set aside, and the leader's
-//! entries are appended from there on.
+//! Unlike a segment repair ([`Log::repair_segment`]), this happens while the replica is
+//! quarantined. The entries before the corruption are kept, the remaining files are set aside, and
+//! the leader's entries are appended from there on.
 //!
 //! The replica may have acknowledged the entries that it lost, so it must not vote until it has
 //! everything that the leader has. A marker file in the log's directory records this, and
@@ -132,7 +132,7 @@ impl Log {
         move_aside(env, &dir, LogIndex::ZERO, None).map(drop).map_err(io)
     }
 
-    /// Discards a salvaged log's entries and restarts it empty, at the checkpoint `checkpoint` or else
+    /// Discards a salvaged log's entries and restarts it empty, at `checkpoint` or else
     /// at index 0. Blocks.
     ///
     /// # Errors

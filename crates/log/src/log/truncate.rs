@@ -183,7 +183,7 @@ impl Log {
         Ok(())
     }
 
-    /// Replaces the log with an empty one that starts at the checkpoint `checkpoint`, to install a
+    /// Replaces the log with an empty one that starts at `checkpoint`, to install a
     /// snapshot. Blocks.
     ///
     /// The new log is built in another directory and renamed into place, so a crash leaves either

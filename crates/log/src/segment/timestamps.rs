@@ -1,8 +1,9 @@
 //! The newest record timestamp of batches and segments, for searches by time.
 //!
-//! Brokers correct the max timestamp of every batch that they append. Logs can still hold compressed
-//! batches from before that validation whose header says -1. Trusting it would hide their records from a
-//! search by time, and a trim by time would delete them however fresh they are.
+//! Brokers correct the max timestamp of every batch that they append. Logs can still hold
+//! compressed batches from before that validation whose header says -1. Trusting it would hide
+//! their records from a search by time, and a trim by time would delete them however fresh they
+//! are.
 
 use bytes::Bytes;
 use tidelog_types::Timestamp;

@@ -152,6 +152,7 @@ mod tests {
     use tidelog_types::{NodeId, PartitionId, TopicId};
 
     use super::*;
+    use crate::disk::Disk;
     use crate::flusher::InlineFlusher;
     use crate::sim::SimDisk;
 

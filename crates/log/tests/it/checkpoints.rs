@@ -22,7 +22,7 @@ fn each_segment_but_the_one_at_zero_wants_a_checkpoint_once() {
     assert!((0..30).all(|i| !log.needs_checkpoint_at(LogIndex(i))));
     let newest = log.newest_checkpoint().unwrap().unwrap();
     assert_eq!(newest, checkpoint_at(&log, firsts[firsts.len() - 1]));
-    assert_eq!(log.newest_checkpoint_position(), newest.log_tail.last);
+    assert_eq!(log.newest_checkpoint_position(), newest.frontier.last);
     assert_eq!(log.oldest_checkpoint().unwrap(), None, "the log begins at 0");
     drop(log);
     let log = node.open().log;
@@ -55,7 +55,7 @@ fn a_checkpoint_of_another_log_is_rejected() {
     let first = log.segments()[1].first_index;
     let good = checkpoint_at(&log, first);
     let mut other = good.clone();
-    other.log_tail.chain ^= 1;
+    other.frontier.chain ^= 1;
     assert!(matches!(log.put_checkpoint(other).unwrap_err(), Error::Refused { .. }));
     let nowhere = checkpoint_at(&log, LogIndex(first.0 + 1));
     assert!(matches!(log.put_checkpoint(nowhere).unwrap_err(), Error::Refused { .. }));

@@ -64,7 +64,7 @@ fn writes_resume_once_space_is_freed() {
         node.env.votes.space_waiters().try_again(&*node.env.flusher);
         assert_eq!((completions.ok(), completions.failed(), all(&log).len()), (acked, 0, 100));
         let held: u64 = log.segments().iter().map(|segment| segment.bytes).sum();
-        assert!(used(&disk) - held < 1500, "free bytes {free_bytes}: only what is safe lies there");
+        assert!(used(&disk) - held < 1500, "free bytes {free_bytes}: partial writes are truncated");
 
         let crashed = SimDisk::resume(disk.timeline());
         crashed.crash(CrashPlan::LoseAll);
@@ -113,7 +113,11 @@ fn a_full_disk_rejects_to_truncate_and_to_reset_and_changes_nothing() {
     let log = node.create();
     append(&log, 20, &Completions::default());
     let log_tail = LogTail { last: Some(at(3, 89)), ..log.log_tail() };
-    let start = Checkpoint { index: LogIndex(90), log_tail, machine: Bytes::from_static(b"state") };
+    let start = Checkpoint {
+        index: LogIndex(90),
+        frontier: log_tail,
+        machine: Bytes::from_static(b"state"),
+    };
     let rejects = |cut: &dyn Fn() -> Result<(), Error>| {
         let before = contents(&log);
         let err = cut().unwrap_err();
@@ -131,7 +135,7 @@ fn a_full_disk_rejects_to_truncate_and_to_reset_and_changes_nothing() {
     leave(&disk, 90);
     let completions = Completions::default();
     append(&log, 40, &completions);
-    assert!(completions.all().len() < 40, "blank room takes some of them");
+    assert!(completions.all().len() < 40, "preallocated space takes some of them");
     rejects(&|| log.truncate_after(Some(LogIndex(9))));
     rejects(&|| log.reset(start.clone()));
     free(&disk, &node);
@@ -215,7 +219,7 @@ fn votes_wait_for_space() {
     }
     votes.tick();
     assert_eq!((completions.all().len(), votes.space_waiters().waiter_count()), (0, 1));
-    assert_eq!(used(&disk), before, "what got in gives its room back");
+    assert_eq!(used(&disk), before, "the partial write is truncated");
     assert!(
         votes.lower_mark(group(), LogIndex(0)).is_err(),
         "nobody may rely on what is not written"
@@ -380,11 +384,7 @@ fn damaged_votes_are_rewritten_once_there_is_space() {
     votes.scrub().unwrap_err();
     let completions = Completions::default();
     votes.save_vote(group(), vote(2), completions.done());
-    assert_eq!(
-        completions.all().len(),
-        0,
-        "there is room for it, but in a file that no start would take"
-    );
+    assert_eq!(completions.all().len(), 0, "a vote is not appended to a corrupt file");
     free(&disk, &node);
     assert_eq!((completions.ok(), votes.scrub().unwrap()), (1, None));
     disk.crash(CrashPlan::LoseAll);

@@ -276,7 +276,7 @@ pub(crate) fn checkpoint_at(log: &Log, index: LogIndex) -> Checkpoint {
         None => LogTail::default(),
         Some(last) => log.entries(last..index, 0).expect("entry before")[0].header.log_tail(),
     };
-    Checkpoint { index, log_tail, machine: Bytes::from(format!("state before {index}")) }
+    Checkpoint { index, frontier: log_tail, machine: Bytes::from(format!("state before {index}")) }
 }
 
 /// Supplies a checkpoint for every segment that needs one, as the state machine does.
@@ -285,7 +285,7 @@ pub(crate) fn put_checkpoints(log: &Log) {
     let mut index = log.first_index();
     while index < end {
         if log.needs_checkpoint_at(index) {
-            log.put_checkpoint(checkpoint_at(log, index)).expect("start point fits");
+            log.put_checkpoint(checkpoint_at(log, index)).expect("checkpoint matches the log");
         }
         index = index.next();
     }

@@ -95,7 +95,7 @@ fn purge_drops_whole_segments_that_a_checkpoint_follows() {
     fill(&log, 1, 30);
     let firsts: Vec<_> = log.segments().iter().map(|s| s.first_index).collect();
     log.purge(LogIndex(29)).unwrap();
-    assert_eq!(log.first_index(), LogIndex(0), "without start points nothing goes");
+    assert_eq!(log.first_index(), LogIndex(0), "nothing is purged without checkpoints");
 
     let expected = checkpoint_at(&log, firsts[2]);
     log.put_checkpoint(expected.clone()).unwrap();
@@ -131,7 +131,11 @@ fn snapshot(index: u64) -> Checkpoint {
         append_time: Timestamp(9_000_000),
         chain: 0x1234_5678,
     };
-    Checkpoint { index: LogIndex(index), log_tail, machine: Bytes::from_static(b"machine") }
+    Checkpoint {
+        index: LogIndex(index),
+        frontier: log_tail,
+        machine: Bytes::from_static(b"machine"),
+    }
 }
 
 #[test]
@@ -145,7 +149,7 @@ fn reset_begins_the_log_at_a_snapshot_wherever_it_lies() {
         log.reset(snapshot(index)).unwrap();
         assert_eq!(log.first_index(), LogIndex(index));
         assert_eq!(log.purged(), Some(at(7, index - 1)));
-        assert_eq!(log.log_tail(), snapshot(index).log_tail);
+        assert_eq!(log.log_tail(), snapshot(index).frontier);
         assert_eq!(log.oldest_checkpoint().unwrap(), Some(snapshot(index)));
         assert_eq!(log.newest_checkpoint().unwrap(), Some(snapshot(index)));
         assert!(all(&log).is_empty());

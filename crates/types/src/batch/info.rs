@@ -20,7 +20,8 @@ pub struct Info {
     pub base_sequence: i32,
     /// The number of offsets that the batch covers: the last offset delta plus one.
     ///
-    /// A compacted batch keeps its offsets and holds fewer records, see [`super::BatchView::records_held`].
+    /// A compacted batch keeps its offsets and holds fewer records, see
+    /// [`super::BatchView::records_held`].
     pub count: u32,
     /// The distance from the base offset to the last offset.
     pub last_offset_delta: i32,

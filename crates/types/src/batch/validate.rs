@@ -29,12 +29,12 @@ impl Rules {
 
 /// Validates the header and every record of a batch, and returns the batch to append.
 ///
-/// Compressed records are decompressed, which can take long: do not call this on an async worker for
-/// a compressed batch. They are never compressed again.
+/// Compressed records are decompressed, which can take long: do not call this on an async worker
+/// for a compressed batch. They are never compressed again.
 ///
-/// Searches by time trust the max timestamp in the header, and some clients leave it at -1. If it is
-/// not the largest record timestamp, the returned batch has the right value and a new CRC. Otherwise it
-/// shares the bytes of `batch`.
+/// Searches by time trust the max timestamp in the header, and some clients leave it at -1. If it
+/// is not the largest record timestamp, the returned batch has the right value and a new CRC.
+/// Otherwise it shares the bytes of `batch`.
 ///
 /// # Errors
 /// The first rule that the batch breaks. [`BatchError::error_code`] is the code for the response.

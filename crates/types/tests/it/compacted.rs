@@ -100,7 +100,7 @@ fn keys_are_shown_in_order_with_what_is_deleted() {
     }
     let large = build(&[Sample::new("a", &"x".repeat(5_000))], Codec::Lz4, None);
     if Codec::Lz4.is_built_in() {
-        assert!(batch::each_key(&large, 100, |_| ()).is_err(), "it inflates to too much");
+        assert!(batch::each_key(&large, 100, |_| ()).is_err(), "it decompresses past the limit");
         assert!(batch::retain(&large, 100, |_| true).is_err());
     }
 }

@@ -1,5 +1,5 @@
-//! Every framing that real clients produce, written by the codecs' own libraries. For LZ4 that is the
-//! reference implementation in C, not the library that decodes it here.
+//! Every framing that real clients produce, written by the codecs' own libraries. For LZ4 that is
+//! the reference implementation in C, not the library that decodes it here.
 
 #![cfg(all(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd"))]
 

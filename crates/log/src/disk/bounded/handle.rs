@@ -168,7 +168,8 @@ impl BoundedFile {
         let reopen = if open == Open::Create { Open::Write } else { open };
         let handle = Arc::new(Handle { id, reopen, state: Mutex::default() });
         let file = Self { pool: Arc::clone(pool), handle: Arc::clone(&handle) };
-        // Register first and under the handle's lock, so that a concurrent rename waits for the open.
+        // Register first and under the handle's lock, so that a concurrent rename waits for the
+        // open.
         let mut state = handle.state();
         pool.table.register(&handle, path);
         handle.file_locked(&mut state, pool, open)?;

@@ -138,7 +138,7 @@ pub(super) fn check(disk: &SimDisk, expected: &Expected) -> Result<(), String> {
     }
     let start = log.oldest_checkpoint().map_err(|err| err.to_string())?;
     if start.is_none() != (log.first_index() == LogIndex::ZERO) {
-        return Err("a log that does not begin at 0 has no start point".into());
+        return Err("a log that does not begin at 0 has no checkpoint".into());
     }
     log.newest_checkpoint().map_err(|err| err.to_string())?;
 

@@ -130,7 +130,7 @@ impl Script {
     /// Starts the next segment recycling round.
     pub(super) fn age_recycled(&self, max: usize) {
         if self.log().age_recycled(max) {
-            self.log().drop_recycled().expect("spares are dropped");
+            self.log().drop_recycled().expect("recycled files are dropped");
         }
     }
 
@@ -152,7 +152,7 @@ impl Script {
             chain: 0xfeed,
         };
         let machine = Bytes::from(vec![0x5a; 700]);
-        let start = Checkpoint { index: LogIndex(index), log_tail, machine };
+        let start = Checkpoint { index: LogIndex(index), frontier: log_tail, machine };
         self.event(Event::Resetting(start.clone()));
         self.log().reset(start).expect("reset");
         self.event(Event::Reset);

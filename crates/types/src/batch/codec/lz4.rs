@@ -4,8 +4,8 @@
 //! frame:  magic 4 · flags 1 · block size 1 · [content size 8] · header checksum 1
 //!         (length u32 · block · [block checksum 4])* · end mark u32 = 0 · [content checksum 4]
 //! ```
-//! Numbers are little endian. The library's decoder stops after one frame and tolerates a missing end
-//! mark, so this module finds the frame boundaries itself.
+//! Numbers are little endian. The library's decoder stops after one frame and tolerates a missing
+//! end mark, so this module finds the frame boundaries itself.
 
 use std::io::{self, Write};
 

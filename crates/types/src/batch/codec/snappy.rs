@@ -3,8 +3,8 @@
 //! ```text
 //! xerial:  magic 8 · version i32 · compatible version i32 · (length u32 · raw block)*
 //! ```
-//! Numbers are big endian. Streams may be concatenated, so a header may follow any block. No raw block
-//! starts with the magic: its first element would copy bytes that do not exist yet.
+//! Numbers are big endian. Streams may be concatenated, so a header may follow any block. No raw
+//! block starts with the magic: its first element would copy bytes that do not exist yet.
 
 use std::io;
 
