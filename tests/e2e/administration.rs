@@ -25,7 +25,7 @@ async fn topics_are_administered_and_every_action_is_logged() {
     for line in [
         &["INFO", "changed the replication factor", "orders", "factor=1"][..],
         &["INFO", "changed the topic defaults", "retention.ms=3600000"],
-        &["INFO", "changed configs of a topic", "own", "min.insync.replicas=1"],
+        &["INFO", "changed topic configs", "own", "min.insync.replicas=1"],
         &["INFO", "trimmed a partition", "orders"],
         &["INFO", "scrubbed a replica", "orders"],
         &["INFO", "deleted a topic", "own"],

@@ -97,7 +97,7 @@ async fn a_file_is_applied_once_and_then_nothing_differs() {
     assert!(planned.stderr.contains("omits retention.bytes"), "{planned:#?}");
     let unconfirmed = shell.apply(&[]);
     assert_eq!(unconfirmed.code, USAGE, "{unconfirmed:#?}");
-    for words in ["adds 2 partitions to orders", "records of a key", "pass -y"] {
+    for words in ["adds 2 partitions to orders", "existing keys may map", "pass -y"] {
         assert!(unconfirmed.stderr.contains(words), "{unconfirmed:#?}");
     }
     assert_eq!(shell.topics(), before, "nothing was changed yet");
@@ -174,7 +174,7 @@ async fn what_cannot_be_done_is_refused_before_anything_is_changed() {
         ),
         ("name = \"big\"\nreplication_factor = 9\n", FAILED, &["line 5: topic big: ", "9"]),
         ("name = \"odd\"\nconfigs = { colour = 1 }\n", FAILED, &["topic odd: ", "colour"]),
-        ("name = \"new\"\n", USAGE, &["line 5: topic new stands on line 2 already"]),
+        ("name = \"new\"\n", USAGE, &["line 5: topic new is already declared on line 2"]),
         ("name = \"orders\"\npartitoins = 1\n", USAGE, &["line 6: ", "partitoins"]),
     ];
     for (topic, code, words) in cases {

@@ -177,9 +177,9 @@ async fn a_topic_comes_back_under_another_name_and_in_another_cluster() {
     // Records produced after the export are not in the file.
     run_with(&["produce", TOPIC, "-p", "0", "-b", &shell.bootstrap], b"later\n").succeeded();
     let again = shell.run(&format!("topic export {TOPIC} --to {file}"));
-    again.refused(USAGE, &["orders.jsonl is there already", "nothing was exported"]);
+    again.refused(USAGE, &["orders.jsonl already exists", "nothing was exported"]);
 
-    shell.run(&format!("topic import {file}")).refused(FAILED, &["topic orders exists", "--into"]);
+    shell.run(&format!("topic import {file}")).refused(FAILED, &["topic orders already exists", "--into"]);
     let imported = shell.json(&format!("topic import {file} --into copy"));
     assert_eq!((&imported["kind"], &imported["version"]), (&json!("topic.import"), &json!(1)));
     assert_eq!(imported["item"]["records"], records);
@@ -239,13 +239,13 @@ async fn a_damaged_file_and_a_busy_group_are_refused_before_anything_is_written(
     for at in [bytes.len() / 3, bytes.len() / 2, bytes.len() - 3] {
         let mut flipped = bytes.clone();
         flipped[at] ^= 1;
-        refused(&flipped, &["is damaged at line "]);
+        refused(&flipped, &["is corrupt at "]);
     }
-    refused(&bytes[..bytes.len() / 2], &["is cut off at line ", "end mark"]);
-    refused(b"hello\n", &["is no backup of a topic"]);
-    refused(&[&bytes[..], b"more\n"].concat(), &["behind the end mark"]);
+    refused(&bytes[..bytes.len() / 2], &["is truncated at line ", "end mark"]);
+    refused(b"hello\n", &["is not a topic backup"]);
+    refused(&[&bytes[..], b"more\n"].concat(), &["after the end marker"]);
     shell.run("topic import /nowhere/x").refused(FAILED, &["/nowhere/x"]);
-    shell.run("topic import /dev/null").refused(USAGE, &["/dev/null is no regular file"]);
+    shell.run("topic import /dev/null").refused(USAGE, &["/dev/null is not a regular file"]);
 
     let consumer = client.consumer("billing").topics([TOPIC]).start(StartPolicy::Earliest);
     let mut consumer = consumer.build().await.unwrap();
@@ -266,17 +266,17 @@ async fn a_damaged_file_and_a_busy_group_are_refused_before_anything_is_written(
     let begun = [(at("copy", 0), Offset(1))];
     client.admin().commit_group_offsets("audit", begun).await.unwrap().remove(0).1.unwrap();
     let again = format!("{busy} --resume");
-    shell.run(&again).refused(FAILED, &["group audit has offsets of copy", "--overwrite-groups"]);
+    shell.run(&again).refused(FAILED, &["group audit already has committed offsets for copy", "--overwrite-groups"]);
     shell.run(&format!("{again} --overwrite-groups")).succeeded();
     let wanted = [(0, RECORDS - TRIMMED, String::new()), (1, RECORDS, String::new())];
     assert_eq!(committed(&client, "audit", "copy").await, wanted);
 
     // Resuming into a topic with different contents fails and leaves it unchanged.
     run_with(&["produce", "copy", "-p", "2", "-b", &shell.bootstrap], b"mine\n").succeeded();
-    shell.run(&again).refused(FAILED, &["copy is not what", "partition 2 holds 1 records"]);
+    shell.run(&again).refused(FAILED, &["copy is not a partial import", "partition 2 holds 1 records"]);
     shell
         .run(&format!("topic import {} --into empty --resume", good.display()))
-        .refused(FAILED, &["empty is not what", "1 partitions"]);
+        .refused(FAILED, &["empty is not a partial import", "1 partitions"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -355,11 +355,11 @@ async fn an_import_that_is_killed_is_gone_on_with() {
             };
         };
         let client = stage.client().await;
-        let said = stderr.contains("is half-made: interrupted") && stderr.contains("--resume");
+        let said = stderr.contains("is only partially imported: interrupted") && stderr.contains("--resume");
         assert!(said || signal == Signal::KILL, "{stderr}");
         assert!(committed(&client, "billing", name).await.is_empty(), "groups come last");
         let import = format!("topic import {} --into {name}", file.display());
-        shell.run(&import).refused(FAILED, &[name, "exists already", "--resume"]);
+        shell.run(&import).refused(FAILED, &[name, "already exists", "--resume"]);
         let resumed = shell.json(&format!("{import} --resume"));
         let count = resumed["item"]["resumed"].as_u64().unwrap();
         // The count equals MANY if the import was interrupted during verification.

@@ -91,7 +91,7 @@ async fn a_bundle_tells_of_everything_but_records_and_of_what_is_missing() {
             assert!(part(name).contains(word), "{word} in {name}: {}", part(name));
         }
     }
-    bundle(&stage, &file, &[]).refused(1, &["all.tar.gz cannot be written", "-f"]);
+    bundle(&stage, &file, &[]).refused(1, &["cannot write", "all.tar.gz", "-f"]);
 
     stage.cluster.broker_mut(3).kill().unwrap();
     let health = ["cluster", "health", "-b", &bootstrap];

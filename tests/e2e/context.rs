@@ -41,7 +41,7 @@ fn contexts_are_kept_in_a_file_and_only_one_is_current() {
     assert_eq!(listed.len(), 2);
     assert_eq!((&listed[0]["name"], &listed[0]["current"]), (&"away".into(), &true.into()));
 
-    run("context add home -b 127.0.0.1:9").refused(FAILED, &["home exists", "context delete"]);
+    run("context add home -b 127.0.0.1:9").refused(FAILED, &["home already exists", "context delete"]);
     run("context add bare").refused(USAGE, &["-b HOST:PORT"]);
     run("context add odd -b non:sense").refused(USAGE, &["non:sense", "host:port"]);
     run("context use nobody").refused(USAGE, &["nobody", "away, home"]);
@@ -64,10 +64,10 @@ fn context_use_says_when_the_environment_overrides_it() {
     for (name, value) in [("TIDELOG_BOOTSTRAP", "127.0.0.1:3"), ("TIDELOG_CONTEXT", "home")] {
         let said = run(&file, &[(name, value)], "context use away").succeeded().stderr;
         assert!(said.contains(&format!("{name}={value} overrides")), "{said}");
-        assert!(!said.contains("commands talk to away"), "{said}");
+        assert!(!said.contains("switched to context away"), "{said}");
     }
     let said = run(&file, &[("TIDELOG_CONTEXT", "away")], "context use away").succeeded().stderr;
-    assert!(said.starts_with("commands talk to away"), "{said}");
+    assert!(said.starts_with("switched to context away"), "{said}");
     run(&file, &[], "context rm away -y").succeeded();
 }
 

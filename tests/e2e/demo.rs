@@ -36,7 +36,7 @@ fn demo_keeps_its_files_where_it_is_told_and_shows_the_audit() {
     let place = dir.path().join("run");
     let path = place.to_str().unwrap();
     let ended = run(&["demo", "--records", "2000", "--dir", path, "--seed", "7"]).succeeded();
-    assert!(ended.stdout.contains("The audit holds"), "{ended:#?}");
+    assert!(ended.stdout.contains("Audit passed"), "{ended:#?}");
     assert!(ended.stdout.contains("lost                     0"), "{ended:#?}");
     for file in ["acks-0.txt", "acks-3.txt", "node1.log", "node3"] {
         assert!(place.join(file).exists(), "{file}");
@@ -58,7 +58,7 @@ async fn demo_on_a_cluster_that_is_there_leaves_it_as_it_was() {
     };
 
     let ended = demo(&[]).succeeded();
-    for words in ["topic orders-demo-", "nobody was killed", "The audit holds"] {
+    for words in ["topic orders-demo-", "no broker was killed", "Audit passed"] {
         assert!(ended.stdout.contains(words), "{ended:#?}");
     }
     assert!(!ended.stdout.contains("fdatasync"), "{ended:#?}");
@@ -76,7 +76,7 @@ async fn demo_on_a_cluster_that_is_there_leaves_it_as_it_was() {
 
     // The demo never writes to or deletes an existing topic, even one from an earlier demo.
     for name in ["mine", TOPIC] {
-        demo(&["--topic", name]).refused(1, &[name, "exists", "name one that is free"]);
+        demo(&["--topic", name]).refused(1, &[name, "exists", "choose an unused name"]);
         assert!(topics().contains(name), "{}", topics());
     }
 }

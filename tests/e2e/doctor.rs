@@ -55,7 +55,7 @@ fn a_fresh_directory_passes_and_nothing_is_left_of_the_look() {
     let (path, _) = config(dir.path());
     let ended = doctor(&path).succeeded();
     for line in
-        ["ok\tconfiguration\tof broker 1", "ok\tlock\t", "ok\tidentity\t", "ok\tfree space\t"]
+        ["ok\tconfiguration\tvalid for broker 1", "ok\tlock\t", "ok\tidentity\t", "ok\tfree space\t"]
     {
         assert!(ended.stdout.contains(line), "{line:?} {ended:#?}");
     }
@@ -109,7 +109,7 @@ async fn a_broker_that_runs_is_found_and_not_disturbed() {
     failed(&ended, "lock", &["in use by pid"]);
     failed(&ended, "listener client", &["in use"]);
     assert!(ended.stdout.contains("ok\tidentity\tbroker 1 of cluster "), "{ended:#?}");
-    assert!(ended.stdout.contains("\tother brokers\t2 of 2 take connections"), "{ended:#?}");
+    assert!(ended.stdout.contains("\tother brokers\t2 of 2 reachable"), "{ended:#?}");
     let bootstrap = stage.cluster.bootstrap().join(",");
     let health = run(&["cluster", "health", "-b", &bootstrap, "-o", "json"]).item();
     assert_eq!(health["healthy"], Value::from(true), "{health}");

@@ -63,7 +63,7 @@ async fn two_of_three_brokers_are_replaced_under_load() {
     cluster(&stage, &["drain", "3"]).refused(1, &["INVALID_REPLICA_ASSIGNMENT", "3 replicas"]);
 
     for id in [1, 2] {
-        cluster(&stage, &["remove", &id.to_string()]).refused(2, &["for good", "pass -y"]);
+        cluster(&stage, &["remove", &id.to_string()]).refused(2, &["permanently removes", "pass -y"]);
         cluster(&stage, &["remove", &id.to_string(), "-y"]).succeeded();
         until("it is listed no more", async || broker(&stage, id).is_none()).await;
         stage.cluster.broker_mut(id).exited(PATIENCE).await.unwrap();
@@ -164,7 +164,7 @@ async fn a_broker_that_is_gone_is_replaced() {
     acks_go_on(&load, 20).await;
     stage.cluster.broker_mut(3).kill().unwrap();
     let refused = cluster(&stage, &["drain", "3"]);
-    refused.refused(1, &["3 replicas", "2 brokers take any"]);
+    refused.refused(1, &["3 replicas", "only 2 brokers would remain"]);
     assert_eq!(stage.join().await, 4);
     cluster(&stage, &["drain", "3", "--wait", "60s"]).succeeded();
     cluster(&stage, &["remove", "3", "-y"]).succeeded();
@@ -209,7 +209,7 @@ async fn health_says_what_becomes_of_a_dead_brokers_replicas() {
     })
     .await;
     let shown = cluster(&stage, &["health"]).stdout;
-    assert!(shown.contains("3 replicas cannot be made anew: no other broker"), "{shown}");
+    assert!(shown.contains("3 replicas cannot be rebuilt: every live broker"), "{shown}");
 
     // A new broker could take the replicas, but automatic rebuilding is not enabled.
     assert_eq!(stage.join().await, 4);
@@ -219,7 +219,7 @@ async fn health_says_what_becomes_of_a_dead_brokers_replicas() {
     .await;
     let shown = cluster(&stage, &["health"]).stdout;
     let expected =
-        "3 replicas of it would be made anew on broker 4; off: set `replicas.rebuild_after`";
+        "3 replicas would be rebuilt on broker 4, but automatic rebuilds are off";
     assert!(shown.contains(expected), "{shown}");
 }
 
@@ -245,7 +245,7 @@ async fn replicas_of_a_broker_that_stays_away_are_made_anew_as_foretold() {
     .await;
     let shown = cluster(&stage, &["health"]).stdout;
     assert!(
-        shown.contains(&format!("it has no replicas: tidelog cluster remove {gone}")),
+        shown.contains(&format!("it has no replicas and can be removed: tidelog cluster remove {gone}")),
         "{shown}"
     );
     acks_go_on(&load, 20).await;

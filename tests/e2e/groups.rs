@@ -284,7 +284,7 @@ async fn a_group_can_be_made_where_it_is_to_begin() {
     let mut shell = Shell::open().await;
     let written = shell.produce(4);
     let seek = format!("group seek {GROUP} --to 3 --topic {TOPIC}");
-    shell.run(&seek).refused(USAGE, &["has committed nothing here yet", "orders/0 - -> 3", "-y"]);
+    shell.run(&seek).refused(USAGE, &["sets the initial offsets", "orders/0 - -> 3", "-y"]);
     shell.run(&format!("group describe {GROUP}")).refused(FAILED, &["GROUP_ID_NOT_FOUND"]);
     assert_eq!(shell.items(&format!("{seek} -y")).len(), PARTITIONS as usize);
     let read = shell.run(&format!("consume {TOPIC} -g {GROUP} --until end")).succeeded();
@@ -364,13 +364,13 @@ async fn what_is_wrong_is_one_line_and_changes_nothing() {
         (
             "group seek billing --to start --topic orders/9 -y",
             FAILED,
-            &["none of them is 9", "UNKNOWN_TOPIC_OR_PARTITION", "topic describe orders"],
+            &["partition 9 of topic orders does not exist", "UNKNOWN_TOPIC_OR_PARTITION", "topic describe orders"],
         ),
         ("group seek billing --to -1 -y", USAGE, &["offset -1 is negative", "OFFSET_OUT_OF_RANGE"]),
         (
             "group seek billing --to 5 -y",
             FAILED,
-            &["ends at 4, asked for 5", "and 2 more", "OFFSET_OUT_OF_RANGE", "nothing was moved"],
+            &["offset 5 is past the end of", "and 2 more", "OFFSET_OUT_OF_RANGE", "no offsets were changed"],
         ),
         ("group seek billing --to 5 --dry-run", FAILED, &["OFFSET_OUT_OF_RANGE"]),
         ("consume orders -g LONG", USAGE, &too_long),

@@ -16,7 +16,7 @@ fn voters_told(stage: &Stage, brokers: &[u32]) -> bool {
     stage.cluster.brokers().iter().any(|broker| {
         let log = std::fs::read_to_string(broker.log()).unwrap();
         log.lines()
-            .any(|line| line.contains("metadata group has its members") && line.contains(&said))
+            .any(|line| line.contains("metadata membership change finished") && line.contains(&said))
     })
 }
 
@@ -119,5 +119,5 @@ async fn who_lost_its_disk_or_has_an_id_that_is_taken_does_not_join() {
     broker.start().unwrap();
     broker.exited(PATIENCE).await.unwrap();
     let said = stage.cluster.broker(id).log_tail();
-    assert!(said.contains("give this one another id"), "{said}");
+    assert!(said.contains("choose another broker_id"), "{said}");
 }

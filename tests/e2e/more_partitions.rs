@@ -30,8 +30,8 @@ async fn new_partitions_are_written_to_and_read_by_who_is_at_work() {
         let args = ["topic", "add-partitions", TOPIC, "--total", &total, "-b", &list];
         run(&[&args[..], more].concat())
     };
-    add(TOTAL, &[]).refused(2, &["adds 2 partitions", "records of a key", "pass -y"]);
-    add(PARTITIONS - 1, &["-y"]).refused(1, &["INVALID_PARTITIONS", "none is ever taken away"]);
+    add(TOTAL, &[]).refused(2, &["adds 2 partitions", "existing keys may map", "pass -y"]);
+    add(PARTITIONS - 1, &["-y"]).refused(1, &["INVALID_PARTITIONS", "cannot be reduced"]);
     add(TOTAL, &["-y"]).succeeded();
     // Repeating the command is a no-op.
     add(TOTAL, &["-y"]).succeeded();

@@ -112,14 +112,14 @@ async fn moves_that_cannot_be_are_refused_and_nothing_moves() {
     let before = replicas(&client).await;
     let first = |rest: &str| [format!("{TOPIC}/0:{rest}")];
     move_to(&stage, &first("1,9"), &[]).refused(1, &["INVALID_REPLICA_ASSIGNMENT", "no broker 9"]);
-    move_to(&stage, &first("1,2,1"), &[]).refused(1, &["broker 1 is named twice"]);
+    move_to(&stage, &first("1,2,1"), &[]).refused(1, &["broker 1 is listed twice"]);
     let both = [format!("{TOPIC}/0:1,2"), format!("{TOPIC}/99:1,2")];
     move_to(&stage, &both, &[]).refused(1, &["3 partitions"]);
     let twice = [format!("{TOPIC}/0:1,2"), format!("{TOPIC}/0:2,3")];
-    move_to(&stage, &twice, &[]).refused(1, &["named twice"]);
+    move_to(&stage, &twice, &[]).refused(1, &["listed twice"]);
     move_to(&stage, &["nosuch/0:1".to_owned()], &[]).refused(1, &["nosuch"]);
     let told = move_to(&stage, &first(""), &[]);
-    assert!(told.code == 2 && told.stderr.contains("is no broker id"), "{told:?}");
+    assert!(told.code == 2 && told.stderr.contains("is not a broker id"), "{told:?}");
     let fewer = "leaves orders/0 with 1 of its 3 replicas";
     move_to(&stage, &first("1"), &[]).refused(2, &[fewer, "pass -y"]);
     let told = move_to(&stage, &first("1"), &["--dry-run"]).succeeded();

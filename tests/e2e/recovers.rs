@@ -57,17 +57,17 @@ async fn one_broker_goes_on_when_two_of_three_are_lost_for_good() {
         tidelog(stage, &[&["partition", "unsafe-recover", "--from", "1"], args].concat())
     };
     recover(&stage, &["--all", "--lost", "2", "-y"]).refused(1, &["broker 2 is alive", "stop it"]);
-    recover(&stage, &["--all", "--dry-run"]).refused(1, &["none is lost"]);
+    recover(&stage, &["--all", "--dry-run"]).refused(1, &["nothing to recover"]);
     stage.cluster.kill_many(&[2, 3]).unwrap();
     until("they are missed", async || {
         recover(&stage, &["--all", "--lost", "2,3", "--dry-run"]).code == 0
     })
     .await;
     recover(&stage, &["orders/0", "--lost", "2,3", "-y"])
-        .refused(1, &["the metadata have lost their majority", "in one go"]);
+        .refused(1, &["the metadata Raft group has also lost its majority", "recover everything at once"]);
     recover(&stage, &["--all", "-y"]).refused(2, &["which brokers are lost", "--lost 2,3"]);
     recover(&stage, &["--all", "--lost", "2,9", "-y"]).refused(1, &["there is no broker 9"]);
-    recover(&stage, &["--all", "--lost", "2,3"]).refused(2, &["are shut out for good", "pass -y"]);
+    recover(&stage, &["--all", "--lost", "2,3"]).refused(2, &["permanently excludes", "pass -y"]);
 
     let plan = recover(&stage, &["--all", "--dry-run", "-o", "json"]).item();
     assert_eq!(plan["lost"], serde_json::json!([2, 3]));
@@ -87,7 +87,7 @@ async fn one_broker_goes_on_when_two_of_three_are_lost_for_good() {
     // The survivor had every acknowledged record and committed offset, so none may be lost.
     stage.audit_acks(&acks).await;
     until("the group is led", async || committed(&stage, "billing") == offsets).await;
-    recover(&stage, &["--all", "--lost", "2,3", "-y"]).refused(1, &["can go on with nothing"]);
+    recover(&stage, &["--all", "--lost", "2,3", "-y"]).refused(1, &["nothing can be recovered"]);
 
     // The lost brokers return with their disks. They form a majority of the old membership.
     for id in [2, 3] {

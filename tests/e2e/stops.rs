@@ -60,7 +60,7 @@ async fn a_broker_that_is_needed_is_not_to_be_stopped() {
     for id in 1..=3 {
         can_stop(&stage, id, &["--wait", "30s"]).succeeded();
     }
-    can_stop(&stage, 9, &[]).refused(1, &["no broker 9", "brokers are 1, 2, 3"]);
+    can_stop(&stage, 9, &[]).refused(1, &["no broker 9", "the cluster has brokers 1, 2, 3"]);
 
     let told = can_stop_by_variable(&stage, "2").item();
     assert_eq!((&told["broker"], &told["can_stop"]), (&Value::from(2), &Value::from(true)));

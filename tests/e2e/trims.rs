@@ -66,7 +66,7 @@ async fn trimmed_records_are_gone_for_good_and_no_others() {
     let some = ["topic", "trim", TOPIC, "--before", "50", "-y"];
     tidelog.run(&some).refused(1, &["ends at offset 0", "OFFSET_OUT_OF_RANGE"]);
     let unasked = ["topic", "trim", TOPIC, "--before", "end"];
-    tidelog.run(&unasked).refused(2, &["63 records of 1 partition", "pass -y"]);
+    tidelog.run(&unasked).refused(2, &["63 records from 1 partition", "pass -y"]);
     tidelog.run(&["topic", "trim", TOPIC, "--before", "5", "-p", "9"]).refused(1, &["9"]);
     assert_eq!(tidelog.values().len(), 63);
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, PoisonError, RwLock};
 
 use tidelog_state::group::{Command, Group, Machine, Outcome as Done};
-use tidelog_types::{GroupId, GroupName};
+use tidelog_types::{RaftGroupId, GroupName};
 use tokio::sync::watch;
 
 use crate::config::Outcome;
@@ -26,7 +26,7 @@ impl Coordinator {
 
     /// The id of the coordinator's Raft group.
     #[must_use]
-    pub fn id(&self) -> GroupId {
+    pub fn id(&self) -> RaftGroupId {
         self.replica.group
     }
 

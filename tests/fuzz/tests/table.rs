@@ -13,7 +13,7 @@ const ELSEWHERE: [&str; 5] =
     ["proto/src/gen/", "cli/", "testing/", "log/src/sim/", "core/src/faults/"];
 
 /// Exceptions to [`ELSEWHERE`] that do decode files.
-const HERE: [&str; 2] = ["cli/src/backup", "cli/src/record/json.rs"];
+const HERE: [&str; 2] = ["cli/src/commands/backup", "cli/src/terminal/record/json.rs"];
 
 /// Matches a function signature. A function that takes bytes and can fail counts as a decoder.
 const DECODER: &str = r"fn\s+(\w+)\s*(?:<[^(]*>)?\s*\(((?:[^()]|\([^()]*\))*)\)\s*->\s*([^{;]+)";

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use tidelog_log::disk::Disk;
 use tidelog_log::dump;
 use tidelog_log::sim::SimDisk;
-use tidelog_types::GroupId;
+use tidelog_types::RaftGroupId;
 
 use crate::cluster::DATA_DIR;
 use crate::dice::Dice;
@@ -17,7 +17,7 @@ const ENVELOPE_BYTES: u64 = 80;
 
 /// The location of a log entry on disk.
 struct Target {
-    group: GroupId,
+    group: RaftGroupId,
     path: PathBuf,
     position: u64,
     bytes: u64,

@@ -6,13 +6,13 @@ use std::path::Path;
 use tidelog_log::disk::{Disk, Open};
 use tidelog_log::sim::SimDisk;
 use tidelog_log::{GroupRecord, Vote, dump};
-use tidelog_types::{GroupId, LogIndex, Term, TopicId};
+use tidelog_types::{RaftGroupId, LogIndex, Term, TopicId};
 
 use crate::cluster::DATA_DIR;
 use crate::disk::TracedDisk;
 
 /// The durable votes of a disk.
-pub(crate) type Votes = BTreeMap<GroupId, Vote>;
+pub(crate) type Votes = BTreeMap<RaftGroupId, Vote>;
 
 /// The directory suffix of a log that is being replaced.
 const REPLACED: &str = ".old";
@@ -26,16 +26,16 @@ pub(crate) fn durable(disk: &TracedDisk) -> Result<Votes, String> {
 }
 
 /// Returns each Raft group's durable mark: the index below which its log is known to be synced.
-pub(crate) fn marks(disk: &TracedDisk) -> Result<Vec<(GroupId, LogIndex)>, String> {
+pub(crate) fn marks(disk: &TracedDisk) -> Result<Vec<(RaftGroupId, LogIndex)>, String> {
     Ok(records(disk)?.into_iter().map(|(group, record)| (group, record.mark)).collect())
 }
 
 /// Whether the Raft group is a partition of a user topic.
-pub(crate) fn is_of_topic(group: &GroupId) -> bool {
-    *group != GroupId::METADATA && group.topic != TopicId::CONSUMER_GROUPS
+pub(crate) fn is_of_topic(group: &RaftGroupId) -> bool {
+    *group != RaftGroupId::METADATA && group.topic != TopicId::CONSUMER_GROUPS
 }
 
-fn records(disk: &TracedDisk) -> Result<Vec<(GroupId, GroupRecord)>, String> {
+fn records(disk: &TracedDisk) -> Result<Vec<(RaftGroupId, GroupRecord)>, String> {
     let path = Path::new(DATA_DIR).join(FILE);
     let bytes = disk.look_at_durable(|image| image.bytes(&path).map(<[u8]>::to_vec));
     let Some(bytes) = bytes else { return Ok(Vec::new()) };

@@ -89,7 +89,7 @@ async fn the_level_is_raised_once_every_broker_supports_it_and_not_before() {
     roll(&mut cluster, 1, (1, 2)).await;
     let refused = finalize(&cluster, 2, false).await.unwrap_err();
     assert_eq!(refused.error_code(), Ok(ErrorCode::FeatureUpdateFailed));
-    let named = "not supported by broker 3 (tidelog 0.1.0 (4f2a): 1)";
+    let named = "not supported by broker 3 (tidelog 0.1.0 (4f2a), supports 1)";
     assert!(refused.message.contains(named), "{}", refused.message);
     // Without a target level, the cluster stays at its current level and proposes nothing.
     let newest = finalize(&cluster, 0, false).await.unwrap();
@@ -116,7 +116,7 @@ async fn the_level_is_raised_once_every_broker_supports_it_and_not_before() {
     assert_eq!((software.feature_level_min, software.feature_level_max), (1, 2));
 
     let refused = finalize(&cluster, 1, false).await.unwrap_err();
-    assert!(refused.message.contains("never goes back"), "{}", refused.message);
+    assert!(refused.message.contains("cannot be lowered"), "{}", refused.message);
     cluster.stop_all().await;
     for id in 1..=3 {
         start(&mut cluster, id, (1, 2)).await;

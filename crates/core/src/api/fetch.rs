@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_raft::{Leadership, Partition, Read, ReadError, ReadPause, Role, Watermarks};
 use tidelog_types::batch::Info;
-use tidelog_types::{ErrorCode, GroupId, Offset, Term};
+use tidelog_types::{ErrorCode, RaftGroupId, Offset, Term};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -99,7 +99,7 @@ impl Reader {
     pub(super) async fn open(
         session: &Session,
         cluster: Arc<Cluster>,
-        group: GroupId,
+        group: RaftGroupId,
         start: Start,
     ) -> Result<Self, Error> {
         let (replica, partition) = serving(&cluster, group, start.leader_epoch)?;

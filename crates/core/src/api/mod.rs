@@ -18,7 +18,7 @@ mod topics;
 use std::time::Duration;
 
 use tidelog_state::metadata::Machine;
-use tidelog_types::{BrokerId, ErrorCode, GroupId};
+use tidelog_types::{BrokerId, ErrorCode, RaftGroupId};
 use tokio::time::Instant;
 
 use self::calls::Class;
@@ -64,7 +64,7 @@ fn unknown_broker(machine: &Machine, id: BrokerId) -> Error {
 }
 
 /// The name of a Raft group's topic. Empty for the metadata Raft group and for unknown topics.
-fn topic_name(machine: &Machine, group: GroupId) -> String {
+fn topic_name(machine: &Machine, group: RaftGroupId) -> String {
     machine.topic(group.topic).map(|topic| topic.name.to_string()).unwrap_or_default()
 }
 

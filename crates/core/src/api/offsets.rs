@@ -12,7 +12,7 @@ use tidelog_proto::v1::{
     ListedOffset, OffsetBound, OffsetSpec,
 };
 use tidelog_raft::{Partition, Watermarks};
-use tidelog_types::{BrokerId, ErrorCode, GroupId, Offset, Timestamp};
+use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, Offset, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::position::{find_time, fresh_view, read_error, resolve, serving};
@@ -43,7 +43,7 @@ pub(crate) async fn list(
     let finds: Vec<_> = request.items.iter().map(|item| find(session, &cluster, item)).collect();
     let groups: Vec<_> = stream::iter(finds).buffered(CONCURRENCY_MAX).collect().await;
     // Confirm each partition's leadership at most once, however many items name the partition.
-    let mut asked: HashMap<GroupId, Confirmed> = HashMap::new();
+    let mut asked: HashMap<RaftGroupId, Confirmed> = HashMap::new();
     let mut distinct: Vec<_> = groups.iter().filter_map(|group| group.clone().ok()).collect();
     distinct.sort_unstable();
     distinct.dedup();
@@ -64,7 +64,7 @@ pub(super) async fn high_watermark(
     session: &Session,
     cluster: &Arc<Cluster>,
     topic: &str,
-    group: GroupId,
+    group: RaftGroupId,
 ) -> Result<Offset, Error> {
     find_offset(session, cluster, topic, group, Spec::Bound(OffsetBound::Latest.into())).await
 }
@@ -75,7 +75,7 @@ pub(super) async fn find_offset(
     session: &Session,
     cluster: &Arc<Cluster>,
     topic: &str,
-    group: GroupId,
+    group: RaftGroupId,
     spec: Spec,
 ) -> Result<Offset, Error> {
     let deadline = Instant::now() + limits::LINEARIZE_TIMEOUT;
@@ -100,7 +100,7 @@ async fn ask_leader(
     session: &Session,
     cluster: &Arc<Cluster>,
     topic: &str,
-    group: GroupId,
+    group: RaftGroupId,
     spec: Spec,
     hinted: Option<BrokerId>,
 ) -> Result<Offset, Error> {
@@ -144,7 +144,7 @@ async fn find(
     session: &Session,
     cluster: &Arc<Cluster>,
     item: &ListOffsetsItem,
-) -> Result<GroupId, Error> {
+) -> Result<RaftGroupId, Error> {
     session.authorize(Operation::Describe, Resource::Topic(&item.topic))?;
     cluster.find_fresh(&item.topic, item.partition, "").await
 }
@@ -152,9 +152,9 @@ async fn find(
 async fn confirm(
     session: &Session,
     cluster: &Arc<Cluster>,
-    group: GroupId,
+    group: RaftGroupId,
     unconfirmed: bool,
-) -> (GroupId, Confirmed) {
+) -> (RaftGroupId, Confirmed) {
     let fresh = async {
         let partition = serving(cluster, group, None)?.1;
         let view = match unconfirmed {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, OffsetBound};
 use tidelog_raft::{Partition, ReadError, Watermarks};
-use tidelog_types::{ErrorCode, GroupId, Offset, Timestamp};
+use tidelog_types::{ErrorCode, RaftGroupId, Offset, Timestamp};
 use tokio::time::timeout;
 
 use super::produce::propose_error;
@@ -19,7 +19,7 @@ use crate::replicas::hosted::Replica;
 /// client's.
 pub(super) fn serving(
     cluster: &Cluster,
-    group: GroupId,
+    group: RaftGroupId,
     leader_epoch: Option<i32>,
 ) -> Result<(Arc<Replica>, Partition), Error> {
     let (replica, leadership) = cluster.serving(group)?;

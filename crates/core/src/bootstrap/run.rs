@@ -11,7 +11,7 @@ use tidelog_raft::{
     BackgroundLimits, CompactionConfig, Error as RaftError, Metadata, Node, NodeConfig,
     ScrubConfig, with_sources,
 };
-use tidelog_types::{GroupId, NodeId};
+use tidelog_types::{RaftGroupId, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -191,7 +191,7 @@ async fn open_metadata(
             node.connect_to_callers();
             let others: BTreeSet<NodeId> = first.iter().copied().chain(node.live()).collect();
             let others: Vec<NodeId> = others.into_iter().collect();
-            let Err(err) = node.repair(GroupId::METADATA, &others).await else { break };
+            let Err(err) = node.repair(RaftGroupId::METADATA, &others).await else { break };
             warn!(err = with_sources(&err), "failed to repair the metadata replica, retrying");
             sleep(REPAIR_RETRY_DELAY).await;
         }

@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock, RwLock};
 
 use regex_lite::{Captures, Regex};
 use tidelog_state::metadata::Machine;
-use tidelog_types::GroupId;
+use tidelog_types::RaftGroupId;
 use tidelog_types::sync::RwLockExt;
 
 /// The metadata to look names up in. It is global because the logger is.
@@ -55,7 +55,7 @@ impl<W: Write> Write for WithTopicNames<W> {
     }
 }
 
-fn replace_ids(line: &str, name_of: impl Fn(GroupId) -> String) -> Cow<'_, str> {
+fn replace_ids(line: &str, name_of: impl Fn(RaftGroupId) -> String) -> Cow<'_, str> {
     PARTITION_ID.replace_all(line, |found: &Captures<'_>| {
         found[0].parse().map_or_else(|_| found[0].to_owned(), &name_of)
     })

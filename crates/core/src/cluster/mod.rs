@@ -15,7 +15,7 @@ use std::time::Duration;
 use tidelog_proto::v1::{Error, LeaderHint};
 use tidelog_raft::{Leadership, Metadata, Node, PeerStatus, Role};
 use tidelog_state::metadata::{Broker, Machine, Software};
-use tidelog_types::{BrokerId, ErrorCode, GroupId, NodeId, PartitionId, TopicId};
+use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, NodeId, PartitionId, TopicId};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
@@ -175,7 +175,7 @@ impl Cluster {
         topic: &str,
         partition: u32,
         topic_id: &str,
-    ) -> Result<GroupId, Error> {
+    ) -> Result<RaftGroupId, Error> {
         let machine = self.machine.borrow();
         let Some(found) = machine.topic_by_name(topic) else {
             return Err(unknown_topic(topic));
@@ -195,7 +195,7 @@ impl Cluster {
             );
             return Err(Error::new(ErrorCode::UnknownTopicOrPartition, message));
         }
-        Ok(GroupId::new(found.id, PartitionId(partition)))
+        Ok(RaftGroupId::new(found.id, PartitionId(partition)))
     }
 
     /// Looks up a partition's Raft group, refreshing the metadata before it fails. Otherwise a
@@ -205,7 +205,7 @@ impl Cluster {
         topic: &str,
         partition: u32,
         topic_id: &str,
-    ) -> Result<GroupId, Error> {
+    ) -> Result<RaftGroupId, Error> {
         match self.find(topic, partition, topic_id) {
             Err(_) => {
                 self.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await?;
@@ -217,7 +217,7 @@ impl Cluster {
 
     /// A partition's leader and its term, from the local replica or the metadata, whichever has the
     /// higher term.
-    pub(crate) fn leader_of(&self, group: GroupId) -> Option<(NodeId, tidelog_types::Term)> {
+    pub(crate) fn leader_of(&self, group: RaftGroupId) -> Option<(NodeId, tidelog_types::Term)> {
         let here = self.hosted.find(group).and_then(|replica| replica.leadership());
         let here = here.and_then(|known| known.leader.map(|leader| (leader, known.term)));
         let machine = self.machine.borrow();
@@ -228,7 +228,7 @@ impl Cluster {
 
     /// The partition's leader and its epoch. The address is left empty, because it depends on the
     /// caller's listener: see [`Session::locate`](crate::Session::locate).
-    pub(crate) fn leader_hint(&self, group: GroupId) -> Option<LeaderHint> {
+    pub(crate) fn leader_hint(&self, group: RaftGroupId) -> Option<LeaderHint> {
         let (leader, term) = self.leader_of(group)?;
         Some(LeaderHint::new(leader.broker, None, term.to_leader_epoch()))
     }
@@ -239,7 +239,7 @@ impl Cluster {
     }
 
     /// The error for a request to a partition that this broker does not lead.
-    pub(crate) fn not_leader(&self, group: GroupId) -> Error {
+    pub(crate) fn not_leader(&self, group: RaftGroupId) -> Error {
         // A leader that is not ready or has lost its quorum must not redirect the client to itself.
         let hint = self.leader_hint(group).filter(|hint| hint.broker() != self.me.broker);
         let (me, name) = (self.me.broker, self.machine.borrow().partition_name(group));
@@ -256,7 +256,7 @@ impl Cluster {
     }
 
     /// Returns the local replica of a partition if it is the leader and ready to serve.
-    pub(crate) fn serving(&self, group: GroupId) -> Result<(Arc<Replica>, Leadership), Error> {
+    pub(crate) fn serving(&self, group: RaftGroupId) -> Result<(Arc<Replica>, Leadership), Error> {
         let Some(replica) = self.hosted.find(group) else {
             return Err(self.not_leader(group));
         };

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use tidelog_raft::{CommandError, Coordinator};
 use tidelog_state::group::{Command, Group, Member, OffsetChange};
 use tidelog_state::metadata::{Machine, TopicState};
-use tidelog_types::{GroupId, GroupName, MemberId, TopicId};
+use tidelog_types::{RaftGroupId, GroupName, MemberId, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
@@ -41,7 +41,7 @@ pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
     if cluster.machine_changes().wait_for(|machine| coordinators(machine) > 0).await.is_err() {
         return;
     }
-    let mut resolved: BTreeMap<GroupId, Resolved> = BTreeMap::new();
+    let mut resolved: BTreeMap<RaftGroupId, Resolved> = BTreeMap::new();
     loop {
         let slept = Instant::now();
         cluster.node.ticker().tick(CHECK_INTERVAL).await;
@@ -49,7 +49,7 @@ pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
             core.sessions.reset_timeouts();
         }
         let led = cluster.led_coordinators();
-        let is_led = |id: &GroupId| led.iter().any(|led| led.coordinator.id() == *id);
+        let is_led = |id: &RaftGroupId| led.iter().any(|led| led.coordinator.id() == *id);
         core.sessions.retain_coordinators(is_led);
         resolved.retain(|id, _| is_led(id));
         let checks = led.iter().map(|led| {
@@ -145,7 +145,7 @@ async fn propose_all(coordinator: &Coordinator, commands: &[Command]) -> bool {
 }
 
 /// The commands that expire members whose session or rebalance timeout has passed.
-fn expire_commands(core: &Core, id: GroupId, groups: &[(GroupName, Arc<Group>)]) -> Vec<Command> {
+fn expire_commands(core: &Core, id: RaftGroupId, groups: &[(GroupName, Arc<Group>)]) -> Vec<Command> {
     let slow = |group: &GroupName, name: &MemberId, member: &Member| {
         let revoking = core.sessions.revoking(id, group, name, member.revoking_since);
         revoking > member.rebalance_timeout

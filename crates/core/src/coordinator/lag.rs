@@ -12,7 +12,7 @@ use tidelog_proto::v1::{
     ListOffsetsItem, ListOffsetsRequest, ListOffsetsResult, ListedOffset, OffsetBound, OffsetSpec,
 };
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{GroupId, GroupName, NodeId, Offset, Timestamp};
+use tidelog_types::{RaftGroupId, GroupName, NodeId, Offset, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -139,13 +139,13 @@ pub(crate) async fn measure(core: Arc<Core>, cluster: Arc<Cluster>) {
 
 /// Caches the append time of each group's next record per partition, so that it is looked up only
 /// once.
-type AppendTimes = HashMap<(GroupName, GroupId), (Offset, Timestamp)>;
+type AppendTimes = HashMap<(GroupName, RaftGroupId), (Offset, Timestamp)>;
 
 /// A consumer group's position in a partition for which it has committed an offset.
 struct Position {
     group: GroupName,
     topic: String,
-    partition: GroupId,
+    partition: RaftGroupId,
     committed: Offset,
     /// The range from log start to high watermark. `None` if the leader did not respond.
     retained: Option<Range<Offset>>,
@@ -235,7 +235,7 @@ async fn committed_positions(
             for ((topic, number), committed) in offsets {
                 // Skip deleted topics. Their offsets will be removed from the group soon.
                 let Some(known) = machine.topic(*topic) else { continue };
-                let partition = GroupId::new(*topic, *number);
+                let partition = RaftGroupId::new(*topic, *number);
                 let asked = times.get(&(name.clone(), partition));
                 positions.push(Position {
                     group: name.clone(),

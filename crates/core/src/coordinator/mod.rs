@@ -19,7 +19,7 @@ use std::sync::Arc;
 use tidelog_proto::v1::Error;
 use tidelog_raft::{Coordinator, Leadership, Role};
 use tidelog_state::metadata::{Command, Machine};
-use tidelog_types::{CONSUMER_GROUPS_TOPIC, ErrorCode, GroupId, GroupName, PartitionId, TopicId};
+use tidelog_types::{CONSUMER_GROUPS_TOPIC, ErrorCode, RaftGroupId, GroupName, PartitionId, TopicId};
 use tokio::time::Instant;
 use tracing::info;
 
@@ -37,15 +37,15 @@ pub(crate) struct LocalCoordinator {
 
 impl Cluster {
     /// The Raft group that coordinates a consumer group. `None` until the coordinators are created.
-    pub(crate) fn coordinator_of(&self, group: &GroupName) -> Option<GroupId> {
+    pub(crate) fn coordinator_of(&self, group: &GroupName) -> Option<RaftGroupId> {
         let coordinators = coordinators(&self.machine()) as u32;
         let number = (coordinators > 0)
             .then(|| partition_for_key(group.as_str().as_bytes(), coordinators))?;
-        Some(GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(number)))
+        Some(RaftGroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(number)))
     }
 
     /// The coordinator, if this broker leads it.
-    pub(crate) fn led_coordinator(self: &Arc<Self>, id: GroupId) -> Option<LocalCoordinator> {
+    pub(crate) fn led_coordinator(self: &Arc<Self>, id: RaftGroupId) -> Option<LocalCoordinator> {
         let replica = self.hosted.find(id)?;
         let leadership = replica.leadership()?;
         let coordinator = replica.coordinator()?.clone();
@@ -56,7 +56,7 @@ impl Cluster {
     /// All coordinators that this broker leads.
     pub(crate) fn led_coordinators(self: &Arc<Self>) -> Vec<LocalCoordinator> {
         let numbers = 0..coordinators(&self.machine()) as u32;
-        let id = |number| GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(number));
+        let id = |number| RaftGroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(number));
         numbers.filter_map(|number| self.led_coordinator(id(number))).collect()
     }
 }

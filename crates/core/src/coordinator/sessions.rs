@@ -7,12 +7,12 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{GroupId, GroupName, MemberId, Term, Timestamp};
+use tidelog_types::{RaftGroupId, GroupName, MemberId, Term, Timestamp};
 use tokio::time::Instant;
 
 /// The heartbeat times for all coordinators that this broker leads.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions(Mutex<BTreeMap<GroupId, Session>>);
+pub(crate) struct Sessions(Mutex<BTreeMap<RaftGroupId, Session>>);
 
 /// The heartbeat times for one coordinator in one term.
 #[derive(Debug)]
@@ -31,14 +31,14 @@ struct Session {
 }
 
 impl Sessions {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, Session>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<RaftGroupId, Session>> {
         // Ignore poisoning: each change is a single insertion, so a panic leaves the map
         // consistent.
         self.0.locked()
     }
 
     /// Records that this broker leads the coordinator in `term`. Returns whether the term is new.
-    pub(crate) fn lead(&self, coordinator: GroupId, term: Term) -> bool {
+    pub(crate) fn lead(&self, coordinator: RaftGroupId, term: Term) -> bool {
         let mut sessions = self.lock();
         if sessions.get(&coordinator).is_some_and(|session| session.term == term) {
             return false;
@@ -56,7 +56,7 @@ impl Sessions {
     }
 
     /// Records that the metadata has caught up in `term`.
-    pub(crate) fn mark_caught_up(&self, coordinator: GroupId, term: Term) {
+    pub(crate) fn mark_caught_up(&self, coordinator: RaftGroupId, term: Term) {
         let mut sessions = self.lock();
         if let Some(session) = sessions.get_mut(&coordinator).filter(|held| held.term == term) {
             session.caught_up = true;
@@ -64,7 +64,7 @@ impl Sessions {
     }
 
     /// Whether the metadata has caught up in `term`.
-    pub(crate) fn has_caught_up(&self, coordinator: GroupId, term: Term) -> bool {
+    pub(crate) fn has_caught_up(&self, coordinator: RaftGroupId, term: Term) -> bool {
         let sessions = self.lock();
         sessions.get(&coordinator).is_some_and(|held| held.term == term && held.caught_up)
     }
@@ -81,14 +81,14 @@ impl Sessions {
     }
 
     /// Drops the state of coordinators that this broker no longer leads.
-    pub(crate) fn retain_coordinators(&self, led: impl Fn(&GroupId) -> bool) {
+    pub(crate) fn retain_coordinators(&self, led: impl Fn(&RaftGroupId) -> bool) {
         self.lock().retain(|coordinator, _| led(coordinator));
     }
 
     /// Records a heartbeat from a member.
     pub(crate) fn record_heartbeat(
         &self,
-        coordinator: GroupId,
+        coordinator: RaftGroupId,
         term: Term,
         group: &GroupName,
         member: &MemberId,
@@ -104,7 +104,7 @@ impl Sessions {
     /// arrived before the join was applied.
     pub(crate) fn silence(
         &self,
-        coordinator: GroupId,
+        coordinator: RaftGroupId,
         group: &GroupName,
         member: &MemberId,
     ) -> Duration {
@@ -120,7 +120,7 @@ impl Sessions {
     /// partitions while there is no leader.
     pub(crate) fn revoking(
         &self,
-        coordinator: GroupId,
+        coordinator: RaftGroupId,
         group: &GroupName,
         member: &MemberId,
         since: Option<Timestamp>,
@@ -143,7 +143,7 @@ impl Sessions {
     /// checked.
     pub(crate) fn retain(
         &self,
-        coordinator: GroupId,
+        coordinator: RaftGroupId,
         here: impl Fn(&GroupName, &MemberId) -> bool,
     ) {
         if let Some(session) = self.lock().get_mut(&coordinator) {
@@ -164,7 +164,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_new_term_gives_every_member_a_full_session_timeout() {
         let sessions = Sessions::default();
-        let coordinator = GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(3));
+        let coordinator = RaftGroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(3));
         let (group, member) = (GroupName::new("g").unwrap(), MemberId::new("m").unwrap());
         sessions.record_heartbeat(coordinator, Term(1), &group, &member);
         tokio::time::advance(SECOND).await;
@@ -183,7 +183,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_rebalance_timeout_restarts_in_each_term_and_ignores_log_time() {
         let sessions = Sessions::default();
-        let coordinator = GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(3));
+        let coordinator = RaftGroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(3));
         let (group, member) = (GroupName::new("g").unwrap(), MemberId::new("m").unwrap());
         let revoking = |since| sessions.revoking(coordinator, &group, &member, since);
         sessions.lead(coordinator, Term(1));
@@ -206,7 +206,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_joining_member_is_not_expired() {
         let sessions = Sessions::default();
-        let coordinator = GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(3));
+        let coordinator = RaftGroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(3));
         let (group, member) = (GroupName::new("g").unwrap(), MemberId::new("m").unwrap());
         let old = MemberId::new("old").unwrap();
         sessions.lead(coordinator, Term(1));

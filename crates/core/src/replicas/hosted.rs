@@ -9,7 +9,7 @@ use tidelog_raft::{
     Target, Throttle, TransferError,
 };
 use tidelog_types::sync::RwLockExt;
-use tidelog_types::{GroupId, NodeId, Term, TopicName};
+use tidelog_types::{RaftGroupId, NodeId, Term, TopicName};
 use tokio::sync::watch;
 
 use crate::config::LimitsConfig;
@@ -19,7 +19,7 @@ use crate::metrics::counters::Traffic;
 /// One replica.
 #[derive(Debug)]
 pub(crate) struct Replica {
-    pub(crate) group: GroupId,
+    pub(crate) group: RaftGroupId,
     pub(crate) topic: TopicName,
     pub(crate) state: ReplicaState,
     /// This partition's budget for in-flight batches.
@@ -55,7 +55,7 @@ pub(crate) enum ReplicaState {
 
 impl Replica {
     pub(crate) fn new(
-        group: GroupId,
+        group: RaftGroupId,
         topic: TopicName,
         state: ReplicaState,
         limits: &LimitsConfig,
@@ -176,12 +176,12 @@ impl Replica {
 /// All replicas of this broker.
 #[derive(Debug, Default)]
 pub(crate) struct Hosted {
-    replicas: RwLock<BTreeMap<GroupId, Arc<Replica>>>,
+    replicas: RwLock<BTreeMap<RaftGroupId, Arc<Replica>>>,
     additions: watch::Sender<()>,
 }
 
 impl Hosted {
-    pub(crate) fn find(&self, group: GroupId) -> Option<Arc<Replica>> {
+    pub(crate) fn find(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
         self.replicas.read_locked().get(&group).cloned()
     }
 
@@ -196,7 +196,7 @@ impl Hosted {
         self.additions.subscribe()
     }
 
-    pub(crate) fn remove(&self, group: GroupId) {
+    pub(crate) fn remove(&self, group: RaftGroupId) {
         self.replicas.write_locked().remove(&group);
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{Leadership, RaftStatus, Role};
 use tidelog_state::metadata::{Command, LeaderReport};
-use tidelog_types::{GroupId, NodeId};
+use tidelog_types::{RaftGroupId, NodeId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
@@ -62,7 +62,7 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 /// Reports leaderships until the node stops.
 pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
     let (changed, mut changes) = mpsc::channel(1);
-    let mut watched: BTreeMap<GroupId, tokio::task::JoinHandle<()>> = BTreeMap::new();
+    let mut watched: BTreeMap<RaftGroupId, tokio::task::JoinHandle<()>> = BTreeMap::new();
     let (mut additions, mut batch_delay) = (cluster.hosted.additions(), BATCH_DELAY_MIN);
     loop {
         watch_new(&core, &cluster, &mut watched, &changed);
@@ -106,7 +106,7 @@ async fn wait_until_quiet(changes: &mut mpsc::Receiver<()>, additions: &mut watc
 fn watch_new(
     core: &Arc<Core>,
     cluster: &Cluster,
-    watched: &mut BTreeMap<GroupId, tokio::task::JoinHandle<()>>,
+    watched: &mut BTreeMap<RaftGroupId, tokio::task::JoinHandle<()>>,
     notify: &mpsc::Sender<()>,
 ) {
     watched.retain(|_, task| !task.is_finished());

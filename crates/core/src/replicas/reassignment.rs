@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{MemberError, MemberStep, Role, Target};
 use tidelog_state::metadata::{Command, Machine, MembersReport, Partition};
-use tidelog_types::{GroupId, NodeId, Term};
+use tidelog_types::{RaftGroupId, NodeId, Term};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -166,7 +166,7 @@ pub(crate) fn format_ids<T: ToString>(nodes: impl IntoIterator<Item = T>) -> Str
 /// Displays a partition as `topic/partition`.
 struct Name<'a> {
     topic: &'a str,
-    group: GroupId,
+    group: RaftGroupId,
 }
 
 impl std::fmt::Display for Name<'_> {

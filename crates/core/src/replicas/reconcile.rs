@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{Bootstrap, Configs, Error as RaftError, PartitionConfig, with_sources};
 use tidelog_state::metadata::{Command, Machine, Partition, TopicState};
-use tidelog_types::{GroupId, LogIndex, NodeId, PartitionId, TopicId, TopicName, canary};
+use tidelog_types::{RaftGroupId, LogIndex, NodeId, PartitionId, TopicId, TopicName, canary};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
@@ -73,7 +73,7 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
 
 /// A replica that should be open on this broker.
 struct Wanted {
-    group: GroupId,
+    group: RaftGroupId,
     topic: TopicName,
     voters: Vec<NodeId>,
     config: PartitionConfig,
@@ -92,8 +92,8 @@ async fn reconcile(
     let left = if is_fresh {
         // A topic stays in the metadata until its last replica is deleted, and its id is never
         // reused.
-        let is_gone = |group: GroupId| machine.topic(group.topic).is_none();
-        cluster.node.forget(|group| group != GroupId::METADATA && is_gone(group));
+        let is_gone = |group: RaftGroupId| machine.topic(group.topic).is_none();
+        cluster.node.forget(|group| group != RaftGroupId::METADATA && is_gone(group));
         leave(cluster, released(cluster, machine)).await
     } else {
         wanted.retain(|wanted| cluster.node.holds(wanted.group));
@@ -119,7 +119,7 @@ fn needs_fresh_metadata(cluster: &Cluster, machine: &Machine) -> bool {
 }
 
 /// Builds a partition's config from its topic's config and its reassignment state.
-fn partition_config(machine: &Machine, group: GroupId) -> Option<PartitionConfig> {
+fn partition_config(machine: &Machine, group: RaftGroupId) -> Option<PartitionConfig> {
     let (partition, config) = (machine.partition(group)?, machine.topic_config(group.topic)?);
     Some(PartitionConfig {
         segment_bytes: config.segment_bytes,
@@ -145,7 +145,7 @@ impl Configs for LatestConfigs {
         })
     }
 
-    fn config(&self, group: GroupId) -> Option<PartitionConfig> {
+    fn config(&self, group: RaftGroupId) -> Option<PartitionConfig> {
         partition_config(&self.0.upgrade()?.machine(), group)
     }
 }
@@ -153,7 +153,7 @@ impl Configs for LatestConfigs {
 fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
     let mut all = Vec::new();
     let belongs =
-        |(_, partition): &(GroupId, &Partition)| machine.belongs_on(cluster.me, partition);
+        |(_, partition): &(RaftGroupId, &Partition)| machine.belongs_on(cluster.me, partition);
     for (group, partition) in machine.live_partitions().filter(belongs) {
         let topic = machine.topic(group.topic).expect("a live partition is of a known topic");
         let config = machine.topic_config(group.topic).expect("a known topic has a config");
@@ -244,8 +244,8 @@ async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> 
 
 /// The partitions that have released this node's replica, each with the log index of that
 /// membership.
-fn released(cluster: &Cluster, machine: &Machine) -> Vec<(GroupId, LogIndex)> {
-    let has_released = |(_, partition): &(GroupId, &Partition)| {
+fn released(cluster: &Cluster, machine: &Machine) -> Vec<(RaftGroupId, LogIndex)> {
+    let has_released = |(_, partition): &(RaftGroupId, &Partition)| {
         partition.has_released(cluster.me)
             || canary!(LeavesUnreleased) && partition.may_need(cluster.me)
     };
@@ -255,12 +255,12 @@ fn released(cluster: &Cluster, machine: &Machine) -> Vec<(GroupId, LogIndex)> {
 }
 
 /// Deletes the replicas that partitions have released, and reports it.
-async fn leave(cluster: &Arc<Cluster>, groups: Vec<(GroupId, LogIndex)>) -> bool {
+async fn leave(cluster: &Arc<Cluster>, groups: Vec<(RaftGroupId, LogIndex)>) -> bool {
     if groups.is_empty() {
         return true;
     }
     let count = groups.len();
-    let gone: Vec<GroupId> = stream::iter(groups)
+    let gone: Vec<RaftGroupId> = stream::iter(groups)
         .map(|(group, released)| async move {
             delete_replica(cluster, group, released).await.then_some(group)
         })
@@ -283,7 +283,7 @@ async fn leave(cluster: &Arc<Cluster>, groups: Vec<(GroupId, LogIndex)>) -> bool
 
 /// Deletes a replica. If its Raft group lives on, `released` is the index of the membership that
 /// removed this node.
-async fn delete_replica(cluster: &Cluster, group: GroupId, released: LogIndex) -> bool {
+async fn delete_replica(cluster: &Cluster, group: RaftGroupId, released: LogIndex) -> bool {
     cluster.hosted.remove(group);
     match cluster.node.delete_replica(group, released).await {
         Ok(()) => true,
@@ -308,7 +308,7 @@ async fn delete(cluster: &Arc<Cluster>, machine: &Machine) -> bool {
     }
     let mut groups = Vec::new();
     for (topic, partitions) in &deleting {
-        groups.extend((0..*partitions).map(|number| GroupId::new(*topic, PartitionId(number))));
+        groups.extend((0..*partitions).map(|number| RaftGroupId::new(*topic, PartitionId(number))));
     }
     let failed: BTreeSet<TopicId> = stream::iter(groups)
         .map(|group| async move {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tidelog_raft::{QuarantineRequest, with_sources};
 use tidelog_state::metadata::Command;
-use tidelog_types::GroupId;
+use tidelog_types::RaftGroupId;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -25,7 +25,7 @@ pub(crate) async fn quarantine_corrupt(cluster: Arc<Cluster>) {
     // The receiver can be taken only once, and this task takes it at startup.
     let Some(mut outs) = cluster.node.quarantine_requests() else { return };
     while let Some(QuarantineRequest { group, reason, .. }) = outs.recv().await {
-        if group == GroupId::METADATA {
+        if group == RaftGroupId::METADATA {
             // The metadata log is repaired when its next entry is written, so propose a no-op.
             let no_op = Command::ReportDeleted { node: cluster.me, topics: Vec::new() };
             if let Err(err) = cluster.propose(&no_op, Instant::now() + CATCH_UP_TIMEOUT).await {
@@ -50,7 +50,7 @@ pub(crate) async fn quarantine_corrupt(cluster: Arc<Cluster>) {
 }
 
 /// Repairs a quarantined replica, retrying until it succeeds or is deleted, then has it reopened.
-pub(crate) async fn repair_replica(cluster: Arc<Cluster>, group: GroupId) {
+pub(crate) async fn repair_replica(cluster: Arc<Cluster>, group: RaftGroupId) {
     let mut pause = RETRY_DELAY;
     loop {
         sleep(pause).await;

@@ -7,7 +7,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftResponse};
-use tidelog_types::{GroupId, LogPosition, Term};
+use tidelog_types::{RaftGroupId, LogPosition, Term};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::network::{Link, RpcError, unreachable};
@@ -156,7 +156,7 @@ where
     async fn take(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), RpcError> {
         let before = request.prev_log_id.as_ref().map(position);
         let is_commit_only = request.entries.is_empty() && before.is_some() && before == self.sent;
-        if is_commit_only && self.link.group != GroupId::METADATA {
+        if is_commit_only && self.link.group != RaftGroupId::METADATA {
             let due = self.commit_only.take().map(|(_, due)| due);
             self.commit_only =
                 Some((request, due.unwrap_or_else(|| Instant::now() + COMMIT_DELAY)));

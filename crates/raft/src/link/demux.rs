@@ -17,7 +17,7 @@ use openraft::raft::{
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftRequest, RaftResponse};
-use tidelog_types::{GroupId, LogIndex, NodeId, Term};
+use tidelog_types::{RaftGroupId, LogIndex, NodeId, Term};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
@@ -43,7 +43,7 @@ pub(super) struct Demux {
     streams: HashMap<u64, mpsc::Sender<AppendEntriesRequest<TypeConfig>>>,
     calls: JoinSet<()>,
     /// Counts each Raft group's outstanding calls: every call holds a clone.
-    pending: HashMap<GroupId, Pending>,
+    pending: HashMap<RaftGroupId, Pending>,
     /// The size at which `pending` is next pruned.
     pending_max: usize,
 }

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tidelog_log::disk::{self, Disk};
-use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term, Timestamp, canary};
+use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Term, Timestamp, canary};
 use tokio::sync::{Mutex, watch};
 
 use crate::environment::executor::{self, Executor};
@@ -34,7 +34,7 @@ pub(crate) struct Recoveries {
     /// The lost nodes, with the time when each was declared lost.
     lost: BTreeMap<NodeId, Timestamp>,
     /// The Raft groups that were recovered from this node's replica, oldest first.
-    recovered: Vec<(GroupId, LogPosition, Timestamp)>,
+    recovered: Vec<(RaftGroupId, LogPosition, Timestamp)>,
 }
 
 /// The set of fenced nodes. A change becomes visible only after it is durable.
@@ -96,7 +96,7 @@ impl Fence {
     /// Records an unsafe recovery of `group`, whose new membership entry is at `at`.
     pub(crate) async fn record_recovery(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         at: LogPosition,
         now: Timestamp,
     ) -> io::Result<()> {
@@ -186,9 +186,9 @@ mod tests {
         let mut held = Recoveries::default();
         held.lost.insert(NodeId::new(2, 1), Timestamp(5));
         held.lost.insert(NodeId::new(30, 2), Timestamp(6));
-        held.recovered.push((GroupId::METADATA, at, Timestamp(7)));
+        held.recovered.push((RaftGroupId::METADATA, at, Timestamp(7)));
         let topic = tidelog_types::TopicId(0xfeed << 100);
-        let group = GroupId::new(topic, tidelog_types::PartitionId(3));
+        let group = RaftGroupId::new(topic, tidelog_types::PartitionId(3));
         held.recovered.push((group, at, Timestamp(8)));
         held
     }

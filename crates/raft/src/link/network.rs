@@ -19,7 +19,7 @@ use tidelog_log::StartPoint;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
-use tidelog_types::{GroupId, LogPosition, NodeId};
+use tidelog_types::{RaftGroupId, LogPosition, NodeId};
 use tokio::time::timeout;
 
 use super::appends::Appends;
@@ -48,7 +48,7 @@ pub(super) type RpcError = RPCError<TypeConfig>;
 /// Creates the links of one Raft group.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
-    pub(crate) group: GroupId,
+    pub(crate) group: RaftGroupId,
     pub(crate) peers: Arc<Peers>,
     pub(crate) rejections: Arc<PreVoteRejections>,
 }
@@ -83,7 +83,7 @@ enum Lane {
 /// One Raft group's client for one peer.
 #[derive(Debug)]
 pub(crate) struct Link {
-    pub(super) group: GroupId,
+    pub(super) group: RaftGroupId,
     pub(super) peer: Arc<Peer>,
     pub(super) peers: Arc<Peers>,
     rejections: Arc<PreVoteRejections>,

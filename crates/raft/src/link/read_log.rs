@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use tidelog_log::{self as log, Kind, Log, NewEntry, StartPoint};
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
-use tidelog_types::{GroupId, LogIndex, LogPosition, Offset, Term, Timestamp};
+use tidelog_types::{RaftGroupId, LogIndex, LogPosition, Offset, Term, Timestamp};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
@@ -195,7 +195,7 @@ impl LogStream {
     /// the leader and sends the rest of its log.
     pub(crate) async fn open(
         peer: &Peer,
-        group: GroupId,
+        group: RaftGroupId,
         from: LogIndex,
         until: Option<LogIndex>,
     ) -> Result<Self, Status> {

@@ -13,7 +13,7 @@ use openraft::raft::{
 use tidelog_log::{Log, StartPoint};
 use tidelog_proto::v1::raft_service_server::RaftService;
 use tidelog_proto::v1::{self, ExchangeResponse, RaftResponse};
-use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term, Timestamp};
+use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Term, Timestamp};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
@@ -82,11 +82,11 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
 /// The node, as the gRPC service sees it.
 pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     /// Returns the Raft group's request handler, or `None` if its replica is not open on this node.
-    fn handler(&self, group: GroupId) -> Option<Arc<dyn RequestHandler>>;
+    fn handler(&self, group: RaftGroupId) -> Option<Arc<dyn RequestHandler>>;
 
     /// Returns the log of a replica that is offline while it catches up after a power loss, if that
     /// log is open.
-    fn catch_up_log(&self, group: GroupId) -> Option<Arc<Log>>;
+    fn catch_up_log(&self, group: RaftGroupId) -> Option<Arc<Log>>;
 
     /// Records the address that a calling node advertised.
     fn record_caller(&self, node: NodeId, address: &str);
@@ -339,7 +339,7 @@ impl RaftService for RaftServer {
     }
 }
 
-pub(super) fn not_here(group: GroupId) -> String {
+pub(super) fn not_here(group: RaftGroupId) -> String {
     format!("this broker has no open replica of {group}")
 }
 

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use tidelog_log::{self as log, Kind};
 use tidelog_proto::v1;
 use tidelog_types::batch::{self, Info};
-use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term, Timestamp};
+use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Term, Timestamp};
 
 use crate::config::{Entry, LogId, Payload, Proposal, Records, TypeConfig, Vote, log_id, position};
 use crate::store::membership_codec;
@@ -19,8 +19,8 @@ pub(super) const COMPACTED: u32 = 4;
 #[error("malformed message: {0}")]
 pub(crate) struct Malformed(&'static str);
 
-pub(crate) fn group(bytes: &[u8]) -> Result<GroupId, Malformed> {
-    bytes.try_into().map(GroupId::from_bytes).map_err(|_| Malformed("Raft group id"))
+pub(crate) fn group(bytes: &[u8]) -> Result<RaftGroupId, Malformed> {
+    bytes.try_into().map(RaftGroupId::from_bytes).map_err(|_| Malformed("Raft group id"))
 }
 
 pub(crate) fn vote_out(vote: &Vote) -> v1::RaftVote {

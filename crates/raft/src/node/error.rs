@@ -3,7 +3,7 @@
 use std::io;
 
 use tidelog_log as log;
-use tidelog_types::GroupId;
+use tidelog_types::RaftGroupId;
 
 /// Why a node or a replica failed to start.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +21,7 @@ pub enum Error {
     #[error("replica {group} is quarantined: {reason}")]
     Quarantined {
         /// The replica's Raft group.
-        group: GroupId,
+        group: RaftGroupId,
         /// A description of the damage.
         reason: String,
         /// Whether [`Node::repair`] can repair the replica: its vote is intact and it lacks only
@@ -32,7 +32,7 @@ pub enum Error {
     #[error("cannot start the replica of {group}: {reason}")]
     Engine {
         /// The replica's Raft group.
-        group: GroupId,
+        group: RaftGroupId,
         /// The error from openraft.
         reason: String,
     },

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
-use tidelog_types::{GroupId, NodeId, Term};
+use tidelog_types::{RaftGroupId, NodeId, Term};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -137,7 +137,7 @@ pub(super) async fn send_heartbeats(shared: Arc<Shared>) {
 type Due = Vec<(Arc<Replica>, v1::SleepingGroup)>;
 
 /// The Raft groups that this node leads and that are quiesced or about to be.
-type Idle = Vec<(GroupId, Arc<Replica>, IdleLeader)>;
+type Idle = Vec<(RaftGroupId, Arc<Replica>, IdleLeader)>;
 
 /// Quiesces or wakes each Raft group that is due for it, and returns those to list in heartbeats.
 fn scan(shared: &Shared, support: &Support) -> Idle {

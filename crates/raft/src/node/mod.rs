@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
-use tidelog_types::{GroupId, NodeId, Timestamp};
+use tidelog_types::{RaftGroupId, NodeId, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -88,11 +88,11 @@ struct Shared {
     peers: Arc<Peers>,
     heartbeats: Arc<HeartbeatTracker>,
     configs: OnceLock<Arc<dyn Configs>>,
-    groups: RwLock<BTreeMap<GroupId, Arc<Hosted>>>,
+    groups: RwLock<BTreeMap<RaftGroupId, Arc<Hosted>>>,
     scrubber: scrub::Scrubber,
     compacted: compaction::Counters,
     /// The Raft groups under repair. Two concurrent repairs would corrupt the directory.
-    repairing: Mutex<BTreeSet<GroupId>>,
+    repairing: Mutex<BTreeSet<RaftGroupId>>,
     behind: CatchUpLogs,
     /// Serializes opening, closing and deleting each replica.
     replica_locks: ReplicaLocks,
@@ -268,7 +268,7 @@ impl Node {
 
     /// Scrubs a whole log now, at `rate` bytes per second, and repairs any corruption. Returns
     /// `None` if the replica is not open.
-    pub async fn scrub(&self, group: GroupId, rate: u64) -> Option<ScrubReport> {
+    pub async fn scrub(&self, group: RaftGroupId, rate: u64) -> Option<ScrubReport> {
         self.shared.scrub_group(group, rate).await
     }
 
@@ -369,11 +369,11 @@ impl Shared {
         }
     }
 
-    fn groups(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<GroupId, Arc<Hosted>>> {
+    fn groups(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<RaftGroupId, Arc<Hosted>>> {
         self.groups.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn groups_mut(&self) -> std::sync::RwLockWriteGuard<'_, BTreeMap<GroupId, Arc<Hosted>>> {
+    fn groups_mut(&self) -> std::sync::RwLockWriteGuard<'_, BTreeMap<RaftGroupId, Arc<Hosted>>> {
         self.groups.write().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -393,11 +393,11 @@ impl Shared {
         self.groups().values().map(|hosted| Arc::clone(&hosted.replica)).collect()
     }
 
-    fn replica(&self, group: GroupId) -> Option<Arc<Replica>> {
+    fn replica(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
         self.groups().get(&group).map(|hosted| Arc::clone(&hosted.replica))
     }
 
-    fn log_of(&self, group: GroupId) -> Option<Arc<Log>> {
+    fn log_of(&self, group: RaftGroupId) -> Option<Arc<Log>> {
         self.groups().get(&group).map(|hosted| hosted.log())
     }
 }

@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use tidelog_types::GroupId;
+use tidelog_types::RaftGroupId;
 use tokio::sync::Notify;
 
 /// The locked Raft groups. The lock ensures that a log is never open twice.
 #[derive(Debug, Default)]
 pub(super) struct ReplicaLocks {
-    busy: Mutex<BTreeSet<GroupId>>,
+    busy: Mutex<BTreeSet<RaftGroupId>>,
     freed: Notify,
 }
 
 impl ReplicaLocks {
     /// Locks `group`. Waiters are served in no particular order. Cancel safe.
-    pub(super) async fn lock(&self, group: GroupId) -> ReplicaGuard<'_> {
+    pub(super) async fn lock(&self, group: RaftGroupId) -> ReplicaGuard<'_> {
         loop {
             // Subscribe before checking, so that an unlock in between is not missed.
             let freed = self.freed.notified();
@@ -31,7 +31,7 @@ impl ReplicaLocks {
 #[derive(Debug)]
 pub(super) struct ReplicaGuard<'a> {
     locks: &'a ReplicaLocks,
-    group: GroupId,
+    group: RaftGroupId,
 }
 
 impl Drop for ReplicaGuard<'_> {
@@ -55,7 +55,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_raft_group_has_its_own_lock() {
         let locks = ReplicaLocks::default();
-        let group = |partition| GroupId::new(TopicId(1), PartitionId(partition));
+        let group = |partition| RaftGroupId::new(TopicId(1), PartitionId(partition));
         let first = locks.lock(group(0)).await;
         let other = locks.lock(group(1)).now_or_never();
         assert!(other.is_some(), "another Raft group is not blocked");

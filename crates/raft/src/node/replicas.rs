@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use openraft::Raft;
 use tidelog_log::{self as log, Log, NewEntry, NewLog};
 use tidelog_state::group;
-use tidelog_types::{GroupId, LogIndex, NodeId, Term};
+use tidelog_types::{RaftGroupId, LogIndex, NodeId, Term};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tracing::{error, warn};
@@ -46,7 +46,7 @@ impl Node {
         &self,
         initial_voters: Option<BTreeSet<NodeId>>,
     ) -> Result<Metadata, Error> {
-        let group = GroupId::METADATA;
+        let group = RaftGroupId::METADATA;
         let _lock = self.shared.replica_locks.lock(group).await;
         let (machine, published) = watch::channel(Arc::default());
         let (progress, applied) = watch::channel(Progress::default());
@@ -74,7 +74,7 @@ impl Node {
     /// See [`Error`]. A quarantined replica stays out of its Raft group.
     pub async fn open_partition(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         voters: &[NodeId],
         config: PartitionConfig,
         bootstrap: Bootstrap,
@@ -134,7 +134,7 @@ impl Node {
 
     /// Returns the partition's replica if it is open on this node.
     #[must_use]
-    pub fn partition(&self, group: GroupId) -> Option<Partition> {
+    pub fn partition(&self, group: RaftGroupId) -> Option<Partition> {
         match &self.shared.groups().get(&group)?.kind {
             Kind::Partition(partition) => Some(partition.clone()),
             Kind::Metadata | Kind::Coordinator(_) => None,
@@ -147,7 +147,7 @@ impl Node {
     /// See [`Error`]. A quarantined replica stays out of its Raft group.
     pub async fn open_coordinator(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         voters: &[NodeId],
         bootstrap: Bootstrap,
     ) -> Result<Coordinator, Error> {
@@ -173,13 +173,13 @@ impl Node {
 
     /// Whether this node stores a replica of the Raft group, open or not.
     #[must_use]
-    pub fn holds(&self, group: GroupId) -> bool {
+    pub fn holds(&self, group: RaftGroupId) -> bool {
         self.shared.votes.get(group).is_some_and(|record| !record.deleted)
     }
 
     /// Discards the votes of deleted replicas whose Raft groups, according to `is_gone`, will never
     /// exist again.
-    pub fn forget(&self, is_gone: impl Fn(GroupId) -> bool) {
+    pub fn forget(&self, is_gone: impl Fn(RaftGroupId) -> bool) {
         self.shared.votes.forget(is_gone);
     }
 
@@ -193,7 +193,7 @@ impl Node {
     ///
     /// # Errors
     /// The disk failed.
-    pub async fn delete_replica(&self, group: GroupId, released: LogIndex) -> Result<(), Error> {
+    pub async fn delete_replica(&self, group: RaftGroupId, released: LogIndex) -> Result<(), Error> {
         let _lock = self.shared.replica_locks.lock(group).await;
         if self.shared.votes.waits_for_room() {
             // The deletion could not be recorded now, and waiting for that would block other work.
@@ -228,7 +228,7 @@ impl Node {
     ///
     /// # Errors
     /// The disk failed.
-    pub async fn quarantine(&self, group: GroupId) -> Result<bool, Error> {
+    pub async fn quarantine(&self, group: RaftGroupId) -> Result<bool, Error> {
         let _lock = self.shared.replica_locks.lock(group).await;
         let Some(replica) = self.shared.replica(group) else { return Ok(false) };
         let live = self.live();
@@ -246,7 +246,7 @@ impl Node {
         Ok(true)
     }
 
-    async fn close_group(&self, group: GroupId) {
+    async fn close_group(&self, group: RaftGroupId) {
         let hosted = self.shared.groups_mut().remove(&group);
         let Some(hosted) = hosted else { return };
         hosted.replica.stop().await;
@@ -280,7 +280,7 @@ impl Node {
     #[inline(never)]
     fn open_group(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         config: log::Config,
         machine: Box<dyn Machine>,
         progress: watch::Receiver<Progress>,
@@ -292,7 +292,7 @@ impl Node {
 
     async fn start_replica(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         config: log::Config,
         machine: Box<dyn Machine>,
         progress: watch::Receiver<Progress>,
@@ -366,7 +366,7 @@ impl Node {
     /// vote. Also returns whether the log has an unverified torn tail.
     async fn open_log(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         config: log::Config,
         first: Option<NewEntry>,
     ) -> Result<(Arc<Log>, bool), Error> {
@@ -407,7 +407,7 @@ impl Node {
 
     /// Counts corruption that prevents a replica from opening. The repair is often so quick that
     /// monitoring sees only this counter.
-    fn count_corruption(&self, group: GroupId, reason: String) -> Error {
+    fn count_corruption(&self, group: RaftGroupId, reason: String) -> Error {
         self.shared.scrubber.counters.found();
         Error::Quarantined { group, reason, is_repairable: true }
     }

@@ -8,7 +8,7 @@ use tidelog_log::Log;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
-use tidelog_types::{GroupId, NodeId, Term, Timestamp};
+use tidelog_types::{RaftGroupId, NodeId, Term, Timestamp};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -29,7 +29,7 @@ impl Host for Shared {
         &self.peers.reachability
     }
 
-    fn handler(&self, group: GroupId) -> Option<Arc<dyn RequestHandler>> {
+    fn handler(&self, group: RaftGroupId) -> Option<Arc<dyn RequestHandler>> {
         self.replica(group).map(|replica| replica as _)
     }
 
@@ -37,7 +37,7 @@ impl Host for Shared {
         Arc::clone(&self.env.executor)
     }
 
-    fn catch_up_log(&self, group: GroupId) -> Option<Arc<Log>> {
+    fn catch_up_log(&self, group: RaftGroupId) -> Option<Arc<Log>> {
         self.behind.find(group)
     }
 
@@ -57,7 +57,7 @@ impl Host for Shared {
     }
 
     fn is_low_on_space(&self) -> bool {
-        let metadata = self.replica(GroupId::METADATA);
+        let metadata = self.replica(RaftGroupId::METADATA);
         *self.space.borrow() != DiskSpace::Enough || metadata.is_some_and(|it| it.has_failed())
     }
 
@@ -83,7 +83,7 @@ impl NodeContext for Shared {
         *self.space.borrow() == DiskSpace::Hangs
     }
 
-    fn campaign(&self, group: GroupId, voter: NodeId) -> BoxFuture<'_, bool> {
+    fn campaign(&self, group: RaftGroupId, voter: NodeId) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let Some(connection) = self.peers.get(voter).connection() else { return false };
             let ask = RequestBody::Campaign(v1::Campaign {});
@@ -98,7 +98,7 @@ impl NodeContext for Shared {
         self.peers.live().contains(&node)
     }
 
-    fn set_learners(&self, group: GroupId, term: Term, nodes: BTreeSet<NodeId>) {
+    fn set_learners(&self, group: RaftGroupId, term: Term, nodes: BTreeSet<NodeId>) {
         self.peers.learner_throttle.set_learners(group, term, nodes);
     }
 }

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use tidelog_log::CacheBudget;
 use tidelog_state::partition::Command;
 use tidelog_types::batch::Info;
-use tidelog_types::{GroupId, Offset, Timestamp, canary};
+use tidelog_types::{RaftGroupId, Offset, Timestamp, canary};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::sequencing::requests::{Append, Appended, ControlRequest, ProposeError, Reply};
@@ -80,7 +80,7 @@ impl Partition {
 
     /// The id of the partition's Raft group.
     #[must_use]
-    pub fn group(&self) -> GroupId {
+    pub fn group(&self) -> RaftGroupId {
         self.replica.group
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tidelog_state::partition::CompactionPolicy;
-use tidelog_types::{Durability, GroupId};
+use tidelog_types::{Durability, RaftGroupId};
 use tokio::time::{Instant, timeout};
 
 use super::Partition;
@@ -54,7 +54,7 @@ pub trait Configs: Send + Sync + fmt::Debug + 'static {
 
     /// Returns a partition's configuration from the local metadata, or `None` if the partition
     /// doesn't exist.
-    fn config(&self, group: GroupId) -> Option<PartitionConfig>;
+    fn config(&self, group: RaftGroupId) -> Option<PartitionConfig>;
 }
 
 /// How long to wait for a metadata refresh. It must be shorter than a partition's share of a

@@ -8,7 +8,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
 use tidelog_log::Log;
-use tidelog_types::{GroupId, NodeId, Term, canary};
+use tidelog_types::{RaftGroupId, NodeId, Term, canary};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info};
@@ -62,7 +62,7 @@ const READY_CHECK: Duration = Duration::from_millis(10);
 /// leader, returns the other voters, most up-to-date first, so that one can be asked to take over.
 pub(crate) async fn track_leadership(
     log: Weak<Log>,
-    group: GroupId,
+    group: RaftGroupId,
     raft: Raft<TypeConfig, Applier>,
     mut progress: watch::Receiver<Progress>,
     quiescence: Arc<Quiescence>,

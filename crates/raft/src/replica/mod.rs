@@ -33,7 +33,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use openraft::{Raft, RaftMetrics};
 use tidelog_log::Log;
-use tidelog_types::{GroupId, NodeId, Term};
+use tidelog_types::{RaftGroupId, NodeId, Term};
 use tokio::sync::watch;
 use tracing::debug;
 
@@ -66,7 +66,7 @@ pub(crate) struct PeerHandles {
 /// code would be compiled again in every crate that polls them.
 #[derive(Clone)]
 pub(crate) struct Replica {
-    pub(crate) group: GroupId,
+    pub(crate) group: RaftGroupId,
     pub(crate) me: NodeId,
     pub(crate) raft: Raft<TypeConfig, Applier>,
     pub(crate) log: Arc<Log>,
@@ -232,7 +232,7 @@ impl Replica {
 /// The services that a replica needs from its node to change leaders and members.
 pub(crate) trait NodeContext: Send + Sync + fmt::Debug {
     /// Asks `voter` to start an election. Returns whether it was reachable and agreed.
-    fn campaign(&self, group: GroupId, voter: NodeId) -> BoxFuture<'_, bool>;
+    fn campaign(&self, group: RaftGroupId, voter: NodeId) -> BoxFuture<'_, bool>;
 
     /// Whether this node's disk has stopped responding.
     fn hangs(&self) -> bool;
@@ -241,5 +241,5 @@ pub(crate) trait NodeContext: Send + Sync + fmt::Debug {
     fn is_live(&self, node: NodeId) -> bool;
 
     /// Sets the learners whose replication is throttled, in a Raft group that this node leads.
-    fn set_learners(&self, group: GroupId, term: Term, nodes: BTreeSet<NodeId>);
+    fn set_learners(&self, group: RaftGroupId, term: Term, nodes: BTreeSet<NodeId>);
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use tidelog_log as log;
-use tidelog_types::GroupId;
+use tidelog_types::RaftGroupId;
 use tokio::time::sleep;
 use tracing::error;
 
@@ -36,7 +36,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// it saw the error.
 pub(crate) async fn retry_while_full<T: Send + 'static>(
     executor: &dyn Executor,
-    group: GroupId,
+    group: RaftGroupId,
     work: impl Fn() -> Result<T, log::Error> + Clone + Send + 'static,
 ) -> io::Result<T> {
     let mut was_logged = false;

@@ -8,7 +8,7 @@ use std::{fmt, io};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader};
 use tidelog_log::{self as log, Log, VotesLog};
-use tidelog_types::{GroupId, LogIndex, canary, failpoint};
+use tidelog_types::{RaftGroupId, LogIndex, canary, failpoint};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
@@ -34,7 +34,7 @@ type DiskWaitHook = Box<dyn Fn(bool) + Send + Sync>;
 /// The log storage of one Raft group. Clones read the same log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
-    group: GroupId,
+    group: RaftGroupId,
     log: Arc<Log>,
     votes: Arc<VotesLog>,
     executor: Arc<dyn Executor>,
@@ -55,7 +55,7 @@ impl fmt::Debug for LogStore {
 
 impl LogStore {
     pub(crate) fn new(
-        group: GroupId,
+        group: RaftGroupId,
         log: Arc<Log>,
         votes: Arc<VotesLog>,
         executor: Arc<dyn Executor>,

@@ -10,14 +10,14 @@ use tidelog_log::disk::Disk;
 use tidelog_log::flusher::StepFlusher;
 use tidelog_log::sim::SimDisk;
 use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
-use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term};
+use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Term};
 
 use super::log_store::LogStore;
 use crate::config::{Entry, Payload, Vote, log_id};
 use crate::environment::executor::InlineExecutor;
 use crate::throttle::background::{BackgroundLimits, BackgroundThrottle};
 
-const GROUP: GroupId = GroupId::METADATA;
+const GROUP: RaftGroupId = RaftGroupId::METADATA;
 
 /// A store that writes and syncs only when the test steps its flusher.
 struct Fixture {

@@ -23,7 +23,7 @@ use tidelog_log::disk::{Disk, OsDisk};
 use tidelog_log::flusher::ThreadFlusher;
 use tidelog_log::sim::SimDisk;
 use tidelog_log::{self as log, CacheBudget, Frontier, Log, StartPoint, VotesLog};
-use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Term};
+use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Term};
 use tokio::sync::watch;
 
 use super::applier::{Applier, as_snapshot};
@@ -195,10 +195,10 @@ impl StoreBuilder<TypeConfig, Padded, Pointed, ()> for Builder {
             generations: Arc::new(move || generation.fetch_add(1, Ordering::Relaxed)),
         };
         let config = log::Config::new(Arc::new(CacheBudget::new(1024 * 1024)));
-        let log = Log::create(env, GroupId::METADATA, config).unwrap();
+        let log = Log::create(env, RaftGroupId::METADATA, config).unwrap();
         let executor: Arc<dyn Executor> = Arc::new(ThreadExecutor::new(1).unwrap());
         let store = LogStore::new(
-            GroupId::METADATA,
+            RaftGroupId::METADATA,
             log,
             votes,
             executor,

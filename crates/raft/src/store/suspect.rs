@@ -1,19 +1,19 @@
 //! Reports corruption that a reader found to the scrubber.
 
 use tidelog_log as log;
-use tidelog_types::{GroupId, LogIndex};
+use tidelog_types::{RaftGroupId, LogIndex};
 use tokio::sync::mpsc;
 
 /// A segment in which a reader found corruption.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Suspect {
-    pub(crate) group: GroupId,
+    pub(crate) group: RaftGroupId,
     pub(crate) segment: LogIndex,
 }
 
 impl Suspect {
     /// If `err` indicates corruption, asks the scrubber to check that segment immediately.
-    pub(crate) fn report(suspects: &mpsc::Sender<Self>, group: GroupId, err: &log::Error) {
+    pub(crate) fn report(suspects: &mpsc::Sender<Self>, group: RaftGroupId, err: &log::Error) {
         let (log::Error::Corrupt { path, .. } | log::Error::Io { path, .. }) = err else { return };
         if !err.is_damage() {
             return;

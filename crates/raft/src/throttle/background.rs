@@ -9,7 +9,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tidelog_types::{GroupId, Offset};
+use tidelog_types::{RaftGroupId, Offset};
 use tokio::time::Instant;
 
 use super::Throttle;
@@ -58,7 +58,7 @@ pub(crate) struct BackgroundThrottle {
     limits: BackgroundLimits,
     /// The last two partitions that had a foreground write, newest first, with the time of the
     /// write.
-    foreground: Mutex<[Option<(GroupId, Instant)>; 2]>,
+    foreground: Mutex<[Option<(RaftGroupId, Instant)>; 2]>,
     /// Refills at `read_percent` tokens per second. A second of reading costs `100 - read_percent`
     /// tokens. `None` if reads are not limited.
     read_time: Option<Throttle>,
@@ -72,7 +72,7 @@ impl BackgroundThrottle {
     }
 
     /// Records that a local replica, leader or follower, appends `bytes` of records.
-    pub(crate) fn record_write(&self, group: GroupId, bytes: usize) {
+    pub(crate) fn record_write(&self, group: RaftGroupId, bytes: usize) {
         if !(1..FOREGROUND_BYTES).contains(&bytes) {
             return;
         }
@@ -85,7 +85,7 @@ impl BackgroundThrottle {
 
     /// Whether a partition with `bytes_in_flight` must stop proposing. Always false if nothing is
     /// in flight, so the partition keeps making progress.
-    pub(crate) fn must_wait(&self, group: GroupId, bytes_in_flight: usize) -> bool {
+    pub(crate) fn must_wait(&self, group: RaftGroupId, bytes_in_flight: usize) -> bool {
         (1..=bytes_in_flight).contains(&self.limits.write_bytes)
             && self.expects_foreground(|other| other != group)
     }
@@ -119,7 +119,7 @@ impl BackgroundThrottle {
         reader.0 = Some(Pause { until, grown_to: Offset(since + half) });
     }
 
-    fn expects_foreground(&self, to: impl Fn(GroupId) -> bool) -> bool {
+    fn expects_foreground(&self, to: impl Fn(RaftGroupId) -> bool) -> bool {
         let foreground = *lock(&self.foreground);
         foreground.into_iter().flatten().any(|(group, at)| to(group) && at.elapsed() < EXPECTED_FOR)
     }
@@ -179,8 +179,8 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
     const END: Offset = Offset(1_000);
 
-    fn group(partition: u32) -> GroupId {
-        GroupId::new(TopicId(1), PartitionId(partition))
+    fn group(partition: u32) -> RaftGroupId {
+        RaftGroupId::new(TopicId(1), PartitionId(partition))
     }
 
     fn with_foreground_writes() -> Arc<BackgroundThrottle> {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tidelog_types::{GroupId, NodeId, Term};
+use tidelog_types::{RaftGroupId, NodeId, Term};
 use tokio::time::{Instant, sleep_until};
 
 use super::Throttle;
@@ -24,7 +24,7 @@ pub(crate) struct LearnerThrottle {
     /// The throttled learners of each Raft group that this node leads, and the term in which they
     /// were set. An entry from an earlier term is ignored, since another leader may have promoted
     /// them.
-    learning: Mutex<BTreeMap<GroupId, (Term, BTreeSet<NodeId>)>>,
+    learning: Mutex<BTreeMap<RaftGroupId, (Term, BTreeSet<NodeId>)>>,
 }
 
 impl LearnerThrottle {
@@ -34,7 +34,7 @@ impl LearnerThrottle {
     }
 
     /// Replaces the set of throttled learners of a Raft group.
-    pub(crate) fn set_learners(&self, group: GroupId, term: Term, nodes: BTreeSet<NodeId>) {
+    pub(crate) fn set_learners(&self, group: RaftGroupId, term: Term, nodes: BTreeSet<NodeId>) {
         let mut learning = self.learning.lock().unwrap_or_else(PoisonError::into_inner);
         if nodes.is_empty() {
             learning.remove(&group);
@@ -47,7 +47,7 @@ impl LearnerThrottle {
     /// be sent.
     pub(crate) fn take(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         term: Term,
         node: NodeId,
         bytes: usize,
@@ -57,13 +57,13 @@ impl LearnerThrottle {
     }
 
     /// Waits until `at`, or until the node is no longer throttled. Cancel safe.
-    pub(crate) async fn wait(&self, group: GroupId, term: Term, node: NodeId, at: Instant) {
+    pub(crate) async fn wait(&self, group: RaftGroupId, term: Term, node: NodeId, at: Instant) {
         while at > Instant::now() && self.is_learning(group, term, node) {
             sleep_until(at.min(Instant::now() + CHECK_INTERVAL)).await;
         }
     }
 
-    fn is_learning(&self, group: GroupId, term: Term, node: NodeId) -> bool {
+    fn is_learning(&self, group: RaftGroupId, term: Term, node: NodeId) -> bool {
         let learning = self.learning.lock().unwrap_or_else(PoisonError::into_inner);
         let noted = learning.get(&group);
         noted.is_some_and(|(noted, nodes)| *noted == term && nodes.contains(&node))
@@ -83,7 +83,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn learners_share_the_rate_and_other_nodes_are_not_throttled() {
         let learner_throttle = LearnerThrottle::new(1_000);
-        let group = |number| GroupId::new(TopicId(300), PartitionId(number));
+        let group = |number| RaftGroupId::new(TopicId(300), PartitionId(number));
         let wait = |number, term, id, bytes| {
             let until = learner_throttle.take(group(number), Term(term), node(id), bytes);
             until.map(|at| at.duration_since(Instant::now()).as_millis())

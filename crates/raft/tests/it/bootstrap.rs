@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tidelog_raft::{Bootstrap, PartitionConfig};
-use tidelog_types::{GroupId, NodeId, Offset, PartitionId, TopicId};
+use tidelog_types::{RaftGroupId, NodeId, Offset, PartitionId, TopicId};
 
 use crate::cluster::{Cluster, until};
 
@@ -57,7 +57,7 @@ async fn unused_partitions_quiesce_early_when_there_are_many() {
 
     let node = &cluster.running[&me].node;
     for partition in 0..UNUSED {
-        let group = GroupId::new(TopicId(7 << 100), PartitionId(partition));
+        let group = RaftGroupId::new(TopicId(7 << 100), PartitionId(partition));
         let config = PartitionConfig::default();
         node.open_partition(group, &[me], config, Bootstrap::Leads).await.unwrap();
     }

@@ -19,7 +19,7 @@ use tidelog_raft::{
 };
 use tidelog_types::batch::{Builder, Codec, Info, NewRecord};
 use tidelog_types::{
-    Durability, GroupId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId,
+    Durability, RaftGroupId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId,
 };
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -52,7 +52,7 @@ pub(crate) struct Running {
 /// A cluster of nodes that share one partition.
 pub(crate) struct Cluster {
     pub(crate) dir: TempDir,
-    pub(crate) group: GroupId,
+    pub(crate) group: RaftGroupId,
     initial_voters: BTreeSet<NodeId>,
     addresses: BTreeMap<NodeId, SocketAddr>,
     pub(crate) running: BTreeMap<NodeId, Running>,
@@ -230,7 +230,7 @@ impl Cluster {
         world: impl Fn(&Path) -> World,
         timings: Timings,
     ) -> Self {
-        let group = GroupId::new(TopicId(0xfeed << 100), PartitionId(0));
+        let group = RaftGroupId::new(TopicId(0xfeed << 100), PartitionId(0));
         let mut reserved = BTreeMap::new();
         for broker in 1..=nodes {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -6,14 +6,14 @@ use std::time::Duration;
 use tidelog_raft::{Bootstrap, CommandError, Coordinator, PartitionConfig, Role};
 use tidelog_state::group::{Command, OffsetChange, Outcome};
 use tidelog_types::{
-    ErrorCode, GroupId, GroupName, NodeId, Offset, PartitionId, TopicId, TopicName,
+    ErrorCode, RaftGroupId, GroupName, NodeId, Offset, PartitionId, TopicId, TopicName,
 };
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, TIMEOUT};
 
 async fn coordinators(cluster: &Cluster) -> BTreeMap<NodeId, Coordinator> {
-    let id = GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(0));
+    let id = RaftGroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(0));
     let voters: Vec<NodeId> = cluster.running.keys().copied().collect();
     let mut open = BTreeMap::new();
     for (node, running) in &cluster.running {

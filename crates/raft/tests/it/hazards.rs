@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tidelog_raft::{Bootstrap, DiskSpace, PartitionConfig, ProposeError, Role};
 use tidelog_types::batch::Info;
-use tidelog_types::{GroupId, NodeId, Offset, PartitionId, TopicId};
+use tidelog_types::{RaftGroupId, NodeId, Offset, PartitionId, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, TIMEOUT, Timings, batch, until};
@@ -131,7 +131,7 @@ async fn all_groups_share_one_connection_per_ordered_pair_of_nodes() {
     cluster.leader().await;
     let voters: Vec<NodeId> = cluster.ids().into_iter().collect();
     for group in 1..=GROUPS {
-        let group = GroupId::new(TopicId(0xfeed << 100), PartitionId(group));
+        let group = RaftGroupId::new(TopicId(0xfeed << 100), PartitionId(group));
         let mut replicas = Vec::new();
         for (id, running) in cluster.running.iter().rev() {
             let config = PartitionConfig::default();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_raft::{Clock, Configs, PartitionConfig, SystemClock};
-use tidelog_types::{GroupId, NodeId, Offset};
+use tidelog_types::{RaftGroupId, NodeId, Offset};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, TIMEOUT, Timings, until};
@@ -312,7 +312,7 @@ impl Configs for Told {
         Box::pin(std::future::ready(self.0.lock().unwrap().is_some()))
     }
 
-    fn config(&self, _group: GroupId) -> Option<PartitionConfig> {
+    fn config(&self, _group: RaftGroupId) -> Option<PartitionConfig> {
         *self.0.lock().unwrap()
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tidelog_raft::{Bootstrap, MemberError, MemberStep, PartitionConfig, Role, Target};
-use tidelog_types::{GroupId, LogIndex, NodeId, Offset, PartitionId, Term, TopicId};
+use tidelog_types::{RaftGroupId, LogIndex, NodeId, Offset, PartitionId, Term, TopicId};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, until};
@@ -154,7 +154,7 @@ async fn who_comes_back_empty_elects_nobody_who_missed_that_it_left() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleting_a_missing_replica_succeeds() {
     let cluster = Cluster::start(1, PartitionConfig::default()).await;
-    let never = GroupId::new(TopicId(0xbeef << 100), PartitionId(7));
+    let never = RaftGroupId::new(TopicId(0xbeef << 100), PartitionId(7));
     for _ in 0..2 {
         cluster.running[&node(1)].node.delete_replica(never, LogIndex(7)).await.unwrap();
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tidelog_raft::{Bootstrap, Partition, PartitionConfig, PendingAppend, ReadPause};
 use tidelog_types::batch::Info;
-use tidelog_types::{GroupId, NodeId, Offset, PartitionId};
+use tidelog_types::{RaftGroupId, NodeId, Offset, PartitionId};
 use tokio::time::{Instant, timeout};
 
 use crate::cluster::{Cluster, TIMEOUT, Timings, batch, until};
@@ -33,7 +33,7 @@ fn entries(partition: &Partition) -> u64 {
 /// Opens another partition that the node leads.
 async fn neighbour(cluster: &Cluster) -> Partition {
     let (node, group) =
-        (&cluster.running[&NODE].node, GroupId::new(cluster.group.topic, PartitionId(1)));
+        (&cluster.running[&NODE].node, RaftGroupId::new(cluster.group.topic, PartitionId(1)));
     let opened = node.open_partition(group, &[NODE], PartitionConfig::default(), Bootstrap::Leads);
     let partition = opened.await.unwrap();
     until("it leads", || partition.leadership().borrow().ready).await;

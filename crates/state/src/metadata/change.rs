@@ -1,6 +1,6 @@
 //! Notifications of metadata changes, which brokers use to update their replicas.
 
-use tidelog_types::{BrokerId, GroupId, TopicId};
+use tidelog_types::{BrokerId, RaftGroupId, TopicId};
 
 /// Identifies something that a command changed. Read the new state from the
 /// [`Machine`](super::Machine).
@@ -26,5 +26,5 @@ pub enum Change {
     /// All replicas of a deleted topic are gone, and the topic has been removed from the metadata.
     TopicGone(TopicId),
     /// A partition was added, or its state, target, reported leader or reported voters changed.
-    Partition(GroupId),
+    Partition(RaftGroupId),
 }

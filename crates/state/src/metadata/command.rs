@@ -17,7 +17,7 @@
 //! into the command, so that every replica gets the same result.
 
 use tidelog_types::{
-    BrokerId, FeatureLevel, GroupId, Incarnation, LogPosition, NodeId, PartitionId, Term, TopicId,
+    BrokerId, FeatureLevel, RaftGroupId, Incarnation, LogPosition, NodeId, PartitionId, Term, TopicId,
 };
 
 use super::{Address, BrokerSpec, ClusterId, Software};
@@ -127,7 +127,7 @@ pub enum Command {
         /// The node.
         node: NodeId,
         /// The partitions' Raft groups.
-        groups: Vec<GroupId>,
+        groups: Vec<RaftGroupId>,
     },
     /// Starts or cancels the drain of a broker.
     DrainBroker {
@@ -177,7 +177,7 @@ pub struct ConfigChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderReport {
     /// The partition's Raft group.
-    pub group: GroupId,
+    pub group: RaftGroupId,
     /// The leader's term.
     pub term: Term,
     /// The leader.
@@ -188,7 +188,7 @@ pub struct LeaderReport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMove {
     /// The partition's Raft group.
-    pub group: GroupId,
+    pub group: RaftGroupId,
     /// The brokers that should hold a replica. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
 }
@@ -197,7 +197,7 @@ pub struct PartitionMove {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembersReport {
     /// The partition's Raft group.
-    pub group: GroupId,
+    pub group: RaftGroupId,
     /// The position of the committed membership entry in the partition's log.
     pub at: LogPosition,
     /// The voters. A joint configuration is never reported.
@@ -416,13 +416,13 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
     })
 }
 
-fn write_group(writer: &mut Writer, group: GroupId) {
+fn write_group(writer: &mut Writer, group: RaftGroupId) {
     writer.u128(group.topic.0);
     writer.u32(group.partition.0);
 }
 
-fn read_group(reader: &mut Reader<'_>) -> Result<GroupId, DecodeError> {
-    Ok(GroupId::new(TopicId(reader.u128()?), PartitionId(reader.u32()?)))
+fn read_group(reader: &mut Reader<'_>) -> Result<RaftGroupId, DecodeError> {
+    Ok(RaftGroupId::new(TopicId(reader.u128()?), PartitionId(reader.u32()?)))
 }
 
 fn read_members(reader: &mut Reader<'_>) -> Result<MembersReport, DecodeError> {

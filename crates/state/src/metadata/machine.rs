@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_types::{
-    BrokerId, ErrorCode, FeatureLevel, GroupId, Incarnation, LogPosition, NodeId, PartitionId,
+    BrokerId, ErrorCode, FeatureLevel, RaftGroupId, Incarnation, LogPosition, NodeId, PartitionId,
     ProducerId, Timestamp, TopicId, TopicName,
 };
 
@@ -177,17 +177,17 @@ impl Machine {
 
     /// Looks up a partition, even if its topic is being deleted.
     #[must_use]
-    pub fn partition(&self, group: GroupId) -> Option<&Partition> {
+    pub fn partition(&self, group: RaftGroupId) -> Option<&Partition> {
         self.topics.get(&group.topic)?.partitions.get(group.partition.0 as usize)
     }
 
     /// The partitions of live topics that are assigned to the broker.
-    pub fn hosted_by(&self, broker: BrokerId) -> impl Iterator<Item = (GroupId, &Partition)> {
+    pub fn hosted_by(&self, broker: BrokerId) -> impl Iterator<Item = (RaftGroupId, &Partition)> {
         self.live_partitions().filter(move |(_, partition)| partition.replicas.contains(&broker))
     }
 
     /// The partitions of live topics, with their Raft group ids.
-    pub fn live_partitions(&self) -> impl Iterator<Item = (GroupId, &Partition)> {
+    pub fn live_partitions(&self) -> impl Iterator<Item = (RaftGroupId, &Partition)> {
         let live = self.topics.values().filter(|topic| topic.state == TopicState::Live);
         live.flat_map(groups)
     }
@@ -323,7 +323,7 @@ impl Machine {
         Outcome::Reported { accepted }
     }
 
-    pub(super) fn live_partition_mut(&mut self, group: GroupId) -> Option<&mut Partition> {
+    pub(super) fn live_partition_mut(&mut self, group: RaftGroupId) -> Option<&mut Partition> {
         let topic = self.topics.get_mut(&group.topic).filter(|t| t.state == TopicState::Live)?;
         topic.partitions.get_mut(group.partition.0 as usize)
     }
@@ -390,7 +390,7 @@ pub(super) fn unknown_broker(id: BrokerId) -> Rejection {
 }
 
 /// The partitions of a topic, with their Raft group ids.
-pub(super) fn groups(topic: &Topic) -> impl Iterator<Item = (GroupId, &Partition)> {
-    let group = |n: usize| GroupId::new(topic.id, PartitionId(n as u32));
+pub(super) fn groups(topic: &Topic) -> impl Iterator<Item = (RaftGroupId, &Partition)> {
+    let group = |n: usize| RaftGroupId::new(topic.id, PartitionId(n as u32));
     topic.partitions.iter().enumerate().map(move |(n, partition)| (group(n), partition))
 }

@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{BrokerId, ErrorCode, GroupId, NodeId};
+use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, NodeId};
 
 use super::machine::unknown_topic;
 use super::{
@@ -96,7 +96,7 @@ impl Machine {
     pub(super) fn report_left(
         &mut self,
         node: NodeId,
-        groups: &[GroupId],
+        groups: &[RaftGroupId],
         changes: &mut Vec<Change>,
     ) -> Outcome {
         let before = changes.len();
@@ -173,7 +173,7 @@ impl Machine {
 
     /// A partition's name for messages, such as `orders/0`, or its id if the topic is unknown.
     #[must_use]
-    pub fn partition_name(&self, group: GroupId) -> String {
+    pub fn partition_name(&self, group: RaftGroupId) -> String {
         match self.topics.get(&group.topic) {
             Some(topic) => format!("{}/{}", topic.name, group.partition),
             None => group.to_string(),

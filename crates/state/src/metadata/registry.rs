@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, GroupId, Incarnation, NodeId, canary};
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, RaftGroupId, Incarnation, NodeId, canary};
 
 use super::machine::unknown_broker;
 use super::{
@@ -203,7 +203,7 @@ impl Machine {
     pub fn partitions_blocking_drain(
         &self,
         id: BrokerId,
-    ) -> impl Iterator<Item = (GroupId, &Partition)> {
+    ) -> impl Iterator<Item = (RaftGroupId, &Partition)> {
         let others = self.eligible_brokers_without(id).count();
         let leaves = move |broker: &BrokerId| {
             *broker == id || self.brokers.get(broker).is_some_and(|known| known.is_draining)
@@ -225,7 +225,7 @@ impl Machine {
         }
         let incarnation = broker.incarnation;
         let on = self.live_partitions().filter(|(_, partition)| partition.brokers().contains(&id));
-        let on: Vec<GroupId> = on.map(|(group, _)| group).collect();
+        let on: Vec<RaftGroupId> = on.map(|(group, _)| group).collect();
         if let Some(first) = on.first().filter(|_| !canary!(RemovedWhileNeeded)) {
             let (first, more) = (self.partition_name(*first), on.len() - 1);
             let more = if more > 0 { format!(" and of {more} more") } else { String::new() };

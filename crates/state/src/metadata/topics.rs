@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_types::{
-    BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, FeatureLevel, GroupId, NodeId, PartitionId,
+    BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, FeatureLevel, RaftGroupId, NodeId, PartitionId,
     Timestamp, TopicId, TopicName,
 };
 
@@ -99,7 +99,7 @@ impl Machine {
         let factor = self.check_replication_factor(u32::try_from(replicas).ok())?;
         let placed = place(self.candidates(factor, unreachable), added, factor, rotation);
         let new: Vec<_> = placed.into_iter().map(|r| self.new_partition(r, unreachable)).collect();
-        let group = |number| Change::Partition(GroupId::new(id, PartitionId(number)));
+        let group = |number| Change::Partition(RaftGroupId::new(id, PartitionId(number)));
         changes.extend((present..wanted).map(group));
         let topic = self.topics.get_mut(&id).expect("the topic exists");
         topic.partitions.extend(new);

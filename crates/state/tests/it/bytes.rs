@@ -11,7 +11,7 @@ use tidelog_state::metadata::{
 };
 use tidelog_state::{DecodeError, partition};
 use tidelog_types::{
-    BrokerId, ErrorCode, FeatureLevel, FeatureLevels, GroupId, GroupName, Incarnation, LogIndex,
+    BrokerId, ErrorCode, FeatureLevel, FeatureLevels, RaftGroupId, GroupName, Incarnation, LogIndex,
     LogPosition, MemberId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Term, Timestamp,
     TopicId, TopicName,
 };
@@ -275,7 +275,7 @@ fn commands() -> Vec<metadata::Command> {
         },
         metadata::Command::ReportLeaders {
             reports: vec![LeaderReport {
-                group: GroupId::new(TOPIC, PartitionId(1)),
+                group: RaftGroupId::new(TOPIC, PartitionId(1)),
                 term: Term(4),
                 leader: NodeId::new(2, 2),
             }],
@@ -291,13 +291,13 @@ fn commands() -> Vec<metadata::Command> {
         metadata::Command::RenewBroker { broker: BrokerId(3), token: 0x98 },
         metadata::Command::MovePartitions {
             moves: vec![PartitionMove {
-                group: GroupId::new(TOPIC, PartitionId(1)),
+                group: RaftGroupId::new(TOPIC, PartitionId(1)),
                 replicas: vec![BrokerId(3), BrokerId(1)],
             }],
         },
         metadata::Command::ReportMembers {
             reports: vec![MembersReport {
-                group: GroupId::new(TOPIC, PartitionId(1)),
+                group: RaftGroupId::new(TOPIC, PartitionId(1)),
                 at: LogPosition { term: Term(4), index: LogIndex(17) },
                 voters: vec![NodeId::new(1, 1), NodeId::new(3, 1)],
                 revision: 1,
@@ -305,7 +305,7 @@ fn commands() -> Vec<metadata::Command> {
         },
         metadata::Command::ReportLeft {
             node: NodeId::new(2, 2),
-            groups: vec![GroupId::new(TOPIC, PartitionId(2))],
+            groups: vec![RaftGroupId::new(TOPIC, PartitionId(2))],
         },
         metadata::Command::DrainBroker { broker: BrokerId(2), draining: true },
         metadata::Command::RemoveBroker { broker: BrokerId(2) },

@@ -10,7 +10,7 @@ use tidelog_state::metadata::{
     encode_reply,
 };
 use tidelog_types::{
-    BrokerId, FeatureLevel, FeatureLevels, GroupId, Incarnation, LogIndex, LogPosition, NodeId,
+    BrokerId, FeatureLevel, FeatureLevels, RaftGroupId, Incarnation, LogIndex, LogPosition, NodeId,
     PartitionId, Term, Timestamp, TopicId,
 };
 
@@ -32,7 +32,7 @@ fn run(machine: &mut Machine, words: &[&str]) -> String {
         }
         "hosted" => {
             let hosted = machine.hosted_by(BrokerId(words[1].parse().unwrap()));
-            let line = |(group, partition): (GroupId, &tidelog_state::metadata::Partition)| {
+            let line = |(group, partition): (RaftGroupId, &tidelog_state::metadata::Partition)| {
                 let nodes = machine.target_nodes(partition);
                 format!("{} on {}", show_group(machine, group), show_nodes(&nodes))
             };
@@ -186,9 +186,9 @@ fn node(text: &str) -> NodeId {
 }
 
 /// `300/2`: partition 2 of topic 300.
-fn group(text: &str) -> GroupId {
+fn group(text: &str) -> RaftGroupId {
     let (topic, partition) = text.split_once('/').unwrap();
-    GroupId::new(TopicId(topic.parse().unwrap()), PartitionId(partition.parse().unwrap()))
+    RaftGroupId::new(TopicId(topic.parse().unwrap()), PartitionId(partition.parse().unwrap()))
 }
 
 /// `300/2:1,4`: partition 2 of topic 300 should be on brokers 1 and 4.
@@ -219,7 +219,7 @@ fn report(text: &str) -> LeaderReport {
     let parts: Vec<_> = text.split([':', '/']).collect();
     let partition = PartitionId(parts[1].parse().unwrap());
     LeaderReport {
-        group: GroupId::new(TopicId(parts[0].parse().unwrap()), partition),
+        group: RaftGroupId::new(TopicId(parts[0].parse().unwrap()), partition),
         term: Term(parts[2][1..].parse().unwrap()),
         leader: node(parts[3]),
     }
@@ -308,7 +308,7 @@ fn show_config(entry: &tidelog_state::metadata::ConfigEntry) -> String {
     format!("{}={} ({:?})", entry.key, entry.value, entry.source)
 }
 
-fn show_group(machine: &Machine, group: GroupId) -> String {
+fn show_group(machine: &Machine, group: RaftGroupId) -> String {
     let topic = machine.topic(group.topic).map_or("?", |topic| topic.name.as_str());
     format!("{topic}/{}", group.partition)
 }

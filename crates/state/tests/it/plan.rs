@@ -8,7 +8,7 @@ use tidelog_state::metadata::{
     widen,
 };
 use tidelog_types::{
-    BrokerId, ErrorCode, FeatureLevel, GroupId, Incarnation, LogIndex, LogPosition, Term,
+    BrokerId, ErrorCode, FeatureLevel, RaftGroupId, Incarnation, LogIndex, LogPosition, Term,
     Timestamp, TopicId,
 };
 
@@ -46,7 +46,7 @@ fn cluster(racks: &[Option<&str>], topics: &[u32], more: &[Option<&str>]) -> Mac
         };
         apply(&mut machine, create);
     }
-    let report = |(group, partition): (GroupId, &Partition)| LeaderReport {
+    let report = |(group, partition): (RaftGroupId, &Partition)| LeaderReport {
         group,
         term: Term(1),
         leader: partition.voters[0],
@@ -68,7 +68,7 @@ fn all(machine: &Machine) -> BTreeSet<BrokerId> {
 
 fn plan(
     machine: &Machine,
-    bytes: &BTreeMap<GroupId, u64>,
+    bytes: &BTreeMap<RaftGroupId, u64>,
     plan: impl FnOnce(&Machine, PlanInputs<'_>) -> Plan,
 ) -> Machine {
     let takers = all(machine);
@@ -85,7 +85,7 @@ fn plan(
 }
 
 /// The number of partitions that a further rebalance would move.
-fn next_moves(machine: &Machine, bytes: &BTreeMap<GroupId, u64>) -> usize {
+fn next_moves(machine: &Machine, bytes: &BTreeMap<RaftGroupId, u64>) -> usize {
     let takers = all(machine);
     rebalance(machine, PlanInputs { takers: &takers, bytes, moves_max: 1_000 }).moves.len()
 }

@@ -16,15 +16,15 @@ use tidelog_log::{
 };
 use tidelog_types::batch::{CRC_FROM, Codec};
 use tidelog_types::{
-    GroupId, LogIndex, LogPosition, NodeId, Offset, PartitionId, Term, Timestamp, TopicId,
+    RaftGroupId, LogIndex, LogPosition, NodeId, Offset, PartitionId, Term, Timestamp, TopicId,
 };
 
 use super::{batch, verdict};
 use crate::engine::Target;
 
 const NODE: NodeId = NodeId::new(1, 1);
-const GROUP: GroupId =
-    GroupId::new(TopicId(0xabcd_0000_0000_4000_8000_0000_0000_0001), PartitionId(3));
+const GROUP: RaftGroupId =
+    RaftGroupId::new(TopicId(0xabcd_0000_0000_4000_8000_0000_0000_0001), PartitionId(3));
 
 /// The number of entries in the sample log: enough for several segments.
 const ENTRIES: u64 = 24;

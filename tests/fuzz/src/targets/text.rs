@@ -3,7 +3,7 @@
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
 
-use tidelog_types::{GroupId, GroupName, InstanceId, MemberId, TopicId, TopicName};
+use tidelog_types::{RaftGroupId, GroupName, InstanceId, MemberId, TopicId, TopicName};
 
 use crate::engine::Target;
 
@@ -22,7 +22,7 @@ pub(super) const NAMES: Target = Target {
             parse::<MemberId>(&text),
             parse::<InstanceId>(&text),
             parse::<TopicId>(&text),
-            parse::<GroupId>(&text),
+            parse::<RaftGroupId>(&text),
         ];
         all.join(", ")
     },

@@ -1,7 +1,7 @@
 //! When a node becomes leader, a majority of its Raft group has persisted a vote for it. A node
 //! that forgot its vote in a crash could vote twice in one term.
 
-use tidelog_types::{BrokerId, GroupId, Term};
+use tidelog_types::{BrokerId, RaftGroupId, Term};
 
 use crate::votes::Votes;
 
@@ -13,7 +13,7 @@ pub(crate) fn check(
     enough: usize,
 ) -> Result<(), String> {
     let of_group = |votes: &Votes| {
-        let found = votes.iter().find(|(id, _)| GroupId::to_string(id) == group);
+        let found = votes.iter().find(|(id, _)| RaftGroupId::to_string(id) == group);
         found.map(|(_, vote)| *vote)
     };
     let votes: Vec<_> = disks.iter().map(of_group).collect();
@@ -41,9 +41,9 @@ mod tests {
     fn leader_by_its_own_vote_alone_is_found() {
         let vote = |broker| {
             let node = Some(NodeId::new(broker, 1));
-            Votes::from([(GroupId::default(), Vote { term: Term(3), node, committed: false })])
+            Votes::from([(RaftGroupId::default(), Vote { term: Term(3), node, committed: false })])
         };
-        let group = GroupId::default().to_string();
+        let group = RaftGroupId::default().to_string();
         let check = |disks: &[Votes], enough| check((BrokerId(1), &group, Term(3)), disks, enough);
         assert_eq!(check(&[vote(1), vote(1), Votes::new()], 2), Ok(()));
         assert!(check(&[vote(1), vote(1), Votes::new()], 3).is_err());

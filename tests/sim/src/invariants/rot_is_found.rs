@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 pub(crate) type Rotten = BTreeMap<(u32, String), usize>;
 
 /// The message that a broker logs when it quarantines a replica.
-const OUT: &str = "a replica steps out";
+const OUT: &str = "quarantined a replica that failed to open";
 
 /// Checks that each corrupted replica logged its quarantine.
 pub(crate) fn check(rotten: &Rotten, trace: &str) -> Result<(), String> {
@@ -39,7 +39,7 @@ mod tests {
         let rotten = |since| Rotten::from([((2, "abc-1".to_owned()), since)]);
         let line = |broker: u32, group: &str| {
             format!(
-                "1 log ERROR node{{name=\"broker-{broker}\"}}: x: a replica steps out topic=orders \
+                "1 log ERROR node{{name=\"broker-{broker}\"}}: x: {OUT} topic=orders \
                  partition=1 err=\"/data/{group}/0.log is corrupt\"\n"
             )
         };

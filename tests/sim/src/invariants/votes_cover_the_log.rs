@@ -31,15 +31,15 @@ pub(crate) fn check(
 #[cfg(test)]
 mod tests {
     use tidelog_log::Vote;
-    use tidelog_types::GroupId;
+    use tidelog_types::RaftGroupId;
 
     use super::*;
 
     #[test]
     fn entry_of_a_term_without_a_vote_is_found() {
         let vote = Vote { term: Term(3), node: None, committed: false };
-        let votes = Votes::from([(GroupId::default(), vote)]);
-        let last = |term| BTreeMap::from([(GroupId::default().to_string(), Term(term))]);
+        let votes = Votes::from([(RaftGroupId::default(), vote)]);
+        let last = |term| BTreeMap::from([(RaftGroupId::default().to_string(), Term(term))]);
         assert_eq!(check(1, &votes, &last(3)), Ok(()));
         assert!(check(1, &votes, &last(4)).is_err());
         assert!(check(1, &Votes::new(), &last(1)).is_err());

@@ -14,14 +14,14 @@ pub(crate) fn check(wiped: bool, votes: &Votes) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use tidelog_log::Vote;
-    use tidelog_types::{GroupId, Term};
+    use tidelog_types::{RaftGroupId, Term};
 
     use super::*;
 
     #[test]
     fn vote_of_a_broker_without_its_disk_is_found() {
         let vote = Vote { term: Term(1), node: None, committed: false };
-        let votes = Votes::from([(GroupId::default(), vote)]);
+        let votes = Votes::from([(RaftGroupId::default(), vote)]);
         assert_eq!(check(false, &votes), Ok(()));
         assert_eq!(check(true, &Votes::new()), Ok(()));
         assert!(check(true, &votes).is_err());

@@ -6,7 +6,7 @@ use tidelog_proto::v1::{
     Error, HostedReplica, RemoveBrokerRequest, RemoveBrokerResponse,
 };
 use tidelog_state::metadata::{Command, Outcome, Partition, PartitionMove};
-use tidelog_types::{BrokerId, ErrorCode, GroupId, TopicId};
+use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, TopicId};
 use tokio::time::Instant;
 use tracing::info;
 
@@ -103,7 +103,7 @@ async fn shrink_coordinators(
     }
     // There are fewer remaining brokers than replicas, so every remaining broker gets a replica.
     // Keeping the order keeps the preferred leader.
-    let without = |(group, partition): (GroupId, &Partition)| {
+    let without = |(group, partition): (RaftGroupId, &Partition)| {
         let mut replicas = partition.replicas.clone();
         replicas.retain(|id| others.contains(id));
         replicas.extend(others.iter().filter(|id| !partition.replicas.contains(id)));

@@ -7,7 +7,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_raft::Role;
 use tidelog_state::metadata::Partition;
-use tidelog_types::{BrokerId, GroupId, NodeId, PartitionId};
+use tidelog_types::{BrokerId, RaftGroupId, NodeId, PartitionId};
 use tokio::task::yield_now;
 
 use crate::api::Session;
@@ -84,7 +84,7 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
                 yield_now().await;
             }
             let number = number as u32;
-            let group = GroupId::new(topic.id, PartitionId(number));
+            let group = RaftGroupId::new(topic.id, PartitionId(number));
             if !has_leader(cluster, &live, group) {
                 leaderless.add(topic.name.as_str(), number);
             }
@@ -159,7 +159,7 @@ fn summarize_links(links: &[OneWayLink]) -> String {
     }
 }
 
-fn has_leader(cluster: &Cluster, live: &BTreeSet<BrokerId>, group: GroupId) -> bool {
+fn has_leader(cluster: &Cluster, live: &BTreeSet<BrokerId>, group: RaftGroupId) -> bool {
     let here = cluster.hosted.find(group).and_then(|replica| replica.leadership());
     // A local leader knows whether it still has a quorum.
     if let Some(now) = here.filter(|now| now.role == Role::Leader) {
@@ -173,7 +173,7 @@ fn has_leader(cluster: &Cluster, live: &BTreeSet<BrokerId>, group: GroupId) -> b
 pub(crate) fn is_under_replicated(
     cluster: &Cluster,
     live: &BTreeSet<BrokerId>,
-    group: GroupId,
+    group: RaftGroupId,
     partition: &Partition,
 ) -> bool {
     if partition.replicas.iter().any(|id| !live.contains(id)) {

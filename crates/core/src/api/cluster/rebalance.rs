@@ -11,7 +11,7 @@ use tidelog_proto::v1::{
     RebalancePartitionsRequest, RebalancePartitionsResponse,
 };
 use tidelog_state::metadata::{Command, Load, Machine, PartitionMove, PlanInputs, rebalance};
-use tidelog_types::{BrokerId, GroupId, PartitionId};
+use tidelog_types::{BrokerId, RaftGroupId, PartitionId};
 use tracing::{info, warn};
 
 use crate::api::admin_deadline;
@@ -25,7 +25,7 @@ use crate::limits;
 /// that broker.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
-type Bytes = BTreeMap<GroupId, u64>;
+type Bytes = BTreeMap<RaftGroupId, u64>;
 
 impl Session {
     pub(crate) async fn handle_rebalance_partitions(
@@ -93,7 +93,7 @@ pub(crate) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
     let others = cluster.live_brokers().into_iter().filter(|id| *id != cluster.me.broker);
     let reported = join_all(others.map(|other| remote_replicas(cluster, other))).await;
     let mut bytes = Bytes::new();
-    let mut take = |group: GroupId, size: u64| {
+    let mut take = |group: RaftGroupId, size: u64| {
         let most = bytes.entry(group).or_default();
         *most = size.max(*most);
     };
@@ -101,7 +101,7 @@ pub(crate) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
     let machine = cluster.machine();
     for replica in reported.into_iter().flatten() {
         if let Some(topic) = machine.topic_by_name(&replica.topic) {
-            take(GroupId::new(topic.id, PartitionId(replica.partition)), replica.log_bytes);
+            take(RaftGroupId::new(topic.id, PartitionId(replica.partition)), replica.log_bytes);
         }
     }
     bytes

@@ -17,7 +17,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_raft::{LogStatus, RecoverError};
 use tidelog_state::metadata::{Command, Machine, MembersReport};
-use tidelog_types::{BrokerId, GroupId, LogPosition, NodeId, Term};
+use tidelog_types::{BrokerId, RaftGroupId, LogPosition, NodeId, Term};
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
@@ -32,7 +32,7 @@ use crate::replicas::reassignment::format_ids;
 const CONCURRENCY_MAX: usize = 16;
 
 /// The status of each other broker's replicas, by Raft group.
-type PeerReplicas = BTreeMap<NodeId, BTreeMap<GroupId, LogStatus>>;
+type PeerReplicas = BTreeMap<NodeId, BTreeMap<RaftGroupId, LogStatus>>;
 
 impl Session {
     pub(crate) async fn handle_unsafe_recover(
@@ -84,7 +84,7 @@ impl Session {
 /// broker does not know about. Adds Raft group members that have left the cluster to `lost`.
 fn check_reachable(
     cluster: &Cluster,
-    groups: &[GroupId],
+    groups: &[RaftGroupId],
     lost: &mut BTreeSet<NodeId>,
 ) -> Result<(), Error> {
     let (machine, live) = (cluster.machine(), cluster.node.live());
@@ -103,7 +103,7 @@ fn check_reachable(
 /// Fences the lost brokers on every surviving broker, and only then recovers the Raft groups.
 async fn fence_and_recover(
     cluster: &Cluster,
-    groups: Vec<GroupId>,
+    groups: Vec<RaftGroupId>,
     lost: &BTreeSet<NodeId>,
     deadline: Instant,
 ) -> Result<Vec<RecoveredGroup>, Error> {
@@ -117,13 +117,13 @@ async fn fence_and_recover(
 /// metadata Raft group goes first, because the others depend on it.
 async fn recover_groups(
     cluster: &Cluster,
-    groups: Vec<GroupId>,
+    groups: Vec<RaftGroupId>,
     lost: &BTreeSet<NodeId>,
     others: &PeerReplicas,
     deadline: Option<Instant>,
 ) -> Vec<RecoveredGroup> {
     let (first, rest): (Vec<_>, Vec<_>) =
-        groups.into_iter().partition(|group| *group == GroupId::METADATA);
+        groups.into_iter().partition(|group| *group == RaftGroupId::METADATA);
     let mut all = Vec::new();
     for groups in [first, rest] {
         let stuck = all.iter().any(|result: &RecoveredGroup| !result.refusal.is_empty());
@@ -169,10 +169,10 @@ fn groups(
     cluster: &Cluster,
     request: &UnsafeRecoverRequest,
     lost: &BTreeSet<NodeId>,
-) -> Result<Vec<GroupId>, Error> {
+) -> Result<Vec<RaftGroupId>, Error> {
     let node = &cluster.node;
     let machine = cluster.machine();
-    let needs_it = |group: &GroupId| match node.members(*group).is_empty() {
+    let needs_it = |group: &RaftGroupId| match node.members(*group).is_empty() {
         false => !node.has_majority(*group, lost),
         // The local replica is out of service, so take the voters from the metadata.
         true => machine
@@ -182,11 +182,11 @@ fn groups(
     if request.partitions.is_empty() {
         let hosted = cluster.hosted.all();
         let here = hosted.iter().map(|replica| replica.group);
-        let mut all: Vec<_> = here.chain([GroupId::METADATA]).filter(needs_it).collect();
+        let mut all: Vec<_> = here.chain([RaftGroupId::METADATA]).filter(needs_it).collect();
         all.sort_unstable();
         return Ok(all);
     }
-    if needs_it(&GroupId::METADATA) {
+    if needs_it(&RaftGroupId::METADATA) {
         return Err(invalid(
             "the metadata Raft group has also lost its majority: recover everything at \
              once, without naming partitions",
@@ -207,7 +207,7 @@ fn groups(
         }
     };
     // The set removes duplicates, so each partition is recovered once.
-    let found: Result<BTreeSet<GroupId>, Error> = request.partitions.iter().map(find).collect();
+    let found: Result<BTreeSet<RaftGroupId>, Error> = request.partitions.iter().map(find).collect();
     Ok(found?.into_iter().collect())
 }
 
@@ -216,7 +216,7 @@ async fn survey(
     cluster: &Cluster,
     lost: &BTreeSet<NodeId>,
     fence: Option<Duration>,
-    groups: &[GroupId],
+    groups: &[RaftGroupId],
 ) -> Result<PeerReplicas, Error> {
     let live = cluster.node.live();
     let others = live.into_iter().filter(|node| *node != cluster.me);
@@ -231,7 +231,7 @@ async fn survey(
 /// Recovers one Raft group on this broker, or only checks it if there is no deadline.
 async fn recover_group(
     cluster: &Cluster,
-    group: GroupId,
+    group: RaftGroupId,
     lost: &BTreeSet<NodeId>,
     others: &PeerReplicas,
     deadline: Option<Instant>,
@@ -261,7 +261,7 @@ async fn recover_group(
 
 /// Records the new voters in the metadata. With the old voters, brokers would treat outdated
 /// replicas as complete.
-async fn report(cluster: &Cluster, group: GroupId, at: LogPosition, deadline: Instant) {
+async fn report(cluster: &Cluster, group: RaftGroupId, at: LogPosition, deadline: Instant) {
     let machine = cluster.machine();
     let Some(partition) = machine.partition(group) else { return };
     let (voters, revision) = (vec![cluster.me], partition.revision);
@@ -273,7 +273,7 @@ async fn report(cluster: &Cluster, group: GroupId, at: LogPosition, deadline: In
 }
 
 /// Describes this broker's replica of a Raft group.
-fn describe(cluster: &Cluster, group: GroupId) -> RecoveredGroup {
+fn describe(cluster: &Cluster, group: RaftGroupId) -> RecoveredGroup {
     let here = cluster.node.log_status(group).unwrap_or_default();
     let high_watermark = cluster.hosted.find(group).and_then(|replica| {
         replica.partition().map(|partition| partition.watermarks().progress.high_watermark)
@@ -292,7 +292,7 @@ fn describe(cluster: &Cluster, group: GroupId) -> RecoveredGroup {
 /// The reason, if any, why a Raft group must not be recovered from this broker's replica.
 fn obstacle(
     cluster: &Cluster,
-    group: GroupId,
+    group: RaftGroupId,
     here: &LogStatus,
     lost: &BTreeSet<NodeId>,
     others: &PeerReplicas,
@@ -329,7 +329,7 @@ fn gone(machine: &Machine, lost: &BTreeSet<NodeId>) -> Vec<TopicPartition> {
     let is_lost = |id: &BrokerId| lost.iter().any(|node| node.broker == *id);
     let gone = machine.live_partitions();
     let gone = gone.filter(|(_, partition)| partition.brokers().iter().all(is_lost));
-    let name = |(group, _): (GroupId, _)| TopicPartition {
+    let name = |(group, _): (RaftGroupId, _)| TopicPartition {
         topic: topic_name(machine, group),
         partition: group.partition.0,
     };

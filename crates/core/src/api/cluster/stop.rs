@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tidelog_proto::v1::{CanStopRequest, CanStopResponse, Error, StopRisk};
 use tidelog_raft::{RaftStatus, Role};
-use tidelog_types::{BrokerId, GroupId, LogIndex, NodeId};
+use tidelog_types::{BrokerId, RaftGroupId, LogIndex, NodeId};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -32,9 +32,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Debug, Default)]
 struct StopCheck {
     /// The Raft groups whose leader has responded.
-    led: BTreeSet<GroupId>,
+    led: BTreeSet<RaftGroupId>,
     /// The Raft groups that need the broker, with the reason.
-    risks: BTreeMap<GroupId, String>,
+    risks: BTreeMap<RaftGroupId, String>,
 }
 
 impl Session {
@@ -68,21 +68,21 @@ impl Session {
             }
         }
         if let Err(error) = caught_up {
-            found.risks.insert(GroupId::METADATA, error.message);
+            found.risks.insert(RaftGroupId::METADATA, error.message);
         }
         Ok(response(&cluster, broker, &found, limits::HEALTH_PARTITIONS_MAX))
     }
 }
 
 /// The Raft groups that have a replica on `broker`, according to the metadata.
-fn with_replica_on(cluster: &Cluster, broker: BrokerId) -> Vec<GroupId> {
+fn with_replica_on(cluster: &Cluster, broker: BrokerId) -> Vec<RaftGroupId> {
     let status = cluster.metadata.raft_status();
     let votes = status.voters.iter().any(|voter| voter.broker == broker);
     let machine = cluster.machine();
     let partitions = machine.live_partitions();
     let partitions = partitions.filter(|(_, partition)| partition.brokers().contains(&broker));
     let partitions = partitions.map(|(group, _)| group);
-    votes.then_some(GroupId::METADATA).into_iter().chain(partitions).collect()
+    votes.then_some(RaftGroupId::METADATA).into_iter().chain(partitions).collect()
 }
 
 fn response(
@@ -92,7 +92,7 @@ fn response(
     most: usize,
 ) -> CanStopResponse {
     let machine = cluster.machine();
-    let risk = |(group, reason): (&GroupId, &String)| StopRisk {
+    let risk = |(group, reason): (&RaftGroupId, &String)| StopRisk {
         topic: topic_name(&machine, *group),
         partition: group.partition.0,
         reason: reason.clone(),
@@ -120,14 +120,14 @@ async fn check_remote(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> O
         cluster.forward(other, &CanStopRequest { broker_id: broker.0 }, RESPONSE_TIMEOUT).await;
     let reply =
         reply.inspect_err(|err| warn!(%other, %err, "cannot get a broker's stop check")).ok()?;
-    let group = |bytes: &bytes::Bytes| Some(GroupId::from_bytes(bytes[..].try_into().ok()?));
+    let group = |bytes: &bytes::Bytes| Some(RaftGroupId::from_bytes(bytes[..].try_into().ok()?));
     let machine = cluster.machine();
     let risk = |risk: StopRisk| {
         let topic = match risk.topic.as_str() {
-            "" => GroupId::METADATA.topic,
+            "" => RaftGroupId::METADATA.topic,
             name => machine.topic_by_name(name)?.id,
         };
-        Some((GroupId::new(topic, tidelog_types::PartitionId(risk.partition)), risk.reason))
+        Some((RaftGroupId::new(topic, tidelog_types::PartitionId(risk.partition)), risk.reason))
     };
     Some(StopCheck {
         led: reply.led.iter().filter_map(group).collect(),
@@ -138,7 +138,7 @@ async fn check_remote(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> O
 /// Checks the Raft groups that this broker leads.
 async fn check_local(cluster: &Arc<Cluster>, broker: BrokerId) -> StopCheck {
     let (hosted, machine) = (cluster.hosted.all(), cluster.machine());
-    let groups = hosted.iter().map(|replica| replica.group).chain([GroupId::METADATA]);
+    let groups = hosted.iter().map(|replica| replica.group).chain([RaftGroupId::METADATA]);
     let led = groups.filter_map(|group| {
         let status = status(cluster, group)?;
         // Include Raft groups in which the broker is assigned a replica but does not vote yet.
@@ -179,8 +179,8 @@ async fn check_local(cluster: &Arc<Cluster>, broker: BrokerId) -> StopCheck {
     }
 }
 
-fn status(cluster: &Cluster, group: GroupId) -> Option<RaftStatus> {
-    if group == GroupId::METADATA {
+fn status(cluster: &Cluster, group: RaftGroupId) -> Option<RaftStatus> {
+    if group == RaftGroupId::METADATA {
         return Some(cluster.metadata.raft_status());
     }
     cluster.hosted.find(group)?.raft_status()

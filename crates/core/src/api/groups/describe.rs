@@ -11,7 +11,7 @@ use tidelog_proto::v1::{
     ListGroupsResponse,
 };
 use tidelog_state::group::{Command, Group, Member, State};
-use tidelog_types::{BrokerId, ErrorCode, GroupId, GroupName, MemberId, PartitionId, TopicId};
+use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, GroupName, MemberId, PartitionId, TopicId};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -66,7 +66,7 @@ async fn list_once(cluster: &Arc<Cluster>) -> Result<BTreeMap<String, GroupListi
     let mut groups = BTreeMap::new();
     let mut elsewhere: BTreeMap<BrokerId, Vec<u32>> = BTreeMap::new();
     for number in 0..coordinators(&cluster.machine()) as u32 {
-        let id = GroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(number));
+        let id = RaftGroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(number));
         if let Some(led) = cluster.led_coordinator(id) {
             let listed = listings(&led).into_iter().map(|group| (group.group_id.clone(), group));
             groups.extend(listed);

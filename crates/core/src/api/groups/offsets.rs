@@ -9,7 +9,7 @@ use tidelog_proto::v1::{
 use tidelog_raft::CommandError;
 use tidelog_state::group::{Command, Group};
 use tidelog_state::metadata::TopicState;
-use tidelog_types::{ErrorCode, GroupId, GroupName, PartitionId, TopicId};
+use tidelog_types::{ErrorCode, RaftGroupId, GroupName, PartitionId, TopicId};
 use tokio::time::Instant;
 use tracing::info;
 
@@ -66,7 +66,7 @@ impl Call for FetchOffsetsRequest {
             return Ok(FetchOffsetsResponse { offsets });
         }
         let raft_groups = find_partitions(led, &self.partitions).await?;
-        let offset = |(requested, at): (&TopicPartition, Result<GroupId, Error>)| {
+        let offset = |(requested, at): (&TopicPartition, Result<RaftGroupId, Error>)| {
             let committed = known.as_ref().zip(at.ok());
             let committed =
                 committed.and_then(|(known, at)| known.committed(at.topic, at.partition));
@@ -89,7 +89,7 @@ fn group_offset(
 async fn find_partitions(
     led: &LocalCoordinator,
     requested: &[TopicPartition],
-) -> Result<Vec<Result<GroupId, Error>>, Error> {
+) -> Result<Vec<Result<RaftGroupId, Error>>, Error> {
     let find =
         |requested: &TopicPartition| led.cluster.find(&requested.topic, requested.partition, "");
     let found: Vec<_> = requested.iter().map(find).collect();
@@ -142,7 +142,7 @@ impl Call for DeleteOffsetsRequest {
         at_most(self.partitions.len(), limits::GROUP_OFFSETS_MAX, "partitions")?;
         let known = led.coordinator.group(group.as_str()).ok_or_else(|| group_not_found(group))?;
         let mut deleted = BTreeSet::new();
-        let check = |at: Result<GroupId, Error>| {
+        let check = |at: Result<RaftGroupId, Error>| {
             let at = at?;
             let name = known.topic_name(at.topic);
             if let Some(name) = name.filter(|name| known.subscribes(name)) {

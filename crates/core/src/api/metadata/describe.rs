@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_proto::v1::{Broker, BrokerSoftware, TopicDescription};
 use tidelog_state::metadata::Machine;
-use tidelog_types::{BrokerId, GroupId, PartitionId, TopicId};
+use tidelog_types::{BrokerId, RaftGroupId, PartitionId, TopicId};
 
 use crate::api::Session;
 use crate::cluster::Cluster;
@@ -63,7 +63,7 @@ pub(super) fn complete_topic(
 ) {
     let id = topic.id.parse().unwrap_or(TopicId(0));
     for partition in &mut topic.partitions {
-        let group = GroupId::new(id, PartitionId(partition.partition));
+        let group = RaftGroupId::new(id, PartitionId(partition.partition));
         // A local replica may know a newer leader than the view does, so take the higher epoch.
         let known = cluster.leader_hint(group).into_iter().chain(partition.leader.take());
         let leader = known.max_by_key(|hint| hint.leader_epoch);

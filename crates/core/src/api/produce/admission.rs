@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tidelog_proto::v1::Error;
 use tidelog_types::batch::{self, Batch, BatchError, Codec, Info, Rules};
-use tidelog_types::{ErrorCode, FeatureLevel, GroupId, Term};
+use tidelog_types::{ErrorCode, FeatureLevel, RaftGroupId, Term};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -41,7 +41,7 @@ impl Reserved {
     pub(super) fn new(
         session: &Session,
         cluster: Arc<Cluster>,
-        group: GroupId,
+        group: RaftGroupId,
         batch: Bytes,
         deadline: Instant,
     ) -> Result<Self, Error> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tidelog_proto::v1::Error;
 use tidelog_raft::ProposeError;
 use tidelog_types::batch::{BatchError, Info};
-use tidelog_types::{ErrorCode, GroupId};
+use tidelog_types::{ErrorCode, RaftGroupId};
 
 use crate::api::{Session, exhausted, topic_name};
 use crate::cluster::Cluster;
@@ -66,7 +66,7 @@ pub(super) fn append_error(
 pub(in crate::api) fn propose_error(
     session: &Session,
     cluster: &Cluster,
-    group: GroupId,
+    group: RaftGroupId,
     err: &ProposeError,
 ) -> Error {
     let name = || format!("{}/{}", topic_name(&cluster.machine(), group), group.partition);

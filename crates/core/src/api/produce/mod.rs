@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tidelog_proto::v1::{Appended, Error, InitProducerRequest, InitProducerResponse};
 use tidelog_raft::{PendingAppend, ProposeError};
 use tidelog_types::batch::{Batch, Info};
-use tidelog_types::{ErrorCode, GroupId, ProducerEpoch, Term, failpoint};
+use tidelog_types::{ErrorCode, RaftGroupId, ProducerEpoch, Term, failpoint};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::admission::Reserved;
@@ -162,7 +162,7 @@ pub(super) fn deadline(timeout_ms: u32) -> Result<std::time::Duration, Error> {
 pub(super) async fn append(
     session: &Session,
     cluster: &Arc<Cluster>,
-    group: GroupId,
+    group: RaftGroupId,
     batch: Bytes,
     deadline: Instant,
 ) -> Result<Appended, Error> {

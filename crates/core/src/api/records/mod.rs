@@ -7,7 +7,7 @@ mod write;
 
 use std::time::Duration;
 
-use tidelog_types::{BrokerId, ErrorCode, GroupId, Kind};
+use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, Kind};
 use tokio::time::Instant;
 
 pub(super) use self::read::{Fetched, fetch};
@@ -20,7 +20,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The partition's leader, unless it is unknown or is this broker, or the call may not be
 /// forwarded.
-fn remote_leader(session: &Session, cluster: &Cluster, group: GroupId) -> Option<BrokerId> {
+fn remote_leader(session: &Session, cluster: &Cluster, group: RaftGroupId) -> Option<BrokerId> {
     let (leader, _) = cluster.leader_of(group)?;
     (leader != cluster.me && session.may_forward()).then_some(leader.broker)
 }

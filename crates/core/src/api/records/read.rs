@@ -8,7 +8,7 @@ use prost::Message;
 use tidelog_proto::v1::{
     Error, FetchRecordsRequest, FetchRecordsResponse, FetchedRecord, Record, RecordHeader,
 };
-use tidelog_types::{BrokerId, ErrorCode, GroupId, Offset, batch};
+use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, Offset, batch};
 use tokio::time::{Instant, sleep};
 
 use super::{RETRY_DELAY, may_retry, remote_leader};
@@ -118,7 +118,7 @@ impl FetchLimits {
 async fn fetch_local(
     session: &Session,
     cluster: &Arc<Cluster>,
-    group: GroupId,
+    group: RaftGroupId,
     request: &FetchRecordsRequest,
     bounds: &FetchLimits,
 ) -> Result<Fetched, Error> {

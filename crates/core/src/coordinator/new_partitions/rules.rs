@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use tidelog_state::group::{Command, Group, OFFSETS_MAX, OffsetChange, Topics};
 use tidelog_state::metadata::Machine;
-use tidelog_types::{GroupId, GroupName, Offset, PartitionId, Timestamp, TopicId, TopicName};
+use tidelog_types::{RaftGroupId, GroupName, Offset, PartitionId, Timestamp, TopicId, TopicName};
 
 use super::first_records::FirstRecord;
 
@@ -25,8 +25,8 @@ impl Candidate {
     }
 
     /// The partition's Raft group.
-    pub(crate) fn raft_group(&self) -> GroupId {
-        GroupId::new(self.start.topic, self.start.partition)
+    pub(crate) fn raft_group(&self) -> RaftGroupId {
+        RaftGroupId::new(self.start.topic, self.start.partition)
     }
 
     /// The start offset to store, or `None` if the member's start policy applies.

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::EntryPayload;
 use tidelog_log::{self as log, GroupRecord, Log, NewEntry, Salvaged, is_full};
-use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, canary};
+use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, canary};
 use tracing::{info, warn};
 
 use super::repair::{RepairError, RepairStats};
@@ -37,22 +37,22 @@ const STOPPED: &[u8] = b"stopped";
 
 /// The open logs of replicas that are offline while they catch up. Peers may query and read them.
 #[derive(Debug, Default)]
-pub(in crate::node) struct CatchUpLogs(Mutex<BTreeMap<GroupId, Arc<Log>>>);
+pub(in crate::node) struct CatchUpLogs(Mutex<BTreeMap<RaftGroupId, Arc<Log>>>);
 
 impl CatchUpLogs {
-    pub(in crate::node) fn find(&self, group: GroupId) -> Option<Arc<Log>> {
+    pub(in crate::node) fn find(&self, group: RaftGroupId) -> Option<Arc<Log>> {
         self.logs().get(&group).cloned()
     }
 
     /// Closes the log if it is open. Blocks until its I/O has finished.
-    fn close(&self, group: GroupId) {
+    fn close(&self, group: RaftGroupId) {
         let log = self.logs().remove(&group);
         if let Some(log) = log {
             log.retire();
         }
     }
 
-    fn logs(&self) -> MutexGuard<'_, BTreeMap<GroupId, Arc<Log>>> {
+    fn logs(&self) -> MutexGuard<'_, BTreeMap<RaftGroupId, Arc<Log>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -115,7 +115,7 @@ impl Node {
     /// Catches up a log that is intact but may lack acked entries at its end.
     pub(in crate::node) async fn catch_up(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         voters: &[NodeId],
     ) -> Result<RepairStats, RepairError> {
         let log = self.open_catch_up_log(group).await?;
@@ -190,7 +190,7 @@ impl Node {
         Ok(members.map(|members| members.get_joint_config().clone()).filter(|all| !all.is_empty()))
     }
 
-    async fn open_catch_up_log(&self, group: GroupId) -> Result<Arc<Log>, RepairError> {
+    async fn open_catch_up_log(&self, group: RaftGroupId) -> Result<Arc<Log>, RepairError> {
         if let Some(log) = self.shared.behind.find(group) {
             return Ok(log);
         }
@@ -211,7 +211,7 @@ impl Node {
     }
 
     /// Closes a log that was opened to catch up, if it is open.
-    pub(in crate::node) async fn close_catch_up_log(&self, group: GroupId) -> io::Result<()> {
+    pub(in crate::node) async fn close_catch_up_log(&self, group: RaftGroupId) -> io::Result<()> {
         if self.shared.behind.find(group).is_none() {
             return Ok(());
         }
@@ -283,7 +283,7 @@ impl Node {
     /// leader.
     async fn find_best_log(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         mine: Option<LogPosition>,
         others: &BTreeSet<NodeId>,
         configs: &[BTreeSet<NodeId>],
@@ -322,9 +322,9 @@ impl Node {
 
 /// Whether every log that acks before fsync is fully synced. Returns `false` if there is no such
 /// log.
-fn is_all_synced(open: &[Arc<Log>], groups: &[(GroupId, GroupRecord)]) -> bool {
+fn is_all_synced(open: &[Arc<Log>], groups: &[(RaftGroupId, GroupRecord)]) -> bool {
     let is_synced = |log: &&Arc<Log>| log.unsynced() == 0 && log.poisoned().is_none();
-    let synced: BTreeSet<GroupId> = open.iter().filter(is_synced).map(|log| log.group()).collect();
+    let synced: BTreeSet<RaftGroupId> = open.iter().filter(is_synced).map(|log| log.group()).collect();
     let mut ahead = groups.iter().filter(|(_, it)| it.runs_ahead && !it.deleted).peekable();
     // A log that this process never opened may have unsynced writes from the previous process.
     ahead.peek().is_some() && ahead.all(|(group, _)| synced.contains(group))

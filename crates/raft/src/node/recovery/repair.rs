@@ -15,7 +15,7 @@ use std::sync::{Arc, PoisonError};
 use tidelog_log::{
     self as log, Damage, DamagedFile, Log, Mending, NewEntry, Salvaged, Scrub, Scrubbed,
 };
-use tidelog_types::{GroupId, LogIndex, NodeId};
+use tidelog_types::{RaftGroupId, LogIndex, NodeId};
 use tonic::{Code, Status};
 use tracing::{debug, info};
 
@@ -76,7 +76,7 @@ impl Node {
     /// See [`RepairError`].
     pub async fn repair(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         voters: &[NodeId],
     ) -> Result<RepairStats, RepairError> {
         let shared = &self.shared;
@@ -143,7 +143,7 @@ impl Node {
     /// nothing to that leader, which learns of the later term when the replica rejoins.
     pub(in crate::node) async fn follow_vote(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         vote: Option<&Vote>,
     ) -> Result<(), RepairError> {
         let vote = vote.filter(|vote| vote.is_committed()).map(stored_vote);
@@ -289,11 +289,11 @@ impl Node {
 /// The exclusive right to repair a Raft group's log. It is released on drop.
 pub(in crate::node) struct RepairGuard<'a> {
     shared: &'a Shared,
-    group: GroupId,
+    group: RaftGroupId,
 }
 
 impl<'a> RepairGuard<'a> {
-    pub(in crate::node) fn take(shared: &'a Shared, group: GroupId) -> Result<Self, RepairError> {
+    pub(in crate::node) fn take(shared: &'a Shared, group: RaftGroupId) -> Result<Self, RepairError> {
         if shared.groups().contains_key(&group) {
             return Err(RepairError::NoHelp("the replica is still open".to_owned()));
         }
@@ -351,7 +351,7 @@ impl Shared {
     async fn repair_segment_from(
         &self,
         mut mending: Mending,
-        group: GroupId,
+        group: RaftGroupId,
         voter: NodeId,
     ) -> Result<PathBuf, RepairError> {
         while !mending.wanted().is_empty() {
@@ -378,7 +378,7 @@ impl Shared {
     fn check_source_compacted(
         &self,
         mending: &Mending,
-        group: GroupId,
+        group: RaftGroupId,
         voter: NodeId,
         reading: &LogStream,
     ) -> Result<(), RepairError> {

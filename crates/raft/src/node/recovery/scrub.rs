@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tidelog_log::{Damage, DamagedFile, Log, Scrub, Scrubbed};
-use tidelog_types::{GroupId, LogIndex, NodeId};
+use tidelog_types::{RaftGroupId, LogIndex, NodeId};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
@@ -75,7 +75,7 @@ pub struct ScrubReport {
 #[non_exhaustive]
 pub struct QuarantineRequest {
     /// The Raft group of the corrupt replica.
-    pub group: GroupId,
+    pub group: RaftGroupId,
     /// A one-line description of the corruption.
     pub reason: String,
 }
@@ -90,7 +90,7 @@ pub(crate) struct Scrubber {
     /// Serializes repairs, because two tasks may find the same corruption.
     repair_lock: Mutex<()>,
     /// The corrupt segments that are not repaired yet.
-    left: std::sync::Mutex<BTreeMap<(GroupId, LogIndex), Retry>>,
+    left: std::sync::Mutex<BTreeMap<(RaftGroupId, LogIndex), Retry>>,
     pub(in crate::node) counters: Counters,
 }
 
@@ -144,7 +144,7 @@ impl Scrubber {
         self.quarantine_queue.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
     }
 
-    fn retries(&self) -> std::sync::MutexGuard<'_, BTreeMap<(GroupId, LogIndex), Retry>> {
+    fn retries(&self) -> std::sync::MutexGuard<'_, BTreeMap<(RaftGroupId, LogIndex), Retry>> {
         self.left.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
@@ -192,10 +192,10 @@ async fn check_suspects(shared: &Shared, mut suspects: mpsc::Receiver<Suspect>) 
 
 /// Scrubs each log soon after it is opened, and then once per `every`.
 async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
-    let mut read: HashMap<GroupId, Instant> = HashMap::new();
+    let mut read: HashMap<RaftGroupId, Instant> = HashMap::new();
     loop {
         sleep(IDLE.min(every)).await;
-        let logs: BTreeMap<GroupId, u64> = {
+        let logs: BTreeMap<RaftGroupId, u64> = {
             let groups = shared.groups();
             groups.iter().map(|(group, hosted)| (*group, hosted.log().bytes())).collect()
         };
@@ -203,8 +203,8 @@ async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
         let needed = logs.values().sum::<u64>().saturating_mul(2) / every.as_secs().max(1);
         let rate = needed.max(RATE_MIN).min(rate_max);
         read.retain(|group, _| logs.contains_key(group));
-        let is_due = |group: &GroupId| read.get(group).is_none_or(|began| began.elapsed() >= every);
-        let mut due: Vec<GroupId> = logs.into_keys().filter(is_due).collect();
+        let is_due = |group: &RaftGroupId| read.get(group).is_none_or(|began| began.elapsed() >= every);
+        let mut due: Vec<RaftGroupId> = logs.into_keys().filter(is_due).collect();
         if due.is_empty() {
             continue;
         }
@@ -226,7 +226,7 @@ impl Shared {
     /// `None` if the replica is not open.
     pub(in crate::node) async fn scrub_group(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         rate: u64,
     ) -> Option<ScrubReport> {
         let log = self.log_of(group)?;
@@ -279,7 +279,7 @@ impl Shared {
         }
     }
 
-    async fn check_suspect(&self, group: GroupId, segment: LogIndex) {
+    async fn check_suspect(&self, group: RaftGroupId, segment: LogIndex) {
         match self.log_of(group) {
             Some(log) => drop(self.check_segment(&log, segment, &mut ScrubReport::default()).await),
             None => drop(self.scrubber.retries().remove(&(group, segment))),
@@ -324,7 +324,7 @@ impl Shared {
     }
 
     /// Scrubs the next chunk. Returns `None` if the read fails.
-    async fn step(&self, group: GroupId, mut pass: Scrub) -> Option<(Scrub, Scrubbed)> {
+    async fn step(&self, group: RaftGroupId, mut pass: Scrub) -> Option<(Scrub, Scrubbed)> {
         let step = move || pass.step(STEP_BYTES).map(|scrubbed| (pass, scrubbed));
         let stepped = match self.blocking(step).await {
             Ok(stepped) => stepped.map_err(|err| with_sources(&err)),
@@ -393,7 +393,7 @@ impl Shared {
             // The metadata replica cannot go offline, so roll its active segment. Corrupt entries
             // can then be repaired online, and a corrupt checkpoint is deleted once the next
             // segment has one.
-            DamagedFile::Entries | DamagedFile::FirstStart if group == GroupId::METADATA => {
+            DamagedFile::Entries | DamagedFile::FirstStart if group == RaftGroupId::METADATA => {
                 if is_last {
                     log.close_last();
                     self.request_quarantine(QuarantineRequest { group, reason: reason.clone() })
@@ -434,11 +434,11 @@ impl Shared {
     }
 
     /// Whether this is the only replica. If so, it stays online and serves what it can still read.
-    fn is_alone(&self, group: GroupId) -> bool {
+    fn is_alone(&self, group: RaftGroupId) -> bool {
         self.voters_of(group).iter().all(|voter| *voter == self.config.node)
     }
 
-    fn voters_of(&self, group: GroupId) -> BTreeSet<NodeId> {
+    fn voters_of(&self, group: RaftGroupId) -> BTreeSet<NodeId> {
         self.groups().get(&group).map(|hosted| hosted.replica.voters()).unwrap_or_default()
     }
 }

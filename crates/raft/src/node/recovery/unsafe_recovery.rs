@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 use tidelog_log::Frontier;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
-use tidelog_types::{GroupId, LogIndex, LogPosition, NodeId, Offset, Term, Timestamp};
+use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Offset, Term, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
@@ -62,20 +62,20 @@ pub struct LogStatus {
 impl Node {
     /// Returns the status of the local replica, or `None` if there is none.
     #[must_use]
-    pub fn log_status(&self, group: GroupId) -> Option<LogStatus> {
+    pub fn log_status(&self, group: RaftGroupId) -> Option<LogStatus> {
         self.shared.log_status(group)
     }
 
     /// Returns the voters and learners in the local replica's membership. Empty if the replica is
     /// not open.
     #[must_use]
-    pub fn members(&self, group: GroupId) -> BTreeSet<NodeId> {
+    pub fn members(&self, group: RaftGroupId) -> BTreeSet<NodeId> {
         self.shared.replica(group).map(|replica| replica.all()).unwrap_or_default()
     }
 
     /// Whether the local replica's membership still has a quorum without the `lost` nodes.
     #[must_use]
-    pub fn has_majority(&self, group: GroupId, lost: &BTreeSet<NodeId>) -> bool {
+    pub fn has_majority(&self, group: RaftGroupId, lost: &BTreeSet<NodeId>) -> bool {
         self.shared.replica(group).is_some_and(|replica| replica.has_majority(lost))
     }
 
@@ -90,8 +90,8 @@ impl Node {
         node: NodeId,
         lost: &BTreeSet<NodeId>,
         fence: Option<Duration>,
-        groups: &[GroupId],
-    ) -> Result<BTreeMap<GroupId, LogStatus>, RecoverError> {
+        groups: &[RaftGroupId],
+    ) -> Result<BTreeMap<RaftGroupId, LogStatus>, RecoverError> {
         let peer = self.shared.peers.get(node);
         let connection = peer.connection();
         let connection =
@@ -165,7 +165,7 @@ impl Node {
     /// # Errors
     /// The replica is not open, its Raft group still has a quorum, none of its members is fenced,
     /// or the replica was recreated and has not caught up.
-    pub async fn recover(&self, group: GroupId, above: Term) -> Result<LogPosition, RecoverError> {
+    pub async fn recover(&self, group: RaftGroupId, above: Term) -> Result<LogPosition, RecoverError> {
         let shared = &self.shared;
         let lost = self.lost();
         let not_here = || RecoverError(format!("this broker has no open replica of {group}"));
@@ -222,7 +222,7 @@ impl Drop for RecoveryLock {
 const TERMS_AHEAD: u64 = 1_000;
 
 impl Shared {
-    fn log_status(&self, group: GroupId) -> Option<LogStatus> {
+    fn log_status(&self, group: RaftGroupId) -> Option<LogStatus> {
         let record = self.votes.get(group).filter(|record| !record.deleted)?;
         let term = record.vote.map_or(Term(0), |vote| vote.term);
         let open = self.log_of(group);

@@ -10,7 +10,7 @@ mod replication_factor;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::{BrokerId, GroupId, NodeId, TopicId};
+use tidelog_types::{BrokerId, RaftGroupId, NodeId, TopicId};
 
 pub use forecast::{RebuildForecast, forecast_rebuild};
 pub use rebalance::rebalance;
@@ -24,7 +24,7 @@ pub struct PlanInputs<'a> {
     /// The brokers that can receive replicas: those that are alive and not draining.
     pub takers: &'a BTreeSet<BrokerId>,
     /// The log size of each partition. A missing partition counts as empty.
-    pub bytes: &'a BTreeMap<GroupId, u64>,
+    pub bytes: &'a BTreeMap<RaftGroupId, u64>,
     /// The maximum number of partitions to move.
     pub moves_max: usize,
 }
@@ -103,7 +103,7 @@ pub fn widen(machine: &Machine, topic: TopicId, replicas: usize, inputs: PlanInp
 /// A partition with its current and planned replicas.
 #[derive(Debug)]
 struct Placement {
-    group: GroupId,
+    group: RaftGroupId,
     before: Vec<BrokerId>,
     replicas: Vec<BrokerId>,
     bytes: u64,

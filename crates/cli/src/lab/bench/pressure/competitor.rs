@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustix::process::setpriority_process;
 use tidelog_client::{Client, PartitionId, Position, Until};
-use tidelog_types::GroupId;
+use tidelog_types::RaftGroupId;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -84,8 +84,8 @@ impl Stored {
         plan.start(&[writer], |_, _| Acks::new(payloads.clone())).await?.join().await?;
         let id = client.admin().describe_topic(&topic.name).await?.id;
         let groups =
-            (0..topic.partitions).map(|partition| GroupId::new(id, PartitionId(partition)));
-        let on_all = |group: GroupId| {
+            (0..topic.partitions).map(|partition| RaftGroupId::new(id, PartitionId(partition)));
+        let on_all = |group: RaftGroupId| {
             let brokers = cluster.brokers().iter();
             brokers.map(move |broker| broker.data_dir().join(group.to_string()))
         };
