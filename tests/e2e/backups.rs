@@ -179,7 +179,9 @@ async fn a_topic_comes_back_under_another_name_and_in_another_cluster() {
     let again = shell.run(&format!("topic export {TOPIC} --to {file}"));
     again.refused(USAGE, &["orders.jsonl already exists", "nothing was exported"]);
 
-    shell.run(&format!("topic import {file}")).refused(FAILED, &["topic orders already exists", "--into"]);
+    shell
+        .run(&format!("topic import {file}"))
+        .refused(FAILED, &["topic orders already exists", "--into"]);
     let imported = shell.json(&format!("topic import {file} --into copy"));
     assert_eq!((&imported["kind"], &imported["version"]), (&json!("topic.import"), &json!(1)));
     assert_eq!(imported["item"]["records"], records);
@@ -266,14 +268,19 @@ async fn a_damaged_file_and_a_busy_group_are_refused_before_anything_is_written(
     let begun = [(at("copy", 0), Offset(1))];
     client.admin().commit_group_offsets("audit", begun).await.unwrap().remove(0).1.unwrap();
     let again = format!("{busy} --resume");
-    shell.run(&again).refused(FAILED, &["group audit already has committed offsets for copy", "--overwrite-groups"]);
+    shell.run(&again).refused(
+        FAILED,
+        &["group audit already has committed offsets for copy", "--overwrite-groups"],
+    );
     shell.run(&format!("{again} --overwrite-groups")).succeeded();
     let wanted = [(0, RECORDS - TRIMMED, String::new()), (1, RECORDS, String::new())];
     assert_eq!(committed(&client, "audit", "copy").await, wanted);
 
     // Resuming into a topic with different contents fails and leaves it unchanged.
     run_with(&["produce", "copy", "-p", "2", "-b", &shell.bootstrap], b"mine\n").succeeded();
-    shell.run(&again).refused(FAILED, &["copy is not a partial import", "partition 2 holds 1 records"]);
+    shell
+        .run(&again)
+        .refused(FAILED, &["copy is not a partial import", "partition 2 holds 1 records"]);
     shell
         .run(&format!("topic import {} --into empty --resume", good.display()))
         .refused(FAILED, &["empty is not a partial import", "1 partitions"]);
@@ -355,7 +362,8 @@ async fn an_import_that_is_killed_is_gone_on_with() {
             };
         };
         let client = stage.client().await;
-        let said = stderr.contains("is only partially imported: interrupted") && stderr.contains("--resume");
+        let said = stderr.contains("is only partially imported: interrupted")
+            && stderr.contains("--resume");
         assert!(said || signal == Signal::KILL, "{stderr}");
         assert!(committed(&client, "billing", name).await.is_empty(), "groups come last");
         let import = format!("topic import {} --into {name}", file.display());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use tidelog_client::admin::{GroupFacts, NewTopic};
+use tidelog_client::admin::{GroupDescription, NewTopic};
 use tidelog_client::{Client, PartitionId, Position, Record, StartPolicy, Until};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -73,7 +73,7 @@ async fn topic(client: &Client, partitions: u32) {
 }
 
 /// Waits until the group is stable with `members` members and all partitions assigned.
-async fn settled(client: &Client, members: usize, partitions: u32) -> GroupFacts {
+async fn settled(client: &Client, members: usize, partitions: u32) -> GroupDescription {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let group = client.admin().describe_group(GROUP).await;
@@ -85,7 +85,7 @@ async fn settled(client: &Client, members: usize, partitions: u32) -> GroupFacts
     }
 }
 
-fn is_settled(group: &GroupFacts, members: usize, partitions: u32) -> bool {
+fn is_settled(group: &GroupDescription, members: usize, partitions: u32) -> bool {
     let holdings = group.members.iter().flat_map(|member| &member.holdings);
     let held = holdings.clone().count();
     let revoking = holdings.filter(|holding| holding.revoking).count();
@@ -95,8 +95,8 @@ fn is_settled(group: &GroupFacts, members: usize, partitions: u32) -> bool {
 /// Each member's epoch, and its partitions with their assignment epochs.
 type HeldBy = BTreeMap<String, (u32, BTreeSet<(u32, u32)>)>;
 
-fn holdings(group: &GroupFacts) -> HeldBy {
-    let member = |member: &tidelog_client::admin::MemberFacts| {
+fn holdings(group: &GroupDescription) -> HeldBy {
+    let member = |member: &tidelog_client::admin::MemberDescription| {
         let held = member.holdings.iter();
         let held = held.map(|held| (held.partition.partition.0, held.granted_epoch)).collect();
         (member.id.clone(), (member.epoch, held))

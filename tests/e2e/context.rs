@@ -41,7 +41,8 @@ fn contexts_are_kept_in_a_file_and_only_one_is_current() {
     assert_eq!(listed.len(), 2);
     assert_eq!((&listed[0]["name"], &listed[0]["current"]), (&"away".into(), &true.into()));
 
-    run("context add home -b 127.0.0.1:9").refused(FAILED, &["home already exists", "context delete"]);
+    run("context add home -b 127.0.0.1:9")
+        .refused(FAILED, &["home already exists", "context delete"]);
     run("context add bare").refused(USAGE, &["-b HOST:PORT"]);
     run("context add odd -b non:sense").refused(USAGE, &["non:sense", "host:port"]);
     run("context use nobody").refused(USAGE, &["nobody", "away, home"]);

@@ -85,13 +85,13 @@ async fn a_one_way_firewall_causes_one_failover_and_shows_in_health() {
 
     let isolated = leader(&client, 0).await;
     let others: Vec<u32> = (1..=BROKERS).filter(|id| *id != isolated).collect();
-    load.tide().watch(0);
+    load.stats().watch(0);
     for other in &others {
         network.block_port(isolated, *other, stage.cluster.broker(*other).ports().internal);
     }
     until("another broker leads", async || leader(&client, 0).await != isolated).await;
     acks_go_on(&load, 100).await;
-    println!("figure longest pause: {:?}", load.tide().longest_pause(0));
+    println!("figure longest pause: {:?}", load.stats().longest_pause(0));
 
     let address = stage.cluster.broker(others[0]).ports().client_address();
     let (partition, to) = (format!("{TOPIC}/0"), isolated.to_string());
@@ -127,12 +127,12 @@ async fn brokers_that_cannot_reach_each_other_lose_nothing() {
         let victim = leader(&client, partition).await;
         let others: Vec<u32> = (1..=BROKERS).filter(|id| *id != victim).collect();
         let follower = *others.choose(&mut stage.rng).unwrap();
-        load.tide().watch(partition);
+        load.stats().watch(partition);
         cut.make(&network, victim, follower);
         if !matches!(cut, Cut::Clients) {
             acks_go_on(&load, 100).await;
         }
-        let pause = load.tide().longest_pause(partition);
+        let pause = load.stats().longest_pause(partition);
         sleep(stage.rng.random_range(Duration::ZERO..CUT_MAX)).await;
         network.heal();
         acks_go_on(&load, 100).await;

@@ -54,9 +54,12 @@ fn a_fresh_directory_passes_and_nothing_is_left_of_the_look() {
     let dir = tempfile::tempdir().unwrap();
     let (path, _) = config(dir.path());
     let ended = doctor(&path).succeeded();
-    for line in
-        ["ok\tconfiguration\tvalid for broker 1", "ok\tlock\t", "ok\tidentity\t", "ok\tfree space\t"]
-    {
+    for line in [
+        "ok\tconfiguration\tvalid for broker 1",
+        "ok\tlock\t",
+        "ok\tidentity\t",
+        "ok\tfree space\t",
+    ] {
         assert!(ended.stdout.contains(line), "{line:?} {ended:#?}");
     }
     assert!(ended.stdout.contains("\tfdatasync of 64 KiB takes "), "{ended:#?}");

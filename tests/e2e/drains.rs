@@ -35,10 +35,10 @@ async fn two_of_three_brokers_are_replaced_under_load() {
     let (load, acks) = stage.load_at((40, Duration::from_millis(1))).await;
     let witness = Witness::start(&stage.cluster.bootstrap()).await;
     acks_go_on(&load, 20).await;
-    let calm_us = load.tide().now_us();
+    let calm_us = load.stats().now_us();
     acks_go_on(&load, CALM_ACKS).await;
-    let change_us = load.tide().now_us();
-    (0..PARTITIONS).for_each(|partition| load.tide().watch(partition));
+    let change_us = load.stats().now_us();
+    (0..PARTITIONS).for_each(|partition| load.stats().watch(partition));
     for expected in [4, 5] {
         assert_eq!(stage.cluster.join().unwrap(), expected);
         stage.start_all().await;
@@ -63,7 +63,8 @@ async fn two_of_three_brokers_are_replaced_under_load() {
     cluster(&stage, &["drain", "3"]).refused(1, &["INVALID_REPLICA_ASSIGNMENT", "3 replicas"]);
 
     for id in [1, 2] {
-        cluster(&stage, &["remove", &id.to_string()]).refused(2, &["permanently removes", "pass -y"]);
+        cluster(&stage, &["remove", &id.to_string()])
+            .refused(2, &["permanently removes", "pass -y"]);
         cluster(&stage, &["remove", &id.to_string(), "-y"]).succeeded();
         until("it is listed no more", async || broker(&stage, id).is_none()).await;
         stage.cluster.broker_mut(id).exited(PATIENCE).await.unwrap();
@@ -81,7 +82,7 @@ async fn two_of_three_brokers_are_replaced_under_load() {
         broker.ready(PATIENCE).await.unwrap();
     }
     acks_go_on(&load, 20).await;
-    let pauses = (0..PARTITIONS).map(|partition| load.tide().longest_pause(partition));
+    let pauses = (0..PARTITIONS).map(|partition| load.stats().longest_pause(partition));
     println!("figure longest pause of a partition: {:?}", pauses.max().unwrap_or_default());
 
     // A removed broker cannot rejoin with its old disk.
@@ -218,8 +219,7 @@ async fn health_says_what_becomes_of_a_dead_brokers_replicas() {
     })
     .await;
     let shown = cluster(&stage, &["health"]).stdout;
-    let expected =
-        "3 replicas would be rebuilt on broker 4, but automatic rebuilds are off";
+    let expected = "3 replicas would be rebuilt on broker 4, but automatic rebuilds are off";
     assert!(shown.contains(expected), "{shown}");
 }
 
@@ -245,7 +245,9 @@ async fn replicas_of_a_broker_that_stays_away_are_made_anew_as_foretold() {
     .await;
     let shown = cluster(&stage, &["health"]).stdout;
     assert!(
-        shown.contains(&format!("it has no replicas and can be removed: tidelog cluster remove {gone}")),
+        shown.contains(&format!(
+            "it has no replicas and can be removed: tidelog cluster remove {gone}"
+        )),
         "{shown}"
     );
     acks_go_on(&load, 20).await;

@@ -218,5 +218,5 @@ async fn nearly_full_disks_stop_records_alone_and_go_on_without_a_restart() {
 }
 
 fn acked(load: &Load) -> u64 {
-    (0..PARTITIONS).map(|p| load.tide().acked_of(p)).sum()
+    (0..PARTITIONS).map(|p| load.stats().acked_of(p)).sum()
 }

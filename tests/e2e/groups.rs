@@ -364,13 +364,22 @@ async fn what_is_wrong_is_one_line_and_changes_nothing() {
         (
             "group seek billing --to start --topic orders/9 -y",
             FAILED,
-            &["partition 9 of topic orders does not exist", "UNKNOWN_TOPIC_OR_PARTITION", "topic describe orders"],
+            &[
+                "partition 9 of topic orders does not exist",
+                "UNKNOWN_TOPIC_OR_PARTITION",
+                "topic describe orders",
+            ],
         ),
         ("group seek billing --to -1 -y", USAGE, &["offset -1 is negative", "OFFSET_OUT_OF_RANGE"]),
         (
             "group seek billing --to 5 -y",
             FAILED,
-            &["offset 5 is past the end of", "and 2 more", "OFFSET_OUT_OF_RANGE", "no offsets were changed"],
+            &[
+                "offset 5 is past the end of",
+                "and 2 more",
+                "OFFSET_OUT_OF_RANGE",
+                "no offsets were changed",
+            ],
         ),
         ("group seek billing --to 5 --dry-run", FAILED, &["OFFSET_OUT_OF_RANGE"]),
         ("consume orders -g LONG", USAGE, &too_long),

@@ -15,8 +15,9 @@ fn voters_told(stage: &Stage, brokers: &[u32]) -> bool {
     let said = format!("voters={ids} ");
     stage.cluster.brokers().iter().any(|broker| {
         let log = std::fs::read_to_string(broker.log()).unwrap();
-        log.lines()
-            .any(|line| line.contains("metadata membership change finished") && line.contains(&said))
+        log.lines().any(|line| {
+            line.contains("metadata membership change finished") && line.contains(&said)
+        })
     })
 }
 

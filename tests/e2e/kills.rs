@@ -81,7 +81,7 @@ async fn same_kind(kind: Kind) {
 
 /// Waits for a random number of further acks, then kills brokers.
 async fn kill(stage: &mut Stage, kind: Kind, load: &Load) -> Vec<u32> {
-    let tide = load.tide();
+    let tide = load.stats();
     let moment = tide.acked() + stage.rng.random_range(1..400);
     let reached = tide.until(|tide| tide.acked() >= moment);
     tokio::time::timeout(PATIENCE, reached).await.expect("acks go on");

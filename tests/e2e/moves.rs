@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use tidelog_client::admin::PartitionFacts;
+use tidelog_client::admin::PartitionDescription;
 use tidelog_client::{BrokerId, Client};
 
 use crate::command::{Ended, run};
@@ -21,14 +21,14 @@ fn move_to(stage: &Stage, moves: &[String], more: &[&str]) -> Ended {
     run(&[&args[..], more].concat())
 }
 
-async fn partitions(client: &Client) -> Vec<PartitionFacts> {
+async fn partitions(client: &Client) -> Vec<PartitionDescription> {
     client.admin().describe_topic(&TOPIC.parse().unwrap()).await.unwrap().partitions
 }
 
 /// The current, joining and leaving replicas of each partition. Omits the leader, because brokers
 /// learn of leader changes at different times.
 async fn replicas(client: &Client) -> Vec<[Vec<BrokerId>; 3]> {
-    let replicas = |partition: PartitionFacts| {
+    let replicas = |partition: PartitionDescription| {
         [partition.replicas, partition.joining_replicas, partition.leaving_replicas]
     };
     partitions(client).await.into_iter().map(replicas).collect()
@@ -37,7 +37,7 @@ async fn replicas(client: &Client) -> Vec<[Vec<BrokerId>; 3]> {
 /// Waits until each partition has settled on the brokers in `wanted`. Checking only `is_settled` is
 /// not enough: a broker with stale metadata reports the old placement as settled.
 async fn all_have_arrived(client: &Client, wanted: &[BTreeSet<u32>]) {
-    let has_arrived = |(partition, wanted): (&PartitionFacts, &BTreeSet<u32>)| {
+    let has_arrived = |(partition, wanted): (&PartitionDescription, &BTreeSet<u32>)| {
         let replicas: BTreeSet<u32> = partition.replicas.iter().map(|broker| broker.0).collect();
         partition.is_settled() && replicas == *wanted
     };

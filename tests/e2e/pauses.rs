@@ -38,7 +38,7 @@ async fn median_pause(fault: Fault) -> Duration {
         acks_go_on(&load, 200).await;
         let partition = round % PARTITIONS;
         let victim = leader(&client, partition).await;
-        load.tide().watch(partition);
+        load.stats().watch(partition);
         match fault {
             Fault::Kill => stage.cluster.broker_mut(victim).kill().unwrap(),
             Fault::Freeze => stage.cluster.broker_mut(victim).pause().unwrap(),
@@ -48,7 +48,7 @@ async fn median_pause(fault: Fault) -> Duration {
         })
         .await;
         acks_go_on(&load, 50).await;
-        pauses.push(load.tide().longest_pause(partition));
+        pauses.push(load.stats().longest_pause(partition));
         match fault {
             Fault::Kill => stage.start_all().await,
             Fault::Freeze => stage.cluster.broker_mut(victim).resume().unwrap(),

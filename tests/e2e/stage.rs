@@ -162,7 +162,7 @@ impl Stage {
     }
 
     pub(crate) async fn finish(&self, load: Load) {
-        let tide = std::sync::Arc::clone(load.tide());
+        let tide = std::sync::Arc::clone(load.stats());
         within("every ack is there", load.finish()).await.unwrap();
         assert_eq!((tide.failed(), tide.failures()), (0, Vec::new()), "a send failed for good");
     }
@@ -240,7 +240,7 @@ async fn leader_now(client: &Client, partition: u32) -> Result<Option<u32>, Erro
 
 /// Waits for `more` further acks on every partition.
 pub(crate) async fn acks_go_on(load: &Load, more: u64) {
-    let tide = load.tide();
+    let tide = load.stats();
     let goals: Vec<u64> = (0..PARTITIONS).map(|p| tide.acked_of(p) + more).collect();
     let reached = tide.until(|tide| (0..).zip(&goals).all(|(p, goal)| tide.acked_of(p) >= *goal));
     within("acks of every partition go on", reached).await;

@@ -21,7 +21,7 @@ pub fn formats() -> Vec<Format> {
     let format = |name, version| Format { name, version };
     vec![
         format("segment", formats::SEGMENT),
-        format("start point", formats::START_POINT),
+        format("start point", formats::CHECKPOINT),
         format("votes", formats::VOTES),
         format("metadata snapshot", metadata::SNAPSHOT_VERSION.into()),
         format("partition snapshot", partition::SNAPSHOT_VERSION.into()),

@@ -37,7 +37,7 @@ pub(crate) type LeaderId = openraft::type_config::alias::CommittedLeaderIdOf<Typ
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
-pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, log::StartPoint>;
+pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, log::Checkpoint>;
 pub(crate) type Members = Membership<NodeId, ()>;
 pub(crate) type Payload = EntryPayload<Proposal, NodeId, ()>;
 
@@ -90,9 +90,9 @@ pub(crate) enum Outcome {
     /// The result from a partition's state machine.
     Partition(partition::Outcome),
     /// The result from the metadata state machine.
-    Metadata(Result<metadata::Outcome, metadata::Refusal>),
+    Metadata(Result<metadata::Outcome, metadata::Rejection>),
     /// The result from a coordinator's state machine.
-    Group(Result<group::Outcome, group::Refusal>),
+    Group(Result<group::Outcome, group::Rejection>),
 }
 
 impl fmt::Display for Outcome {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, PoisonError, RwLock};
 
 use tidelog_state::group::{Command, Group, Machine, Outcome as Done};
-use tidelog_types::{RaftGroupId, GroupName};
+use tidelog_types::{GroupName, RaftGroupId};
 use tokio::sync::watch;
 
 use crate::config::Outcome;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_server::RaftService;
-use tidelog_types::{GroupId, LogIndex, NodeId, Offset};
+use tidelog_types::{LogIndex, NodeId, Offset, RaftGroupId};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::Stream;
 use tonic::Status;
@@ -85,19 +85,19 @@ impl Node {
     }
 
     #[deprecated(note = "renamed to `quarantine`")]
-    pub async fn step_out(&self, group: GroupId) -> Result<bool, Error> {
+    pub async fn step_out(&self, group: RaftGroupId) -> Result<bool, Error> {
         self.quarantine(group).await
     }
 
     #[deprecated(note = "renamed to `delete_replica`")]
-    pub async fn give_up(&self, group: GroupId, released: LogIndex) -> Result<(), Error> {
+    pub async fn give_up(&self, group: RaftGroupId, released: LogIndex) -> Result<(), Error> {
         self.delete_replica(group, released).await
     }
 
     #[deprecated(note = "renamed to `repair`")]
     pub async fn refill(
         &self,
-        group: GroupId,
+        group: RaftGroupId,
         voters: &[NodeId],
     ) -> Result<RepairStats, RepairError> {
         self.repair(group, voters).await
@@ -110,7 +110,7 @@ impl Node {
 
     #[deprecated(note = "renamed to `log_status`")]
     #[must_use]
-    pub fn standing(&self, group: GroupId) -> Option<LogStatus> {
+    pub fn standing(&self, group: RaftGroupId) -> Option<LogStatus> {
         self.log_status(group)
     }
 

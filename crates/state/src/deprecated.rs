@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::{BrokerId, GroupId, MemberId, PartitionId, Timestamp, TopicId};
+use tidelog_types::{BrokerId, MemberId, PartitionId, RaftGroupId, Timestamp, TopicId};
 
 use crate::metadata::{Command, Partition, RebuildForecast, Reply};
 use crate::{group, metadata, partition};
@@ -67,7 +67,7 @@ impl metadata::Machine {
 
     /// The old name of [`Self::partitions_blocking_drain`].
     #[deprecated(note = "renamed to `partitions_blocking_drain`")]
-    pub fn stuck_without(&self, id: BrokerId) -> impl Iterator<Item = (GroupId, &Partition)> {
+    pub fn stuck_without(&self, id: BrokerId) -> impl Iterator<Item = (RaftGroupId, &Partition)> {
         self.partitions_blocking_drain(id)
     }
 }

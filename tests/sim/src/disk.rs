@@ -47,12 +47,12 @@ impl TracedDisk {
 
     /// Returns a copy of the data that would survive a power failure now.
     pub(crate) fn durable(&self) -> SimDisk {
-        SimDisk::of(self.disk.look_at_durable(Image::clone))
+        SimDisk::of(self.disk.with_durable(Image::clone))
     }
 
     /// Calls `look` with the data that would survive a power failure now.
     pub(crate) fn look_at_durable<T>(&self, look: impl FnOnce(&Image) -> T) -> T {
-        self.disk.look_at_durable(look)
+        self.disk.with_durable(look)
     }
 
     /// Whether `look` holds for the durable data, either now or before it was wiped or corrupted.

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tidelog_client::admin::{Admin, BrokerFacts, ClusterFacts, TopicFacts};
+use tidelog_client::admin::{Admin, BrokerDescription, ClusterDescription, TopicDescription};
 use tidelog_client::{BrokerId, TopicName, TopicPartition};
 use tokio::time::{sleep, timeout};
 
@@ -44,7 +44,7 @@ enum Step {
 
 impl Step {
     /// Chooses an action from the broker's reported state.
-    fn next(known: &BrokerFacts, may_call_off: bool, dice: &mut Dice) -> Self {
+    fn next(known: &BrokerDescription, may_call_off: bool, dice: &mut Dice) -> Self {
         if known.draining && known.replicas == 0 {
             return Self::Remove;
         }
@@ -129,7 +129,7 @@ impl Stage {
         &self,
         step: Step,
         admin: &Admin,
-        cluster: &ClusterFacts,
+        cluster: &ClusterDescription,
         broker: BrokerId,
     ) -> String {
         match step {
@@ -152,7 +152,12 @@ impl Stage {
 
     /// Starts a drain. The cluster rejects it if too few brokers could take the replicas, so after
     /// faults end this cancels any drain that a storm left behind.
-    async fn drain_one(&self, admin: &Admin, cluster: &ClusterFacts, broker: BrokerId) -> String {
+    async fn drain_one(
+        &self,
+        admin: &Admin,
+        cluster: &ClusterDescription,
+        broker: BrokerId,
+    ) -> String {
         let told = timeout(OPERATOR_PATIENCE, admin.drain_broker(broker)).await;
         let other = cluster.brokers.iter().find(|known| known.draining);
         match other.filter(|_| now() >= self.plan.heal && !matches!(told, Ok(Ok(_)))) {
@@ -229,7 +234,7 @@ impl Stage {
     async fn seen_partitions(
         &self,
         admin: &Admin,
-        topic: TopicFacts,
+        topic: TopicDescription,
     ) -> Result<Vec<SeenPartition>, String> {
         let name = &topic.name;
         let place = |partition| TopicPartition { topic: name.clone(), partition };

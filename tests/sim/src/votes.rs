@@ -5,8 +5,8 @@ use std::path::Path;
 
 use tidelog_log::disk::{Disk, Open};
 use tidelog_log::sim::SimDisk;
-use tidelog_log::{GroupRecord, Vote, dump};
-use tidelog_types::{RaftGroupId, LogIndex, Term, TopicId};
+use tidelog_log::{Vote, VoteRecord, dump};
+use tidelog_types::{LogIndex, RaftGroupId, Term, TopicId};
 
 use crate::cluster::DATA_DIR;
 use crate::disk::TracedDisk;
@@ -35,7 +35,7 @@ pub(crate) fn is_of_topic(group: &RaftGroupId) -> bool {
     *group != RaftGroupId::METADATA && group.topic != TopicId::CONSUMER_GROUPS
 }
 
-fn records(disk: &TracedDisk) -> Result<Vec<(RaftGroupId, GroupRecord)>, String> {
+fn records(disk: &TracedDisk) -> Result<Vec<(RaftGroupId, VoteRecord)>, String> {
     let path = Path::new(DATA_DIR).join(FILE);
     let bytes = disk.look_at_durable(|image| image.bytes(&path).map(<[u8]>::to_vec));
     let Some(bytes) = bytes else { return Ok(Vec::new()) };

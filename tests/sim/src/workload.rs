@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tidelog_client::admin::{
-    Admin, BrokerFacts, NewTopic, PartitionFacts, PartitionMove, TopicFacts,
+    Admin, BrokerDescription, NewTopic, PartitionDescription, PartitionMove, TopicDescription,
 };
 use tidelog_client::{
     BrokerId, Client, PartitionId, Position, Record, TopicName, TopicPartition, Until,
@@ -275,7 +275,7 @@ impl Stage {
         let deadline = now() + SETTLES_WITHIN;
         loop {
             let told = timeout(OPERATOR_PATIENCE, admin.cluster()).await;
-            let is_empty = |broker: &BrokerFacts| !broker.draining || broker.replicas == 0;
+            let is_empty = |broker: &BrokerDescription| !broker.draining || broker.replicas == 0;
             if let Ok(Ok(cluster)) = &told
                 && cluster.brokers.iter().all(is_empty)
             {
@@ -293,7 +293,7 @@ impl Stage {
 
     /// Redirects moves that are stuck on a permanently lost broker to other brokers. While a move
     /// is stuck, the partition's earlier replicas cannot be removed.
-    async fn turn_round(&self, admin: &Admin, topic: &TopicFacts) {
+    async fn turn_round(&self, admin: &Admin, topic: &TopicDescription) {
         let Ok(Ok(cluster)) = timeout(OPERATOR_PATIENCE, admin.cluster()).await else { return };
         let is_gone =
             |id: &BrokerId| cluster.brokers.iter().any(|known| known.id == *id && !known.alive);
@@ -302,7 +302,8 @@ impl Stage {
         let mut moves = Vec::new();
         // A lost broker may still be listed as a voter from before the move, although it would have
         // to catch up as a learner.
-        let waits = |it: &&PartitionFacts| !it.is_settled() && it.replicas.iter().any(is_gone);
+        let waits =
+            |it: &&PartitionDescription| !it.is_settled() && it.replicas.iter().any(is_gone);
         for facts in topic.partitions.iter().filter(waits) {
             let mut replicas = facts.replicas.clone();
             replicas.retain(|id| !is_gone(id));
@@ -325,7 +326,7 @@ impl Stage {
         loop {
             let told = timeout(OPERATOR_PATIENCE, admin.describe_topic(&topic)).await;
             if let Ok(Ok(topic)) = &told
-                && topic.partitions.iter().all(PartitionFacts::is_settled)
+                && topic.partitions.iter().all(PartitionDescription::is_settled)
             {
                 return;
             }
@@ -348,14 +349,14 @@ impl Stage {
     async fn waits_for_the_lost<E>(
         &self,
         admin: &Admin,
-        told: &Result<Result<TopicFacts, E>, Elapsed>,
+        told: &Result<Result<TopicDescription, E>, Elapsed>,
     ) -> bool {
         let Ok(Ok(topic)) = told else { return false };
         let known = timeout(OPERATOR_PATIENCE, admin.cluster()).await;
         let Ok(Ok(cluster)) = known else { return false };
         let is_lost =
             |id: &BrokerId| cluster.brokers.iter().any(|known| known.id == *id && !known.alive);
-        let waits = |it: &PartitionFacts| {
+        let waits = |it: &PartitionDescription| {
             let named = [&it.replicas, &it.leaving_replicas, &it.joining_replicas];
             named.into_iter().flatten().any(is_lost)
         };

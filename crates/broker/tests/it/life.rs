@@ -121,7 +121,8 @@ async fn a_broker_that_waits_for_its_id_answers_over_http() {
     drop(until(listens).await);
     assert_eq!(get(&http, "/healthz").await, (200, "ok\n".to_owned()));
     for path in ["/readyz", "/metrics"] {
-        let answer = (503, "not ready: waiting for a seed to assign this broker an id\n".to_owned());
+        let answer =
+            (503, "not ready: waiting for a seed to assign this broker an id\n".to_owned());
         assert_eq!(get(&http, path).await, answer);
     }
     assert_eq!(get(&http, "/nothing").await.0, 404);

@@ -12,8 +12,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("proto", &["types"]),
     ("raft", &["log", "proto", "state", "types"]),
     ("core", &["log", "proto", "raft", "state", "types"]),
-// Without `raft`, `state` and `log`, a front end reaches partitions only through a session.
-("broker", &["core", "proto", "types"]),
+    // Without `raft`, `state` and `log`, a front end reaches partitions only through a session.
+    ("broker", &["core", "proto", "types"]),
     ("client", &["proto", "types"]),
     ("testing", &["broker", "types"]),
     ("cli", &["broker", "client", "log", "types"]),

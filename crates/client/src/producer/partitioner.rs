@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use tidelog_types::partitioner;
+
 /// Chooses the partition of a record that has a key. Records without a key bypass the partitioner:
 /// they stick to one partition until its batch is closed.
 pub trait Partitioner: Send + Sync + fmt::Debug + 'static {
@@ -16,32 +18,14 @@ pub struct Murmur2;
 
 impl Partitioner for Murmur2 {
     fn partition(&self, key: &[u8], partitions: u32) -> u32 {
-        (murmur2(key) & 0x7fff_ffff) % partitions
+        partitioner::partition_for_key(key, partitions)
     }
 }
 
 /// The 32-bit MurmurHash2 that Kafka's Java client uses, with its seed.
 #[must_use]
 pub fn murmur2(bytes: &[u8]) -> u32 {
-    const SEED: u32 = 0x9747_b28c;
-    const M: u32 = 0x5bd1_e995;
-    const R: u32 = 24;
-    let mut hash = SEED ^ bytes.len() as u32;
-    let mut words = bytes.chunks_exact(4);
-    for word in &mut words {
-        let mut k = u32::from_le_bytes([word[0], word[1], word[2], word[3]]).wrapping_mul(M);
-        k = (k ^ (k >> R)).wrapping_mul(M);
-        hash = hash.wrapping_mul(M) ^ k;
-    }
-    let rest = words.remainder();
-    for (place, byte) in rest.iter().enumerate() {
-        hash ^= u32::from(*byte) << (8 * place);
-    }
-    if !rest.is_empty() {
-        hash = hash.wrapping_mul(M);
-    }
-    hash = (hash ^ (hash >> 13)).wrapping_mul(M);
-    hash ^ (hash >> 15)
+    partitioner::murmur2(bytes)
 }
 
 #[cfg(test)]

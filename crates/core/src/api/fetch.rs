@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_raft::{Leadership, Partition, Read, ReadError, ReadPause, Role, Watermarks};
 use tidelog_types::batch::Info;
-use tidelog_types::{ErrorCode, RaftGroupId, Offset, Term};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 

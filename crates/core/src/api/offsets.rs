@@ -12,7 +12,7 @@ use tidelog_proto::v1::{
     ListedOffset, OffsetBound, OffsetSpec,
 };
 use tidelog_raft::{Partition, Watermarks};
-use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, Offset, Timestamp};
+use tidelog_types::{BrokerId, ErrorCode, Offset, RaftGroupId, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::position::{find_time, fresh_view, read_error, resolve, serving};

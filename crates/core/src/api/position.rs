@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, OffsetBound};
 use tidelog_raft::{Partition, ReadError, Watermarks};
-use tidelog_types::{ErrorCode, RaftGroupId, Offset, Timestamp};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, Timestamp};
 use tokio::time::timeout;
 
 use super::produce::propose_error;

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_raft::{PeerIdentity, handshake};
+use tidelog_raft::PeerIdentity;
 use tidelog_state::metadata::check_levels;
 use tidelog_types::{BrokerId, FeatureLevel, Incarnation, NodeId, canary};
 use tokio::time::{Instant, sleep};
@@ -196,7 +196,7 @@ async fn ask(config: &Config, env: &Environment, handshake: &Handshake) -> Respo
         let me = &me;
         async move {
             let address = one.address.to_string();
-            let answer = handshake(&*env.node.connector, &address, me).await;
+            let answer = tidelog_raft::handshake(&*env.node.connector, &address, me).await;
             (one.id, answer.map_err(|err| err.to_string()))
         }
     });
@@ -379,8 +379,8 @@ mod tests {
         }
     }
 
-    fn empty(id: u32) -> Introduction {
-        Introduction {
+    fn empty(id: u32) -> PeerIdentity {
+        PeerIdentity {
             broker: BrokerId(id),
             incarnation: None,
             cluster_id: None,
@@ -392,13 +392,13 @@ mod tests {
         }
     }
 
-    fn member(id: u32, cluster: &str, known: &[u32]) -> Introduction {
+    fn member(id: u32, cluster: &str, known: &[u32]) -> PeerIdentity {
         let known_brokers = known.iter().map(|id| BrokerId(*id)).collect();
-        Introduction { cluster_id: Some(cluster.to_owned()), known_brokers, ..empty(id) }
+        PeerIdentity { cluster_id: Some(cluster.to_owned()), known_brokers, ..empty(id) }
     }
 
-    fn decided(me: u32, answers: Vec<(u32, Option<Introduction>)>) -> Decision {
-        let answer = |(id, answer): (u32, Option<Introduction>)| {
+    fn decided(me: u32, answers: Vec<(u32, Option<PeerIdentity>)>) -> Decision {
+        let answer = |(id, answer): (u32, Option<PeerIdentity>)| {
             (BrokerId(id), answer.ok_or_else(|| "refused".to_owned()))
         };
         decide(&config(me), &answers.into_iter().map(answer).collect())
@@ -438,7 +438,7 @@ mod tests {
     /// respond before they have loaded their metadata. It must not form a second cluster.
     #[test]
     fn waits_for_restarted_brokers_to_catch_up() {
-        let back = |id| Introduction { incarnation: Some(FIRST), ..empty(id) };
+        let back = |id| PeerIdentity { incarnation: Some(FIRST), ..empty(id) };
         let one = vec![(2, Some(back(2))), (3, Some(empty(3)))];
         assert_eq!(decided(1, one), wait("broker 2 at h2:7171 to catch up"));
         let both = vec![(1, Some(member(1, "c", &[1]))), (3, Some(back(3)))];
@@ -453,7 +453,7 @@ mod tests {
         };
         let known = vec![(1, Some(member(1, "c", &[1, 2, 3]))), (3, None)];
         check(2, known, "disk was wiped");
-        let removed = Introduction { removed: true, ..member(1, "c", &[1, 3]) };
+        let removed = PeerIdentity { removed: true, ..member(1, "c", &[1, 3]) };
         check(2, vec![(1, Some(removed)), (3, None)], "set seeds instead");
         let two = vec![(1, Some(member(1, "c", &[1]))), (3, Some(member(3, "e", &[3])))];
         check(2, two, "broker 1 to c, broker 3 to e");
@@ -496,7 +496,7 @@ mod tests {
         let founding = |mine, two: Option<FeatureLevels>, three: Option<FeatureLevels>| {
             let handshake = Handshake::new(&config, mine, None);
             for (id, said) in [(2, two), (3, three)] {
-                let said = said.map(|levels| Introduction { levels, ..empty(id) });
+                let said = said.map(|levels| PeerIdentity { levels, ..empty(id) });
                 said.iter().for_each(|said| handshake.hear(said));
             }
             initial_feature_level(&config, &handshake)
@@ -504,7 +504,7 @@ mod tests {
         let newest = |level| Ok(Some(FeatureLevel(level)));
         assert_eq!(founding(levels(1, 2), Some(levels(1, 2)), Some(levels(1, 3))), newest(2));
         assert_eq!(
-            founding(levels(1, 2), Some(FeatureLevels::UNSAID), Some(levels(1, 3))),
+            founding(levels(1, 2), Some(FeatureLevels::UNREPORTED), Some(levels(1, 3))),
             newest(1)
         );
         assert_eq!(founding(levels(1, 2), Some(levels(1, 2)), None), Ok(None));
@@ -517,7 +517,7 @@ mod tests {
         let config = config(1);
         let refused = |mine, level: Option<u32>| {
             let handshake = Handshake::new(&config, mine, None);
-            let other = Introduction { feature_level: level.map(FeatureLevel), ..empty(2) };
+            let other = PeerIdentity { feature_level: level.map(FeatureLevel), ..empty(2) };
             check_feature_level(&config, &handshake, [&empty(3), &other])
                 .map_err(|err| err.to_string())
         };

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_raft::{PeerIdentity, handshake};
+use tidelog_raft::PeerIdentity;
 use tidelog_state::metadata::{Command, Outcome, decode_reply};
 use tidelog_types::{BrokerId, ErrorCode, Incarnation, NodeId};
 use tokio::time::sleep;
@@ -140,7 +140,7 @@ pub(crate) async fn ask(config: &Config, env: &Environment, handshake: &Handshak
         let me = &me;
         async move {
             let address = seed.to_string();
-            let answer = handshake(&*env.node.connector, &address, me).await;
+            let answer = tidelog_raft::handshake(&*env.node.connector, &address, me).await;
             (address, answer.map_err(|err| err.to_string()))
         }
     });
@@ -232,8 +232,8 @@ mod tests {
         }
     }
 
-    fn member(id: u32, cluster: Option<&str>, known: &[u32]) -> Result<Introduction, String> {
-        Ok(Introduction {
+    fn member(id: u32, cluster: Option<&str>, known: &[u32]) -> Result<PeerIdentity, String> {
+        Ok(PeerIdentity {
             broker: BrokerId(id),
             incarnation: Some(Incarnation(1)),
             cluster_id: cluster.map(str::to_owned),
@@ -245,11 +245,11 @@ mod tests {
         })
     }
 
-    fn not_caught_up(id: u32) -> Result<Introduction, String> {
-        Ok(Introduction { feature_level: None, ..member(id, Some("c"), &[1, 2, 3])? })
+    fn not_caught_up(id: u32) -> Result<PeerIdentity, String> {
+        Ok(PeerIdentity { feature_level: None, ..member(id, Some("c"), &[1, 2, 3])? })
     }
 
-    fn decided(answers: [Result<Introduction, String>; 2]) -> Result<Option<String>, String> {
+    fn decided(answers: [Result<PeerIdentity, String>; 2]) -> Result<Option<String>, String> {
         let addresses = ["h1:7171", "h2:7171"].map(str::to_owned);
         decide(&config(), &addresses.into_iter().zip(answers).collect())
     }

@@ -11,7 +11,7 @@ use tidelog_raft::{
     BackgroundLimits, CompactionConfig, Error as RaftError, Metadata, Node, NodeConfig,
     ScrubConfig, with_sources,
 };
-use tidelog_types::{RaftGroupId, NodeId};
+use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

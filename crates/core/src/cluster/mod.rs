@@ -15,7 +15,7 @@ use std::time::Duration;
 use tidelog_proto::v1::{Error, LeaderHint};
 use tidelog_raft::{Leadership, Metadata, Node, PeerStatus, Role};
 use tidelog_state::metadata::{Broker, Machine, Software};
-use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, NodeId, PartitionId, TopicId};
+use tidelog_types::{BrokerId, ErrorCode, NodeId, PartitionId, RaftGroupId, TopicId};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 

@@ -13,7 +13,7 @@ use tidelog_state::metadata::{
     Broker, Command, Machine, Partition, Plan, PlanInputs, REPLICATION_FACTOR_DEFAULT_MAX,
     evacuate, widen,
 };
-use tidelog_types::{BrokerId, RaftGroupId, NodeId, TopicId};
+use tidelog_types::{BrokerId, NodeId, RaftGroupId, TopicId};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -181,7 +181,8 @@ fn free_move_slots(
     from: &BTreeSet<BrokerId>,
     live: &BTreeSet<BrokerId>,
 ) -> usize {
-    let counts = |(_, partition): &(RaftGroupId, &Partition)| is_moving(machine, partition, from, live);
+    let counts =
+        |(_, partition): &(RaftGroupId, &Partition)| is_moving(machine, partition, from, live);
     MOVING_MAX.saturating_sub(machine.live_partitions().filter(counts).count())
 }
 

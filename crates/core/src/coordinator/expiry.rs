@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use tidelog_raft::{CommandError, Coordinator};
 use tidelog_state::group::{Command, Group, Member, OffsetChange};
 use tidelog_state::metadata::{Machine, TopicState};
-use tidelog_types::{RaftGroupId, GroupName, MemberId, TopicId};
+use tidelog_types::{GroupName, MemberId, RaftGroupId, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
@@ -145,7 +145,11 @@ async fn propose_all(coordinator: &Coordinator, commands: &[Command]) -> bool {
 }
 
 /// The commands that expire members whose session or rebalance timeout has passed.
-fn expire_commands(core: &Core, id: RaftGroupId, groups: &[(GroupName, Arc<Group>)]) -> Vec<Command> {
+fn expire_commands(
+    core: &Core,
+    id: RaftGroupId,
+    groups: &[(GroupName, Arc<Group>)],
+) -> Vec<Command> {
     let slow = |group: &GroupName, name: &MemberId, member: &Member| {
         let revoking = core.sessions.revoking(id, group, name, member.revoking_since);
         revoking > member.rebalance_timeout

@@ -12,7 +12,7 @@ use tidelog_proto::v1::{
     ListOffsetsItem, ListOffsetsRequest, ListOffsetsResult, ListedOffset, OffsetBound, OffsetSpec,
 };
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{RaftGroupId, GroupName, NodeId, Offset, Timestamp};
+use tidelog_types::{GroupName, NodeId, Offset, RaftGroupId, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -19,7 +19,9 @@ use std::sync::Arc;
 use tidelog_proto::v1::Error;
 use tidelog_raft::{Coordinator, Leadership, Role};
 use tidelog_state::metadata::{Command, Machine};
-use tidelog_types::{CONSUMER_GROUPS_TOPIC, ErrorCode, RaftGroupId, GroupName, PartitionId, TopicId};
+use tidelog_types::{
+    CONSUMER_GROUPS_TOPIC, ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId,
+};
 use tokio::time::Instant;
 use tracing::info;
 

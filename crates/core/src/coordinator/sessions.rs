@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{RaftGroupId, GroupName, MemberId, Term, Timestamp};
+use tidelog_types::{GroupName, MemberId, RaftGroupId, Term, Timestamp};
 use tokio::time::Instant;
 
 /// The heartbeat times for all coordinators that this broker leads.

@@ -9,7 +9,7 @@ use tidelog_raft::{
     Target, Throttle, TransferError,
 };
 use tidelog_types::sync::RwLockExt;
-use tidelog_types::{RaftGroupId, NodeId, Term, TopicName};
+use tidelog_types::{NodeId, RaftGroupId, Term, TopicName};
 use tokio::sync::watch;
 
 use crate::config::LimitsConfig;

@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{Bootstrap, Configs, Error as RaftError, PartitionConfig, with_sources};
 use tidelog_state::metadata::{Command, Machine, Partition, TopicState};
-use tidelog_types::{RaftGroupId, LogIndex, NodeId, PartitionId, TopicId, TopicName, canary};
+use tidelog_types::{LogIndex, NodeId, PartitionId, RaftGroupId, TopicId, TopicName, canary};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 

@@ -1098,7 +1098,7 @@ pub struct RecoveredGroup {
     /// The offset after the last surviving record. 0 if there are no records.
     #[prost(int64, tag = "3")]
     pub end_offset: i64,
-    /// The highest offset that the broker knows to have been committed.
+    /// The high watermark as the broker knows it.
     #[prost(int64, tag = "4")]
     pub high_watermark: i64,
     /// Append time of the last surviving entry, in milliseconds since the Unix epoch.

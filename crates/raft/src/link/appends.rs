@@ -7,7 +7,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftResponse};
-use tidelog_types::{RaftGroupId, LogPosition, Term};
+use tidelog_types::{LogPosition, RaftGroupId, Term};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::network::{Link, RpcError, unreachable};

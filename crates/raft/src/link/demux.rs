@@ -17,7 +17,7 @@ use openraft::raft::{
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftRequest, RaftResponse};
-use tidelog_types::{RaftGroupId, LogIndex, NodeId, Term};
+use tidelog_types::{LogIndex, NodeId, RaftGroupId, Term};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
@@ -195,11 +195,11 @@ impl Demux {
         handler: &Arc<dyn RequestHandler>,
     ) -> bool {
         let (log, takes_records) = (handler.log(), self.groups.takes_records());
-        let waits = log.waits_for_room();
+        let waits = log.waits_for_space();
         if takes_records && !waits {
             return false;
         }
-        let last = log.frontier().last.map_or(0, |last| last.index.0);
+        let last = log.log_tail().last.map_or(0, |last| last.index.0);
         let is_rejected = |entry: &Entry| {
             let is_records = matches!(entry.payload, EntryPayload::Normal(Proposal::Records(_)));
             (waits || is_records) && entry.position().index.0 > last

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tidelog_log::disk::{self, Disk};
-use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Term, Timestamp, canary};
+use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp, canary};
 use tokio::sync::{Mutex, watch};
 
 use crate::environment::executor::{self, Executor};

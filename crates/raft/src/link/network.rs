@@ -15,11 +15,11 @@ use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use tidelog_log::StartPoint;
+use tidelog_log::Checkpoint;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
-use tidelog_types::{RaftGroupId, LogPosition, NodeId};
+use tidelog_types::{LogPosition, NodeId, RaftGroupId};
 use tokio::time::timeout;
 
 use super::appends::Appends;
@@ -224,7 +224,7 @@ impl NetTransferLeader<TypeConfig> for Link {
 }
 
 impl NetSnapshot<TypeConfig> for Link {
-    type SnapshotData = StartPoint;
+    type SnapshotData = Checkpoint;
 
     async fn full_snapshot(
         &mut self,

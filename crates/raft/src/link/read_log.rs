@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::StreamExt;
 use smallvec::SmallVec;
-use tidelog_log::{self as log, Kind, Log, NewEntry, StartPoint};
+use tidelog_log::{self as log, Checkpoint, Kind, Log, NewEntry};
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
-use tidelog_types::{RaftGroupId, LogIndex, LogPosition, Offset, Term, Timestamp};
+use tidelog_types::{LogIndex, LogPosition, Offset, RaftGroupId, Term, Timestamp};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
@@ -79,11 +79,11 @@ async fn send(
     };
     // Read the log's end after confirming leadership, so that it covers every entry committed so
     // far.
-    let (first, last) = (log.first_index(), log.frontier().next_index());
+    let (first, last) = (log.first_index(), log.log_tail().next_index());
     let end = until.map_or(last, |until| until.min(last));
     let start =
         if first > from && until.is_none() { oldest_start(log, executor).await? } else { None };
-    let bytes = start.as_ref().map(StartPoint::encode).unwrap_or_default();
+    let bytes = start.as_ref().map(Checkpoint::encode).unwrap_or_default();
     let header = v1::ReadLogHeader {
         vote: vote.as_ref().map(wire::vote_out),
         start_bytes: bytes.len() as u64,
@@ -115,9 +115,9 @@ async fn send(
 async fn oldest_start(
     log: &Arc<Log>,
     executor: &Arc<dyn Executor>,
-) -> Result<Option<StartPoint>, Status> {
+) -> Result<Option<Checkpoint>, Status> {
     let log = Arc::clone(log);
-    let read = executor::run(&**executor, move || log.oldest_start()).await;
+    let read = executor::run(&**executor, move || log.oldest_checkpoint()).await;
     read?.map_err(|err| Status::internal(err.to_string()))
 }
 
@@ -180,7 +180,7 @@ pub(crate) struct LogStream {
     /// The leader's vote, if the request had no end index.
     pub(crate) vote: Option<Vote>,
     /// The checkpoint at which the entries start, if the requested ones were already purged.
-    pub(crate) start: Option<StartPoint>,
+    pub(crate) start: Option<Checkpoint>,
     /// The first index of the source log.
     pub(crate) first: LogIndex,
     /// The index after the last entry.
@@ -240,7 +240,7 @@ impl LogStream {
 async fn read_start(
     stream: &mut Streaming<v1::ReadLogResponse>,
     bytes: u64,
-) -> Result<Option<StartPoint>, Status> {
+) -> Result<Option<Checkpoint>, Status> {
     if bytes == 0 {
         return Ok(None);
     }
@@ -254,6 +254,6 @@ async fn read_start(
         let part = part.ok_or_else(|| Status::data_loss("the checkpoint is incomplete"))?;
         start.extend_from_slice(&part.start);
     }
-    let start = StartPoint::decode(&start.freeze());
+    let start = Checkpoint::decode(&start.freeze());
     start.map(Some).map_err(|err| Status::data_loss(err.to_string()))
 }

@@ -10,10 +10,10 @@ use openraft::errors::Fatal;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
-use tidelog_log::{Log, StartPoint};
+use tidelog_log::{Checkpoint, Log};
 use tidelog_proto::v1::raft_service_server::RaftService;
 use tidelog_proto::v1::{self, ExchangeResponse, RaftResponse};
-use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Term, Timestamp};
+use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
@@ -68,7 +68,7 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
     /// Starts an election without waiting for the current leader's lease to expire.
     fn campaign(&self) -> BoxFuture<'static, Result<(), String>>;
     /// Installs a checkpoint as a snapshot.
-    fn install(&self, vote: Vote, start: StartPoint) -> BoxFuture<'static, Result<Vote, String>>;
+    fn install(&self, vote: Vote, start: Checkpoint) -> BoxFuture<'static, Result<Vote, String>>;
     /// Confirms with a quorum that this replica is the leader, and returns its vote.
     fn confirm(&self) -> BoxFuture<'static, Result<Vote, String>>;
     /// The replica's log.
@@ -332,7 +332,7 @@ impl RaftService for RaftServer {
             }
             bytes.extend_from_slice(&part.data);
         }
-        let start = StartPoint::decode(&bytes.freeze()).map_err(|err| malformed(&err))?;
+        let start = Checkpoint::decode(&bytes.freeze()).map_err(|err| malformed(&err))?;
         let handler = groups.handler(group).ok_or_else(|| Status::unavailable(not_here(group)))?;
         let vote = handler.install(vote, start).await.map_err(Status::unavailable)?;
         Ok(Response::new(v1::InstallSnapshotResponse { vote: Some(wire::vote_out(&vote)) }))

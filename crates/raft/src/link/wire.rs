@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use tidelog_log::{self as log, Kind};
 use tidelog_proto::v1;
 use tidelog_types::batch::{self, Info};
-use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Term, Timestamp};
+use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp};
 
 use crate::config::{Entry, LogId, Payload, Proposal, Records, TypeConfig, Vote, log_id, position};
 use crate::store::membership_codec;

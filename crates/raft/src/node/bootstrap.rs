@@ -54,15 +54,15 @@ pub(super) fn first_membership(voters: BTreeSet<NodeId>) -> io::Result<NewEntry>
 
 /// Appends the `first` entry to a log that has never had an entry, and waits for the fsync.
 pub(super) async fn write_if_missing(log: &Arc<Log>, first: NewEntry) -> io::Result<()> {
-    if log.frontier().last.is_some() || log.purged().is_some() {
+    if log.log_tail().last.is_some() || log.purged().is_some() {
         return Ok(());
     }
     let (done, written) = completion::channel();
     // Fail on a full disk instead of waiting. Our caller blocks other work, and will retry.
-    log.be_patient(false);
+    log.set_wait_on_full_disk(false);
     log.append(vec![first], done).map_err(io::Error::other)?;
     written.await?;
-    log.be_patient(true);
+    log.set_wait_on_full_disk(true);
     Ok(())
 }
 

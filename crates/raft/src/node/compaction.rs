@@ -232,7 +232,7 @@ impl Shared {
 
 /// Whether nothing has been appended for `IDLE`.
 fn is_idle(log: &Log, now: Timestamp) -> bool {
-    let idle = now.0.saturating_sub(log.frontier().append_time.0);
+    let idle = now.0.saturating_sub(log.log_tail().append_time.0);
     idle >= i64::try_from(IDLE.as_millis()).unwrap_or(i64::MAX)
 }
 

@@ -106,20 +106,20 @@ pub(crate) async fn monitor_disk(monitor: DiskMonitor, space: watch::Sender<Disk
             }
         }
         let before = *space.borrow();
-        let waiting = votes.room().awaited_by();
-        let now = match oldest.update(votes.underway().oldest()) {
+        let waiting = votes.space_waiters().waiter_count();
+        let now = match oldest.update(votes.in_flight().oldest()) {
             true => DiskSpace::Hangs,
             false => level(before, free, free_min, waiting),
         };
         if space.send_if_modified(|known| std::mem::replace(known, now) != now) {
             log_change(before, now, free, free_min, waiting);
         }
-        votes.room().try_again(&*flusher);
+        votes.space_waiters().try_again(&*flusher);
         let is_idle = || {
             now == DiskSpace::Enough
                 && votes.stats().synced_bytes() == written
-                && votes.underway().oldest().is_none()
-                && votes.room().awaited_by() == 0
+                && votes.in_flight().oldest().is_none()
+                && votes.space_waiters().waiter_count() == 0
         };
         ticker.tick(CHECK_INTERVAL).await;
         while is_idle() && Instant::now() < idle_until {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
-use tidelog_types::{RaftGroupId, NodeId, Term};
+use tidelog_types::{NodeId, RaftGroupId, Term};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 

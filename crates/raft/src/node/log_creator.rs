@@ -61,7 +61,7 @@ mod tests {
     use tidelog_log::flusher::InlineFlusher;
     use tidelog_log::sim::SimDisk;
     use tidelog_log::{CacheBudget, Config, Env, VotesLog};
-    use tidelog_types::{RaftGroupId, NodeId, PartitionId, TopicId};
+    use tidelog_types::{NodeId, PartitionId, RaftGroupId, TopicId};
 
     use super::*;
     use crate::environment::executor::Job;
@@ -94,7 +94,8 @@ mod tests {
     async fn each_gets_its_own_log_or_failure_and_the_votes_are_synced_once() {
         let (env, log_creator, queue) = (env(), Arc::<LogCreator>::default(), Queue::default());
         let config = Config::new(Arc::new(CacheBudget::new(1 << 20)));
-        let groups = [0, 1, 2].map(|partition| RaftGroupId::new(TopicId(1), PartitionId(partition)));
+        let groups =
+            [0, 1, 2].map(|partition| RaftGroupId::new(TopicId(1), PartitionId(partition)));
         Log::create(env.clone(), groups[1], config.clone()).unwrap();
         let syncs = env.votes.stats().syncs();
 

@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
-use tidelog_types::{RaftGroupId, NodeId, Timestamp};
+use tidelog_types::{NodeId, RaftGroupId, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;

@@ -40,11 +40,11 @@ pub(super) async fn delete_when_low(shared: Arc<Shared>) {
 }
 
 async fn keep(shared: &Shared, log: Arc<Log>, max: usize) {
-    if !log.age_spares(max) {
+    if !log.age_recycled(max) {
         return;
     }
     let group = log.group();
-    let dropped = shared.blocking(move || log.drop_spares());
+    let dropped = shared.blocking(move || log.drop_recycled());
     let Ok(dropped) = timeout(TIMEOUT, dropped).await else { return };
     if let Err(err) = dropped.and_then(|dropped| dropped.map_err(io::Error::other)) {
         warn!(%group, %err, "cannot remove recycled segment files");

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use openraft::Raft;
 use tidelog_log::{self as log, Log, NewEntry, NewLog};
 use tidelog_state::group;
-use tidelog_types::{RaftGroupId, LogIndex, NodeId, Term};
+use tidelog_types::{LogIndex, NodeId, RaftGroupId, Term};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tracing::{error, warn};
@@ -193,9 +193,13 @@ impl Node {
     ///
     /// # Errors
     /// The disk failed.
-    pub async fn delete_replica(&self, group: RaftGroupId, released: LogIndex) -> Result<(), Error> {
+    pub async fn delete_replica(
+        &self,
+        group: RaftGroupId,
+        released: LogIndex,
+    ) -> Result<(), Error> {
         let _lock = self.shared.replica_locks.lock(group).await;
-        if self.shared.votes.waits_for_room() {
+        if self.shared.votes.waits_for_space() {
             // The deletion could not be recorded now, and waiting for that would block other work.
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }

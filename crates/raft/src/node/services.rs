@@ -8,7 +8,7 @@ use tidelog_log::Log;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
-use tidelog_types::{RaftGroupId, NodeId, Term, Timestamp};
+use tidelog_types::{NodeId, RaftGroupId, Term, Timestamp};
 use tokio::time::timeout;
 use tonic::Status;
 

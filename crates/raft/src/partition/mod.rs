@@ -20,7 +20,7 @@ use bytes::Bytes;
 use tidelog_log::CacheBudget;
 use tidelog_state::partition::Command;
 use tidelog_types::batch::Info;
-use tidelog_types::{RaftGroupId, Offset, Timestamp, canary};
+use tidelog_types::{Offset, RaftGroupId, Timestamp, canary};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::sequencing::requests::{Append, Appended, ControlRequest, ProposeError, Reply};
@@ -120,7 +120,7 @@ impl Partition {
         match *self.space.borrow() {
             DiskSpace::Hangs => return Err(ProposeError::DiskHangs),
             space if space > DiskSpace::Enough => return Err(ProposeError::StorageFull),
-            _ if self.replica.log.waits_for_room() => return Err(ProposeError::StorageFull),
+            _ if self.replica.log.waits_for_space() => return Err(ProposeError::StorageFull),
             _ if self.cache.is_overrun() => return Err(ProposeError::Overloaded),
             _ => {}
         }

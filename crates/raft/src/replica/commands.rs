@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use openraft::errors::{ClientWriteError, RaftError};
-use tidelog_state::metadata::Refusal;
+use tidelog_state::metadata::Rejection;
 use tidelog_types::{ErrorCode, NodeId};
 
 use super::{Rejected, Replica};
@@ -30,7 +30,7 @@ pub enum CommandError {
     },
     /// The state machine rejected the command.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] Rejection),
     /// The command may still take effect. Every command is safe to retry.
     #[error("the write may or may not have been committed")]
     Unknown,
@@ -48,11 +48,11 @@ pub(crate) async fn propose(
             "the request is {} bytes, which exceeds the limit of {COMMAND_BYTES_MAX} bytes",
             body.len()
         );
-        return Err(Refusal { code: ErrorCode::MessageTooLarge, message }.into());
+        return Err(Rejection { code: ErrorCode::MessageTooLarge, message }.into());
     }
     // With a full disk, the followers still commit entries while the leader's copies pile up in
     // memory. Bound that backlog.
-    if replica.log.waits_for_room() && replica.log.unsynced() > WAITING_MAX {
+    if replica.log.waits_for_space() && replica.log.unsynced() > WAITING_MAX {
         return Err(CommandError::NotLeader { hint: None });
     }
     replica.wake_leader().await;

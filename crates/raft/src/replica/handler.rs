@@ -9,7 +9,7 @@ use openraft::errors::Fatal;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
-use tidelog_log::{Log, StartPoint};
+use tidelog_log::{Checkpoint, Log};
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
 use tracing::debug;
 
@@ -139,7 +139,7 @@ impl RequestHandler for Replica {
         self.quiescence.follow(leader, term, list, || self.has_all_of(leader, term, last))
     }
 
-    fn install(&self, vote: Vote, start: StartPoint) -> BoxFuture<'static, Result<Vote, String>> {
+    fn install(&self, vote: Vote, start: Checkpoint) -> BoxFuture<'static, Result<Vote, String>> {
         let raft = self.raft.clone();
         self.quiescence.wake();
         Box::pin(async move {

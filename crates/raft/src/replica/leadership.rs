@@ -8,7 +8,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
 use tidelog_log::Log;
-use tidelog_types::{RaftGroupId, NodeId, Term, canary};
+use tidelog_types::{NodeId, RaftGroupId, Term, canary};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info};

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use openraft::{Raft, RaftMetrics};
 use tidelog_log::Log;
-use tidelog_types::{RaftGroupId, NodeId, Term};
+use tidelog_types::{NodeId, RaftGroupId, Term};
 use tokio::sync::watch;
 use tracing::debug;
 
@@ -215,7 +215,7 @@ impl Replica {
         let (group, closing) = (self.group, Arc::clone(&self.closing));
         Box::pin(async move {
             // Abort any wait for disk space or a repair, or openraft would never stop.
-            log.be_patient(false);
+            log.set_wait_on_full_disk(false);
             closing.send_replace(true);
             if let Err(err) = raft.shutdown().await {
                 debug!(%group, %err, "Raft had already stopped");

@@ -53,7 +53,7 @@ impl Replica {
         let silent = self.quiescence.silent().unwrap_or_else(|| silent.collect());
         RaftStatus {
             leadership: *self.leadership.borrow(),
-            last: self.log.frontier().last,
+            last: self.log.log_tail().last,
             committed: at(&metrics.local_committed),
             applied: at(&metrics.last_applied),
             purged: self.log.purged(),

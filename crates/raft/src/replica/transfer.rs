@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use openraft::errors::Fatal;
-use tidelog_types::{RaftGroupId, LogIndex, NodeId, Term};
+use tidelog_types::{LogIndex, NodeId, RaftGroupId, Term};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
@@ -153,7 +153,11 @@ impl Replica {
 
 /// Asks the first reachable node in `successors` to campaign, because the local leader is stopping
 /// or has stopped.
-pub(crate) async fn ask_successor(group: RaftGroupId, successors: Vec<NodeId>, node: &dyn NodeContext) {
+pub(crate) async fn ask_successor(
+    group: RaftGroupId,
+    successors: Vec<NodeId>,
+    node: &dyn NodeContext,
+) {
     for successor in successors {
         if node.is_live(successor) && node.campaign(group, successor).await {
             return;

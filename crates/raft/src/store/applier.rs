@@ -13,7 +13,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
-use tidelog_log::{Error, Frontier, Log, StartPoint};
+use tidelog_log::{Checkpoint, Error, Log, LogTail};
 use tidelog_state::partition;
 use tidelog_types::{LogIndex, LogPosition, Offset, canary, failpoint};
 use tracing::debug;
@@ -60,7 +60,7 @@ pub(crate) struct Applier {
     pub(crate) machine: Box<dyn Machine>,
     pub(crate) applied: Option<LogPosition>,
     /// The log's tail state as of `applied`.
-    frontier: Frontier,
+    frontier: LogTail,
     membership: StoredMembership,
     /// The last snapshot that was built or installed, which openraft expects to get back. Shared
     /// with the builders.
@@ -74,7 +74,7 @@ enum Current {
     Segment(LogIndex),
     /// A checkpoint from the leader. No local segment starts there, because the log already had its
     /// last entry.
-    Installed(StartPoint),
+    Installed(Checkpoint),
 }
 
 impl Current {
@@ -94,14 +94,14 @@ impl Applier {
     /// entries.
     pub(crate) fn open(store: LogStore, machine: Box<dyn Machine>) -> io::Result<Self> {
         let (log, executor) = store.parts();
-        let start = log.newest_start().map_err(io::Error::other)?;
+        let start = log.newest_checkpoint().map_err(io::Error::other)?;
         let mut applier = Self {
             log,
             executor,
             store,
             machine,
             applied: None,
-            frontier: Frontier::default(),
+            frontier: LogTail::default(),
             membership: StoredMembership::default(),
             snapshot: Arc::default(),
         };
@@ -111,7 +111,7 @@ impl Applier {
         Ok(applier)
     }
 
-    fn restore(&mut self, start: &StartPoint) -> io::Result<()> {
+    fn restore(&mut self, start: &Checkpoint) -> io::Result<()> {
         let mut rest = &start.machine[..];
         self.membership = membership_codec::decode_stored(&mut rest).map_err(io::Error::other)?;
         self.machine.restore(rest)?;
@@ -133,11 +133,11 @@ impl Applier {
 
     fn apply_entry(&mut self, entry: &Entry) -> io::Result<Outcome> {
         let at = entry.position();
-        if self.log.starts_at(at.index) {
+        if self.log.needs_checkpoint_at(at.index) {
             let machine = self.encode();
             let frontier = self.frontier;
-            let start = StartPoint { index: at.index, frontier, machine };
-            self.log.put_start(start).map_err(io::Error::other)?;
+            let start = Checkpoint { index: at.index, frontier, machine };
+            self.log.put_checkpoint(start).map_err(io::Error::other)?;
         }
         if let EntryPayload::Membership(members) = &entry.payload {
             self.membership = StoredMembership::new(Some(entry.log_id()), members.clone());
@@ -149,7 +149,7 @@ impl Applier {
                 header.next_offset() >= self.frontier.next_offset,
                 "offsets moved back at {at}"
             );
-            self.frontier = header.frontier();
+            self.frontier = header.log_tail();
         }
         self.applied = Some(at);
         Ok(outcome)
@@ -177,7 +177,7 @@ impl Applier {
 }
 
 /// Converts a checkpoint to openraft's snapshot. Returns `None` for the checkpoint of an empty log.
-pub(crate) fn as_snapshot(start: StartPoint) -> io::Result<Option<Snapshot>> {
+pub(crate) fn as_snapshot(start: Checkpoint) -> io::Result<Option<Snapshot>> {
     let Some(last) = start.frontier.last else { return Ok(None) };
     let membership =
         membership_codec::decode_stored(&mut &start.machine[..]).map_err(io::Error::other)?;
@@ -186,7 +186,7 @@ pub(crate) fn as_snapshot(start: StartPoint) -> io::Result<Option<Snapshot>> {
 }
 
 impl RaftStateMachine<TypeConfig> for Applier {
-    type SnapshotData = StartPoint;
+    type SnapshotData = Checkpoint;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -238,7 +238,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             return Some(self.get_snapshot_builder().await);
         }
         let index = self.snapshot_index()?;
-        match self.store.read(Duration::ZERO, move |log| log.start_at(index)).await {
+        match self.store.read(Duration::ZERO, move |log| log.checkpoint_at(index)).await {
             Ok(Ok(start)) => {
                 let start = Some(Ok(Some(start)));
                 Some(Builder { start, snapshot: Arc::clone(&self.snapshot) })
@@ -253,7 +253,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     /// Installs a checkpoint from the leader. If the log has the checkpoint's last entry, it keeps
     /// its entries, which may count towards a quorum. Otherwise it is replaced by an empty log that
     /// starts at the checkpoint.
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, start: StartPoint) -> io::Result<()> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, start: Checkpoint) -> io::Result<()> {
         let Some(last) = meta.last_log_id.as_ref().map(position) else {
             return Err(io::Error::other("snapshot without a position"));
         };
@@ -299,20 +299,20 @@ impl RaftStateMachine<TypeConfig> for Applier {
 async fn retained_start(
     store: &LogStore,
     wanted: Option<LogIndex>,
-) -> io::Result<Option<StartPoint>> {
+) -> io::Result<Option<Checkpoint>> {
     let found = store.read(CHECKPOINT_REPAIR_TIMEOUT, move |log| find_start(log, wanted)).await?;
     found.map_err(io::Error::other)
 }
 
-fn find_start(log: &Log, wanted: Option<LogIndex>) -> Result<Option<StartPoint>, Error> {
+fn find_start(log: &Log, wanted: Option<LogIndex>) -> Result<Option<Checkpoint>, Error> {
     if let Some(index) = wanted {
-        match log.start_at(index) {
+        match log.checkpoint_at(index) {
             Err(Error::Gone { .. }) => {}
             found => return found.map(Some),
         }
     }
     loop {
-        match log.oldest_start() {
+        match log.oldest_checkpoint() {
             Err(Error::Gone { .. }) => {}
             found => return found,
         }
@@ -323,12 +323,12 @@ fn find_start(log: &Log, wanted: Option<LogIndex>) -> Result<Option<StartPoint>,
 /// stop openraft.
 pub(crate) struct Builder {
     /// Taken by the first call to `build_snapshot`.
-    start: Option<io::Result<Option<StartPoint>>>,
+    start: Option<io::Result<Option<Checkpoint>>>,
     snapshot: Arc<Mutex<Option<Current>>>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    type SnapshotData = StartPoint;
+    type SnapshotData = Checkpoint;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         // This should not happen: cleaning triggers a snapshot only if a checkpoint exists, and a

@@ -8,7 +8,7 @@ use std::{fmt, io};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader};
 use tidelog_log::{self as log, Log, VotesLog};
-use tidelog_types::{RaftGroupId, LogIndex, canary, failpoint};
+use tidelog_types::{LogIndex, RaftGroupId, canary, failpoint};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
@@ -186,7 +186,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        let wanted = bounds(&range, self.log.frontier().last.map(|last| last.index));
+        let wanted = bounds(&range, self.log.log_tail().last.map(|last| last.index));
         let mut entries: Vec<Entry> = Vec::new();
         while entries.len() < (wanted.end.0.saturating_sub(wanted.start.0)) as usize {
             let from = wanted.start.plus(entries.len() as u64);
@@ -239,7 +239,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let purged = self.log.purged().map(log_id);
-        let last = self.log.frontier().last.map(log_id);
+        let last = self.log.log_tail().last.map(log_id);
         Ok(LogState { last_purged_log_id: purged, last_log_id: last.or(purged) })
     }
 
@@ -264,8 +264,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// openraft rejects.
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let saved = self.votes.get(self.group).and_then(|record| record.commit);
-        let start = self.log.newest_start_position();
-        let last = self.log.frontier().last;
+        let start = self.log.newest_checkpoint_position();
+        let last = self.log.log_tail().last;
         // A checkpoint is written only for applied entries, so its position is committed too.
         if canary!(SavedCommitTrusted) {
             return Ok(saved.max(start).map(log_id));

@@ -10,7 +10,7 @@ use tidelog_log::disk::Disk;
 use tidelog_log::flusher::StepFlusher;
 use tidelog_log::sim::SimDisk;
 use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
-use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Term};
+use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, Term};
 
 use super::log_store::LogStore;
 use crate::config::{Entry, Payload, Vote, log_id};

@@ -22,8 +22,8 @@ use tempfile::TempDir;
 use tidelog_log::disk::{Disk, OsDisk};
 use tidelog_log::flusher::ThreadFlusher;
 use tidelog_log::sim::SimDisk;
-use tidelog_log::{self as log, CacheBudget, Frontier, Log, StartPoint, VotesLog};
-use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Term};
+use tidelog_log::{self as log, CacheBudget, Checkpoint, Log, LogTail, VotesLog};
+use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, Term};
 use tokio::sync::watch;
 
 use super::applier::{Applier, as_snapshot};
@@ -118,16 +118,16 @@ impl RaftLogStorage<TypeConfig> for Padded {
 /// This wrapper snapshots the current state and delegates everything else to the applier.
 struct Pointed {
     applier: Applier,
-    built: Arc<Mutex<Option<StartPoint>>>,
+    built: Arc<Mutex<Option<Checkpoint>>>,
 }
 
 struct PointBuilder {
-    point: StartPoint,
-    built: Arc<Mutex<Option<StartPoint>>>,
+    point: Checkpoint,
+    built: Arc<Mutex<Option<Checkpoint>>>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for PointBuilder {
-    type SnapshotData = StartPoint;
+    type SnapshotData = Checkpoint;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         *self.built.lock().unwrap() = Some(self.point.clone());
@@ -136,7 +136,7 @@ impl RaftSnapshotBuilder<TypeConfig> for PointBuilder {
 }
 
 impl RaftStateMachine<TypeConfig> for Pointed {
-    type SnapshotData = StartPoint;
+    type SnapshotData = Checkpoint;
     type SnapshotBuilder = PointBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -153,12 +153,12 @@ impl RaftStateMachine<TypeConfig> for Pointed {
     async fn get_snapshot_builder(&mut self) -> PointBuilder {
         let last = self.applier.applied;
         let index = last.unwrap_or_default().index.next();
-        let frontier = Frontier { last, ..Frontier::default() };
-        let point = StartPoint { index, frontier, machine: self.applier.encode() };
+        let frontier = LogTail { last, ..LogTail::default() };
+        let point = Checkpoint { index, frontier, machine: self.applier.encode() };
         PointBuilder { point, built: Arc::clone(&self.built) }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, start: StartPoint) -> io::Result<()> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, start: Checkpoint) -> io::Result<()> {
         self.applier.install_snapshot(meta, start).await
     }
 

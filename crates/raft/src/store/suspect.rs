@@ -1,7 +1,7 @@
 //! Reports corruption that a reader found to the scrubber.
 
 use tidelog_log as log;
-use tidelog_types::{RaftGroupId, LogIndex};
+use tidelog_types::{LogIndex, RaftGroupId};
 use tokio::sync::mpsc;
 
 /// A segment in which a reader found corruption.

@@ -9,7 +9,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tidelog_types::{RaftGroupId, Offset};
+use tidelog_types::{Offset, RaftGroupId};
 use tokio::time::Instant;
 
 use super::Throttle;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tidelog_types::{RaftGroupId, NodeId, Term};
+use tidelog_types::{NodeId, RaftGroupId, Term};
 use tokio::time::{Instant, sleep_until};
 
 use super::Throttle;

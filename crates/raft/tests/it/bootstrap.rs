@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tidelog_raft::{Bootstrap, PartitionConfig};
-use tidelog_types::{RaftGroupId, NodeId, Offset, PartitionId, TopicId};
+use tidelog_types::{NodeId, Offset, PartitionId, RaftGroupId, TopicId};
 
 use crate::cluster::{Cluster, until};
 

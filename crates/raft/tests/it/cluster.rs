@@ -19,7 +19,8 @@ use tidelog_raft::{
 };
 use tidelog_types::batch::{Builder, Codec, Info, NewRecord};
 use tidelog_types::{
-    Durability, RaftGroupId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId,
+    Durability, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RaftGroupId, Timestamp,
+    TopicId,
 };
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -470,7 +471,7 @@ impl Cluster {
         world.boot.push('1');
         let powerless = world.sim.as_ref().unwrap();
         // Use a copy of the disk, because the old node's tasks may still be writing to it.
-        let next = powerless.look_at_durable(|durable| SimDisk::of(durable.clone()));
+        let next = powerless.with_durable(|durable| SimDisk::of(durable.clone()));
         powerless.crash(CrashPlan::LoseAll);
         (world.disk, world.sim) = (Arc::new(next.clone()), Some(next));
     }

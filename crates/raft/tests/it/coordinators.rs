@@ -6,7 +6,7 @@ use std::time::Duration;
 use tidelog_raft::{Bootstrap, CommandError, Coordinator, PartitionConfig, Role};
 use tidelog_state::group::{Command, OffsetChange, Outcome};
 use tidelog_types::{
-    ErrorCode, RaftGroupId, GroupName, NodeId, Offset, PartitionId, TopicId, TopicName,
+    ErrorCode, GroupName, NodeId, Offset, PartitionId, RaftGroupId, TopicId, TopicName,
 };
 use tokio::time::{Instant, sleep};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tidelog_raft::{Bootstrap, DiskSpace, PartitionConfig, ProposeError, Role};
 use tidelog_types::batch::Info;
-use tidelog_types::{RaftGroupId, NodeId, Offset, PartitionId, TopicId};
+use tidelog_types::{NodeId, Offset, PartitionId, RaftGroupId, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, TIMEOUT, Timings, batch, until};

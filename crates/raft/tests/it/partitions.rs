@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_raft::{Clock, Configs, PartitionConfig, SystemClock};
-use tidelog_types::{RaftGroupId, NodeId, Offset};
+use tidelog_types::{NodeId, Offset, RaftGroupId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, TIMEOUT, Timings, until};

@@ -24,7 +24,7 @@ async fn all_hold(cluster: &Cluster, count: usize) {
 fn is_synced(cluster: &Cluster, id: NodeId, record: usize) -> bool {
     let log = cluster.data(id).join(cluster.group.to_string()).join(format!("{:020}.log", 0));
     let wanted = format!("record {record}").into_bytes();
-    cluster.worlds[&id].sim.as_ref().unwrap().look_at_durable(|image| {
+    cluster.worlds[&id].sim.as_ref().unwrap().with_durable(|image| {
         let bytes = image.bytes(&log).unwrap_or_default();
         bytes.windows(wanted.len()).any(|window| window == wanted)
     })

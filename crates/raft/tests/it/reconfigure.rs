@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tidelog_raft::{Bootstrap, MemberError, MemberStep, PartitionConfig, Role, Target};
-use tidelog_types::{RaftGroupId, LogIndex, NodeId, Offset, PartitionId, Term, TopicId};
+use tidelog_types::{LogIndex, NodeId, Offset, PartitionId, RaftGroupId, Term, TopicId};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, until};

@@ -304,7 +304,7 @@ async fn a_corrupt_replica_does_not_elect_a_leader_that_lacks_acked_records() {
 
 /// Copies a follower's disk, then writes more records. Returns the copy and the new record count.
 async fn and_more(cluster: &Cluster, id: NodeId, count: usize) -> (SimDisk, usize) {
-    let before = disk(cluster, id).look_at_durable(|durable| SimDisk::of(durable.clone()));
+    let before = disk(cluster, id).with_durable(|durable| SimDisk::of(durable.clone()));
     for n in count..count + 10 {
         cluster.produce(n as i32, &[record(n)]).await;
     }
@@ -396,7 +396,7 @@ async fn a_corrupt_replica_with_a_longer_log_than_its_leader_is_repaired() {
         let (disk, file) = (disk(&cluster, leader), segments(&cluster, leader).pop().unwrap());
         let wanted = format!("record {next}").into_bytes();
         let is_synced = || {
-            disk.look_at_durable(|image| {
+            disk.with_durable(|image| {
                 let bytes = image.bytes(&file).unwrap_or_default();
                 bytes.windows(wanted.len()).any(|window| window == wanted)
             })

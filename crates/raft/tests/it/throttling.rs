@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tidelog_raft::{Bootstrap, Partition, PartitionConfig, PendingAppend, ReadPause};
 use tidelog_types::batch::Info;
-use tidelog_types::{RaftGroupId, NodeId, Offset, PartitionId};
+use tidelog_types::{NodeId, Offset, PartitionId, RaftGroupId};
 use tokio::time::{Instant, timeout};
 
 use crate::cluster::{Cluster, TIMEOUT, Timings, batch, until};

@@ -174,5 +174,5 @@ impl Broker {
 }
 
 fn levels(software: Option<&Software>) -> FeatureLevels {
-    software.map_or(FeatureLevels::UNSAID, |software| software.levels)
+    software.map_or(FeatureLevels::UNREPORTED, |software| software.levels)
 }

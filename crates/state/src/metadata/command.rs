@@ -17,7 +17,8 @@
 //! into the command, so that every replica gets the same result.
 
 use tidelog_types::{
-    BrokerId, FeatureLevel, RaftGroupId, Incarnation, LogPosition, NodeId, PartitionId, Term, TopicId,
+    BrokerId, FeatureLevel, Incarnation, LogPosition, NodeId, PartitionId, RaftGroupId, Term,
+    TopicId,
 };
 
 use super::{Address, BrokerSpec, ClusterId, Software};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_types::{
-    BrokerId, ErrorCode, FeatureLevel, RaftGroupId, Incarnation, LogPosition, NodeId, PartitionId,
-    ProducerId, Timestamp, TopicId, TopicName,
+    BrokerId, ErrorCode, FeatureLevel, Incarnation, LogPosition, NodeId, PartitionId, ProducerId,
+    RaftGroupId, Timestamp, TopicId, TopicName,
 };
 
 use super::config::resolve;

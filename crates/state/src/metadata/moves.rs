@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, NodeId};
+use tidelog_types::{BrokerId, ErrorCode, NodeId, RaftGroupId};
 
 use super::machine::unknown_topic;
 use super::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, RaftGroupId, Incarnation, NodeId, canary};
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, Incarnation, NodeId, RaftGroupId, canary};
 
 use super::machine::unknown_broker;
 use super::{

@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn an_invalid_version_is_truncated_or_unknown() {
-        let software = Software::new(" ", &"c".repeat(100), FeatureLevels::UNSAID);
+        let software = Software::new(" ", &"c".repeat(100), FeatureLevels::UNREPORTED);
         assert_eq!((software.version(), software.commit().len()), ("unknown", 64));
     }
 }

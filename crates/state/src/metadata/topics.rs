@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_types::{
-    BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, FeatureLevel, RaftGroupId, NodeId, PartitionId,
+    BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, FeatureLevel, NodeId, PartitionId, RaftGroupId,
     Timestamp, TopicId, TopicName,
 };
 

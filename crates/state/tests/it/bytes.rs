@@ -11,9 +11,9 @@ use tidelog_state::metadata::{
 };
 use tidelog_state::{DecodeError, partition};
 use tidelog_types::{
-    BrokerId, ErrorCode, FeatureLevel, FeatureLevels, RaftGroupId, GroupName, Incarnation, LogIndex,
-    LogPosition, MemberId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Term, Timestamp,
-    TopicId, TopicName,
+    BrokerId, ErrorCode, FeatureLevel, FeatureLevels, GroupName, Incarnation, LogIndex,
+    LogPosition, MemberId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RaftGroupId,
+    Term, Timestamp, TopicId, TopicName,
 };
 
 use crate::golden::{check, from_hex, hex};

@@ -10,8 +10,8 @@ use tidelog_state::metadata::{
     encode_reply,
 };
 use tidelog_types::{
-    BrokerId, FeatureLevel, FeatureLevels, RaftGroupId, Incarnation, LogIndex, LogPosition, NodeId,
-    PartitionId, Term, Timestamp, TopicId,
+    BrokerId, FeatureLevel, FeatureLevels, Incarnation, LogIndex, LogPosition, NodeId, PartitionId,
+    RaftGroupId, Term, Timestamp, TopicId,
 };
 
 use crate::golden::{arg, run_all, text_arg};

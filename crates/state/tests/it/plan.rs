@@ -8,7 +8,7 @@ use tidelog_state::metadata::{
     widen,
 };
 use tidelog_types::{
-    BrokerId, ErrorCode, FeatureLevel, RaftGroupId, Incarnation, LogIndex, LogPosition, Term,
+    BrokerId, ErrorCode, FeatureLevel, Incarnation, LogIndex, LogPosition, RaftGroupId, Term,
     Timestamp, TopicId,
 };
 

@@ -11,12 +11,12 @@ use tidelog_log::disk::{Disk, Open};
 use tidelog_log::flusher::InlineFlusher;
 use tidelog_log::sim::{Image, SimDisk};
 use tidelog_log::{
-    CacheBudget, CompactLimits, CompactStep, Compacted, Compaction, Config, Env, Frontier, Kind,
-    Log, NewEntry, OpenError, StartPoint, VotesLog, dump,
+    CacheBudget, Checkpoint, CompactLimits, CompactStep, Compacted, Compaction, Config, Env, Kind,
+    Log, LogTail, NewEntry, OpenError, VotesLog, dump,
 };
 use tidelog_types::batch::{CRC_FROM, Codec};
 use tidelog_types::{
-    RaftGroupId, LogIndex, LogPosition, NodeId, Offset, PartitionId, Term, Timestamp, TopicId,
+    LogIndex, LogPosition, NodeId, Offset, PartitionId, RaftGroupId, Term, Timestamp, TopicId,
 };
 
 use super::{batch, verdict};
@@ -38,9 +38,9 @@ pub(super) const START_POINT: Target = Target {
     name: "start-point",
     samples: || vec![bytes_of(&written().start)],
     run: |input| {
-        let start = StartPoint::decode(&Bytes::copy_from_slice(input));
+        let start = Checkpoint::decode(&Bytes::copy_from_slice(input));
         verdict(start, |start| {
-            assert_eq!(StartPoint::decode(&start.encode()).as_ref(), Ok(&start));
+            assert_eq!(Checkpoint::decode(&start.encode()).as_ref(), Ok(&start));
             "ok".into()
         })
     },
@@ -175,10 +175,10 @@ fn write() -> Written {
     for segment in &log.segments()[1..] {
         let index = segment.first_index;
         let last = index.previous().expect("not the first");
-        let frontier: Frontier =
-            log.entries(last..index, 0).expect("it is there")[0].header.frontier();
+        let frontier: LogTail =
+            log.entries(last..index, 0).expect("it is there")[0].header.log_tail();
         let machine = Bytes::from_static(b"what the machine holds");
-        log.put_start(StartPoint { index, frontier, machine }).expect("it fits");
+        log.put_checkpoint(Checkpoint { index, frontier, machine }).expect("it fits");
     }
     compact(&log);
     let segments = log.segments();
@@ -267,7 +267,7 @@ fn recovered(path: &Path, bytes: &[u8]) -> (String, SimDisk) {
 }
 
 fn read_entries(log: &Log) -> Result<(), String> {
-    let end = log.frontier().next_index();
+    let end = log.log_tail().next_index();
     let mut from = log.first_index();
     while from < end {
         let entries = log.entries(from..end, 4096).map_err(|err| err.to_string())?;

@@ -3,7 +3,7 @@
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
 
-use tidelog_types::{RaftGroupId, GroupName, InstanceId, MemberId, TopicId, TopicName};
+use tidelog_types::{GroupName, InstanceId, MemberId, RaftGroupId, TopicId, TopicName};
 
 use crate::engine::Target;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_client::admin::{ConfigFacts, ConfigSource, NewTopic, TopicFacts};
+use tidelog_client::admin::{ConfigEntry, ConfigSource, NewTopic, TopicDescription};
 use tidelog_client::{Client, Error};
 use tidelog_types::TopicName;
 
@@ -127,7 +127,7 @@ fn rejection(pair: &Pair, error: Error) -> Failure {
 }
 
 impl Existing {
-    fn new(info: TopicFacts, defaults: &[ConfigFacts]) -> Self {
+    fn new(info: TopicDescription, defaults: &[ConfigEntry]) -> Self {
         let replication_factor = info.replication_factor();
         let own = info.configs.into_iter().filter(|config| config.source == ConfigSource::Topic);
         Self {

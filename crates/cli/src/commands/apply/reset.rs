@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
-use tidelog_client::admin::{ConfigFacts, ConfigSource};
+use tidelog_client::admin::{ConfigEntry, ConfigSource};
 
 /// The value that a topic inherits when it doesn't set a config. In JSON it is just the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,8 +12,8 @@ pub(super) struct Inherited {
     pub(super) source: ConfigSource,
 }
 
-impl From<&ConfigFacts> for Inherited {
-    fn from(config: &ConfigFacts) -> Self {
+impl From<&ConfigEntry> for Inherited {
+    fn from(config: &ConfigEntry) -> Self {
         Self { value: config.value.clone(), source: config.source }
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use serde::Serialize;
-use tidelog_client::admin::{ConfigSource, OffsetAt, TopicFacts};
+use tidelog_client::admin::{ConfigSource, OffsetAt, TopicDescription};
 use tidelog_client::{Client, ErrorCode, Position};
 use tidelog_types::{Offset, TopicName, TopicPartition};
 
@@ -110,7 +110,7 @@ impl Export<'_> {
     /// Writes the whole backup, and returns its end marker and its size in bytes.
     async fn write(&self, out: impl Write) -> Result<(End, u64), Failure> {
         let info = self.client.admin().describe_topic(self.topic).await?;
-        let name = |at: &tidelog_client::admin::PartitionFacts| TopicPartition {
+        let name = |at: &tidelog_client::admin::PartitionDescription| TopicPartition {
             topic: self.topic.clone(),
             partition: at.partition,
         };
@@ -199,7 +199,7 @@ fn explain_read_error(failure: Failure) -> Failure {
     }
 }
 
-fn head(info: &TopicFacts, cluster: &str) -> Head {
+fn head(info: &TopicDescription, cluster: &str) -> Head {
     let own = info.configs.iter().filter(|config| config.source != ConfigSource::Default);
     Head {
         tidelog_backup: VERSION,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use tidelog_client::admin::GroupFacts;
+use tidelog_client::admin::GroupDescription;
 use tidelog_client::{Client, ErrorCode, OffsetCommit};
 use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 
@@ -106,7 +106,7 @@ pub(super) async fn check(
 }
 
 /// Whether the group has committed offsets for the topic that differ from the imported ones.
-fn has_others(info: &GroupFacts, topic: &TopicName, moved: &[Moved]) -> bool {
+fn has_others(info: &GroupDescription, topic: &TopicName, moved: &[Moved]) -> bool {
     let of_topic = info.partitions.iter().filter(|at| at.partition.topic == *topic);
     let mut committed =
         of_topic.filter_map(|at| Some((at.partition.partition.0, at.committed.as_ref()?.offset.0)));

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use tidelog_client::Client;
-use tidelog_client::admin::{BrokerFacts, Listener};
+use tidelog_client::admin::{BrokerDescription, Listener};
 use tidelog_types::{FeatureLevel, FeatureLevels};
 
 use crate::commands::topic::{TopicView, describe};
@@ -73,7 +73,7 @@ pub(crate) async fn fetch(client: &Client) -> Result<Vec<BrokerView>, Failure> {
         all.push(topic?);
     }
     let partitions = || all.iter().flat_map(|topic| &topic.partitions);
-    let view = |broker: BrokerFacts| {
+    let view = |broker: BrokerDescription| {
         let id = broker.id.0;
         let address = |listener: Listener| AddressView {
             address: tidelog_broker::config::HostPort { host: listener.host, port: listener.port }

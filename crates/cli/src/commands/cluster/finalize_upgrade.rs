@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde::Serialize;
-use tidelog_client::admin::{BrokerFacts, ClusterFacts, Finalized};
+use tidelog_client::admin::{BrokerDescription, ClusterDescription, Finalized};
 use tidelog_types::FeatureLevel;
 
 use crate::connection::connect;
@@ -60,8 +60,8 @@ pub(super) async fn run(
 }
 
 /// Returns the brokers that hold the cluster at `level`: they support no higher one, but others do.
-fn behind(cluster: &ClusterFacts, level: FeatureLevel) -> Vec<u32> {
-    let newest = |broker: &BrokerFacts| {
+fn behind(cluster: &ClusterDescription, level: FeatureLevel) -> Vec<u32> {
+    let newest = |broker: &BrokerDescription| {
         broker.software.as_ref().map_or(FeatureLevel::FIRST, |software| software.levels.max)
     };
     if cluster.brokers.iter().all(|broker| newest(broker) <= level) {

@@ -6,7 +6,7 @@ use clap::Args;
 use serde::Serialize;
 use tidelog_broker::config::HostPort;
 use tidelog_client::Client;
-use tidelog_client::admin::BrokerFacts;
+use tidelog_client::admin::BrokerDescription;
 
 use crate::connection::connect;
 use crate::terminal::{Column, Failure, Globals, Outcomes, Page};
@@ -67,7 +67,11 @@ pub(super) async fn run(globals: &Globals, args: &LogLevelArgs) -> Result<ExitCo
     outcomes.finish()
 }
 
-async fn change(client: &Client, broker: &BrokerFacts, filter: &str) -> Result<String, Failure> {
+async fn change(
+    client: &Client,
+    broker: &BrokerDescription,
+    filter: &str,
+) -> Result<String, Failure> {
     let listener = broker.listeners.iter().find(|listener| listener.name == "client");
     let listener = listener.ok_or_else(|| Failure::new("no client listener is registered"))?;
     let address = HostPort { host: listener.host.clone(), port: listener.port };

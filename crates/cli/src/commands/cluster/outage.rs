@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::SignedDuration;
 use serde::Serialize;
-use tidelog_client::admin::OutageFacts;
+use tidelog_client::admin::BrokerOutage;
 use tidelog_types::{BrokerId, Timestamp};
 
 use crate::terminal::{Zone, plural};
@@ -33,8 +33,8 @@ pub(super) struct RebuildTarget {
     pub(super) replicas: u32,
 }
 
-impl From<OutageFacts> for Outage {
-    fn from(info: OutageFacts) -> Self {
+impl From<BrokerOutage> for Outage {
+    fn from(info: BrokerOutage) -> Self {
         let ms = |span: Duration| span.as_millis() as u64;
         let share = |(id, replicas): (BrokerId, u32)| RebuildTarget { broker: id.0, replicas };
         Self {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tidelog_client::Client;
-use tidelog_client::admin::{BrokerFacts, Listener};
+use tidelog_client::admin::{BrokerDescription, Listener};
 use tokio::net::lookup_host;
 
 use super::bundle::{Bundle, json, json_list};
@@ -85,7 +85,7 @@ fn name(part: &str) -> String {
 
 async fn ask_broker(
     client: &Client,
-    broker: &BrokerFacts,
+    broker: &BrokerDescription,
     bundle: &mut Bundle,
 ) -> Result<(), Failure> {
     let name = |part: &str| format!("brokers/{}/{part}", broker.id);

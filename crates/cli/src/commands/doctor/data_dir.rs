@@ -72,7 +72,7 @@ pub(super) fn inspect(path: &Path, broker: Option<BrokerId>) -> (Vec<Finding>, O
     };
     let findings = vec![
         judge(path, Ok(probe.is_new())),
-        judge_lock(DataLock::look(path)),
+        judge_lock(DataLock::check(path)),
         judge_identity(Identity::read(&OsDisk, path, broker)),
     ];
     (findings, Some(probe))

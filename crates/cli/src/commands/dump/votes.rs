@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use tidelog_log::disk::OsDisk;
-use tidelog_log::{GroupRecord, dump};
+use tidelog_log::{VoteRecord, dump};
 use tidelog_types::RaftGroupId;
 
 use crate::terminal::{Column, Failure, Globals, Page, or_dash};
@@ -41,12 +41,12 @@ pub(super) fn run(globals: &Globals, file: &Path) -> Result<ExitCode, Failure> {
 }
 
 /// Converts the stored state of each Raft group for output.
-pub(crate) fn views(groups: &[(RaftGroupId, GroupRecord)]) -> Vec<VoteView> {
+pub(crate) fn views(groups: &[(RaftGroupId, VoteRecord)]) -> Vec<VoteView> {
     groups.iter().map(VoteView::new).collect()
 }
 
 impl VoteView {
-    fn new((group, record): &(RaftGroupId, GroupRecord)) -> Self {
+    fn new((group, record): &(RaftGroupId, VoteRecord)) -> Self {
         Self {
             group: group.to_string(),
             term: record.vote.map(|vote| vote.term.0),

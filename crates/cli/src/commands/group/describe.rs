@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tidelog_client::admin::{Admin, GroupFacts};
+use tidelog_client::admin::{Admin, GroupDescription};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::args::DescribeArgs;
@@ -36,7 +36,7 @@ async fn watch(
     output: Output,
     args: &DescribeArgs,
     admin: &Admin,
-    info: GroupFacts,
+    info: GroupDescription,
 ) -> Result<ExitCode, Failure> {
     let mut interrupt = Interrupt::listen_with_stdout()?;
     let mut ticks = interval(REFRESH_INTERVAL);
@@ -76,7 +76,7 @@ async fn show(
     output: Output,
     args: &DescribeArgs,
     admin: &Admin,
-    info: GroupFacts,
+    info: GroupDescription,
 ) -> Result<Outcomes, Failure> {
     let mut outcomes = Outcomes::default();
     if !args.lag {
@@ -93,7 +93,7 @@ async fn show(
 }
 
 /// Whether the group's lag may include offsets whose records were compacted away.
-async fn lags_in_compacted_topic(admin: &Admin, info: &GroupFacts) -> bool {
+async fn lags_in_compacted_topic(admin: &Admin, info: &GroupDescription) -> bool {
     let behind =
         info.partitions.iter().filter(|it| matches!(it.lag, Some(Ok(lag)) if lag.records > 0));
     let topics = behind.map(|it| it.partition.topic.clone()).collect();

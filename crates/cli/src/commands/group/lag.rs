@@ -1,7 +1,7 @@
 //! The output of `group describe --lag`.
 
 use serde::Serialize;
-use tidelog_client::admin::{GroupFacts, GroupPartition};
+use tidelog_client::admin::{GroupDescription, GroupPartition};
 
 use super::view::{seconds, state};
 use crate::terminal::{Column, Failure, Page, Zone, or_dash, plural};
@@ -66,8 +66,8 @@ impl Lag {
     }
 }
 
-impl From<GroupFacts> for Lag {
-    fn from(group: GroupFacts) -> Self {
+impl From<GroupDescription> for Lag {
+    fn from(group: GroupDescription) -> Self {
         let client_id = |member: &String| {
             let member = group.members.iter().find(|one| one.id == *member);
             member.map(|member| member.client_id.clone())

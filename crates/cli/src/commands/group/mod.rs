@@ -18,12 +18,12 @@ pub(crate) use name::{group_name, instance_id};
 pub(crate) use view::GroupView;
 
 use lag::Lag;
-use tidelog_client::admin::GroupFacts;
+use tidelog_client::admin::GroupDescription;
 
 use crate::terminal::{Failure, Globals, block_on};
 
 /// Returns a group's description, its lag per partition, and the errors from fetching that lag.
-pub(crate) fn views(info: GroupFacts) -> (GroupView, Vec<PartitionLag>, Vec<Failure>) {
+pub(crate) fn views(info: GroupDescription) -> (GroupView, Vec<PartitionLag>, Vec<Failure>) {
     let group = GroupView::from(&info);
     let Lag { partitions, errors, .. } = Lag::from(info);
     (group, partitions, errors)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use serde::Serialize;
-use tidelog_client::admin::{Admin, OffsetAt, PerItem, Sought};
+use tidelog_client::admin::{Admin, OffsetAt, OffsetChange, PerItem};
 use tidelog_client::{Client, Position};
 use tidelog_types::{ErrorCode, GroupName, Offset, TopicPartition};
 
@@ -115,7 +115,9 @@ async fn partitions(
 }
 
 /// Returns the planned resets, or an error if any partition cannot be reset.
-fn plan(reset: PerItem<TopicPartition, Sought>) -> Result<Vec<(TopicPartition, Sought)>, Failure> {
+fn plan(
+    reset: PerItem<TopicPartition, OffsetChange>,
+) -> Result<Vec<(TopicPartition, OffsetChange)>, Failure> {
     let (mut plan, mut first, mut failed) = (Vec::new(), None, 0);
     for (at, reset) in reset {
         match reset {
@@ -141,7 +143,7 @@ fn plan(reset: PerItem<TopicPartition, Sought>) -> Result<Vec<(TopicPartition, S
 /// Rejects an offset below a partition's log start, since members could not read from it.
 async fn check_starts(
     admin: &Admin,
-    plan: &[(TopicPartition, Sought)],
+    plan: &[(TopicPartition, OffsetChange)],
     offset: Offset,
 ) -> Result<(), Failure> {
     let items = plan.iter().map(|(at, _)| (at.clone(), OffsetAt::Earliest));
@@ -157,8 +159,8 @@ async fn check_starts(
     Ok(())
 }
 
-fn consequence(group: &GroupName, plan: &[(TopicPartition, Sought)]) -> String {
-    let one = |(at, reset): &(TopicPartition, Sought)| {
+fn consequence(group: &GroupName, plan: &[(TopicPartition, OffsetChange)]) -> String {
+    let one = |(at, reset): &(TopicPartition, OffsetChange)| {
         format!("{at} {} -> {}", or_dash(reset.before), reset.offset)
     };
     let named: Vec<String> = plan.iter().take(NAMED_MAX).map(one).collect();
@@ -174,7 +176,7 @@ fn consequence(group: &GroupName, plan: &[(TopicPartition, Sought)]) -> String {
 }
 
 impl OffsetReset {
-    fn new(at: &TopicPartition, reset: Sought, moved: bool) -> Self {
+    fn new(at: &TopicPartition, reset: OffsetChange, moved: bool) -> Self {
         Self {
             topic: at.topic.to_string(),
             partition: at.partition.0,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use tidelog_client::admin::{GroupFacts, GroupState, HoldingFacts, MemberFacts};
+use tidelog_client::admin::{GroupDescription, GroupState, MemberDescription, OwnedPartition};
 
 use crate::terminal::{Column, Page, or_dash};
 
@@ -133,8 +133,8 @@ pub(super) fn state(state: GroupState) -> &'static str {
     }
 }
 
-impl From<&GroupFacts> for GroupView {
-    fn from(group: &GroupFacts) -> Self {
+impl From<&GroupDescription> for GroupView {
+    fn from(group: &GroupDescription) -> Self {
         Self {
             group: group.group.to_string(),
             state: state(group.state),
@@ -145,8 +145,8 @@ impl From<&GroupFacts> for GroupView {
     }
 }
 
-impl From<MemberFacts> for MemberView {
-    fn from(member: MemberFacts) -> Self {
+impl From<MemberDescription> for MemberView {
+    fn from(member: MemberDescription) -> Self {
         let mut holdings: Vec<_> = member.holdings.into_iter().map(AssignmentView::from).collect();
         holdings.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         Self {
@@ -163,8 +163,8 @@ impl From<MemberFacts> for MemberView {
     }
 }
 
-impl From<HoldingFacts> for AssignmentView {
-    fn from(holding: HoldingFacts) -> Self {
+impl From<OwnedPartition> for AssignmentView {
+    fn from(holding: OwnedPartition) -> Self {
         Self {
             topic: holding.partition.topic.to_string(),
             partition: holding.partition.partition.0,

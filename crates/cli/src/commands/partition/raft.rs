@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::Serialize;
-use tidelog_client::admin::{Admin, RaftFacts, ReplicaFacts};
+use tidelog_client::admin::{Admin, RaftDescription, ReplicaDescription};
 use tidelog_client::{BrokerId, Client, Error};
 use tidelog_types::{LogIndex, TopicPartition};
 use tokio::time::timeout;
@@ -140,7 +140,7 @@ async fn describe_on_broker(
 }
 
 /// A replica's Raft state, or the reason why it could not be fetched.
-type Response = (BrokerId, Result<RaftFacts, String>);
+type Response = (BrokerId, Result<RaftDescription, String>);
 
 impl RaftGroupView {
     fn new(name: &TopicPartition, responses: &[Response]) -> Self {
@@ -179,12 +179,13 @@ impl RaftGroupView {
 impl ReplicaView {
     fn new(
         id: BrokerId,
-        reported: &Result<RaftFacts, String>,
-        known: Option<&ReplicaFacts>,
+        reported: &Result<RaftDescription, String>,
+        known: Option<&ReplicaDescription>,
         leader: Option<BrokerId>,
     ) -> Self {
         let own = reported.as_ref().ok();
-        let index = |of: fn(&RaftFacts) -> Option<LogIndex>| own.and_then(of).map(|index| index.0);
+        let index =
+            |of: fn(&RaftDescription) -> Option<LogIndex>| own.and_then(of).map(|index| index.0);
         let role = match (leader == Some(id), known.is_none_or(|replica| replica.voter)) {
             (true, _) => "leader",
             (false, true) => "follower",

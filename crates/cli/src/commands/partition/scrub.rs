@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::Serialize;
 use tidelog_client::BrokerId;
-use tidelog_client::admin::{Admin, ScrubFacts};
+use tidelog_client::admin::{Admin, ScrubReport};
 
 use super::args::ScrubArgs;
 use crate::connection::{connect, replicas};
@@ -89,10 +89,10 @@ async fn scrub(
 }
 
 impl ScrubResult {
-    fn new(id: BrokerId, reported: Result<ScrubFacts, String>) -> Self {
+    fn new(id: BrokerId, reported: Result<ScrubReport, String>) -> Self {
         let (info, problem) = match reported {
             Ok(info) => (info, None),
-            Err(problem) => (ScrubFacts::default(), Some(problem)),
+            Err(problem) => (ScrubReport::default(), Some(problem)),
         };
         let (bytes, mended) = (info.bytes, info.mended);
         let (stepped_out, left) = (info.stepped_out, info.left);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use indicatif::HumanBytes;
 use serde::Serialize;
-use tidelog_client::admin::{Admin, BrokerFacts};
+use tidelog_client::admin::{Admin, BrokerDescription};
 use tokio::time::timeout;
 
 use super::load::describe_all;
@@ -56,7 +56,7 @@ pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
 
 /// Asks all live brokers at once, and skips those that fail: other replicas report the size.
 async fn replica_sizes(admin: &Admin) -> Result<ReplicaSizes, Failure> {
-    let ask = async |broker: BrokerFacts| {
+    let ask = async |broker: BrokerDescription| {
         let response = timeout(SIZES_TIMEOUT, admin.replica_sizes(&broker.address)).await;
         response.ok().and_then(Result::ok).unwrap_or_default()
     };

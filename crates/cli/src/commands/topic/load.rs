@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_client::admin::{
-    Admin, BrokerFacts, ConfigFacts, ConfigSource, OffsetAt, PartitionFacts, TopicFacts,
+    Admin, BrokerDescription, ConfigEntry, ConfigSource, OffsetAt, PartitionDescription,
+    TopicDescription,
 };
 use tidelog_client::{BrokerId, Client};
 use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
@@ -38,7 +39,8 @@ pub(crate) async fn describe(client: &Client, names: &[TopicName]) -> Result<Des
         return Ok(Vec::new());
     }
     let described = admin.describe_topics(names).await?.into_iter();
-    let view = |topic: Result<TopicFacts, _>| topic.map(TopicView::from).map_err(Failure::from);
+    let view =
+        |topic: Result<TopicDescription, _>| topic.map(TopicView::from).map_err(Failure::from);
     Ok(described.map(|(name, topic)| (name, view(topic))).collect())
 }
 
@@ -102,7 +104,7 @@ async fn out_of_service(admin: &Admin) -> BTreeSet<(u32, TopicPartition)> {
     let Ok(Ok(cluster)) = timeout(OFFSETS_TIMEOUT, admin.cluster()).await else {
         return BTreeSet::new();
     };
-    let ask = async |broker: BrokerFacts| {
+    let ask = async |broker: BrokerDescription| {
         let responses = timeout(OFFSETS_TIMEOUT, admin.out_of_service(&broker.address)).await;
         let out = responses.into_iter().flatten().flatten();
         out.map(|partition| (broker.id.0, partition)).collect::<Vec<_>>()
@@ -117,8 +119,8 @@ impl PartitionView {
     }
 }
 
-impl From<TopicFacts> for TopicView {
-    fn from(topic: TopicFacts) -> Self {
+impl From<TopicDescription> for TopicView {
+    fn from(topic: TopicDescription) -> Self {
         Self {
             name: topic.name.to_string(),
             id: topic.id.to_string(),
@@ -130,8 +132,8 @@ impl From<TopicFacts> for TopicView {
     }
 }
 
-impl From<PartitionFacts> for PartitionView {
-    fn from(partition: PartitionFacts) -> Self {
+impl From<PartitionDescription> for PartitionView {
+    fn from(partition: PartitionDescription) -> Self {
         let ids = |brokers: Vec<BrokerId>| brokers.into_iter().map(|broker| broker.0).collect();
         Self {
             partition: partition.partition.0,
@@ -148,8 +150,8 @@ impl From<PartitionFacts> for PartitionView {
     }
 }
 
-impl From<ConfigFacts> for ConfigView {
-    fn from(config: ConfigFacts) -> Self {
+impl From<ConfigEntry> for ConfigView {
+    fn from(config: ConfigEntry) -> Self {
         let source = match config.source {
             ConfigSource::Default => "default",
             ConfigSource::Cluster => "cluster",

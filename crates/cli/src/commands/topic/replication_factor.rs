@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde::Serialize;
-use tidelog_client::admin::{Admin, PartitionFacts, PlannedMove};
+use tidelog_client::admin::{Admin, PartitionDescription, PlannedMove};
 use tokio::time::{sleep, timeout};
 
 use super::args::SetReplicationFactorArgs;
@@ -91,7 +91,7 @@ async fn is_settled(
     admin: &Admin,
     args: &SetReplicationFactorArgs,
 ) -> Result<bool, tidelog_client::Error> {
-    let is_done = |partition: &PartitionFacts| {
+    let is_done = |partition: &PartitionDescription| {
         partition.is_settled() && partition.replicas.len() == args.factor as usize
     };
     Ok(admin.describe_topic(&args.topic).await?.partitions.iter().all(is_done))

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_client::Admin;
-use tidelog_client::admin::ConfigFacts;
+use tidelog_client::admin::ConfigEntry;
 use tidelog_types::TopicName;
 
 use crate::terminal::Failure;
@@ -16,7 +16,7 @@ pub(crate) async fn compacted_topics(
     if topics.is_empty() {
         return Ok(topics);
     }
-    let compacts = |it: &ConfigFacts| it.name == "cleanup.policy" && it.value.contains("compact");
+    let compacts = |it: &ConfigEntry| it.name == "cleanup.policy" && it.value.contains("compact");
     let mut described = admin.describe_topics(topics).await?;
     described.retain(|(_, info)| info.as_ref().is_ok_and(|it| it.configs.iter().any(compacts)));
     Ok(described.into_iter().map(|(topic, _)| topic).collect())

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use tidelog_client::admin::{HealthStatus, OffsetAt, RaftFacts};
+use tidelog_client::admin::{HealthStatus, OffsetAt, RaftDescription};
 use tidelog_client::{BrokerId, Client, TopicPartition};
 use tokio::time::{Instant, sleep};
 
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PARTITIONS_PER_REQUEST: usize = 500;
 
 /// A partition and its Raft group.
-type Leader = (TopicPartition, RaftFacts);
+type Leader = (TopicPartition, RaftDescription);
 
 /// Runs `work` in an empty directory until it finishes or Ctrl-C is pressed. A temporary directory
 /// is kept only if `work` fails.
@@ -173,7 +173,7 @@ async fn leaders(client: &Client, topic: &Topic) -> Result<Vec<Leader>, Failure>
     Ok(all)
 }
 
-fn is_in_sync(raft: &RaftFacts, lag_max: u64) -> bool {
+fn is_in_sync(raft: &RaftDescription, lag_max: u64) -> bool {
     raft.replicas.iter().all(|replica| {
         let leads = Some(replica.broker) == raft.leader;
         let near = replica.matched.is_some() && replica.lag_entries.unwrap_or(0) <= lag_max;

@@ -174,8 +174,8 @@ fn is_metric(name: &str, metrics: &BTreeSet<String>) -> bool {
 /// Returns whether `name` is a crate name, as used in log filters, or the fault injection flag.
 fn is_crate_name(name: &str) -> bool {
     let crates = [
-        "broker", "checker", "client", "core", "fuzz", "log", "proto", "raft", "sim", "state", "testing",
-        "types", "faults",
+        "broker", "checker", "client", "core", "fuzz", "log", "proto", "raft", "sim", "state",
+        "testing", "types", "faults",
     ];
     name.strip_prefix("tidelog_").is_some_and(|name| crates.contains(&name))
 }

@@ -7,7 +7,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_raft::Role;
 use tidelog_state::metadata::Partition;
-use tidelog_types::{BrokerId, RaftGroupId, NodeId, PartitionId};
+use tidelog_types::{BrokerId, NodeId, PartitionId, RaftGroupId};
 use tokio::task::yield_now;
 
 use crate::api::Session;

@@ -11,7 +11,7 @@ use tidelog_proto::v1::{
     RebalancePartitionsRequest, RebalancePartitionsResponse,
 };
 use tidelog_state::metadata::{Command, Load, Machine, PartitionMove, PlanInputs, rebalance};
-use tidelog_types::{BrokerId, RaftGroupId, PartitionId};
+use tidelog_types::{BrokerId, PartitionId, RaftGroupId};
 use tracing::{info, warn};
 
 use crate::api::admin_deadline;

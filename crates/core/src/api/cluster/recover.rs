@@ -17,7 +17,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_raft::{LogStatus, RecoverError};
 use tidelog_state::metadata::{Command, Machine, MembersReport};
-use tidelog_types::{BrokerId, RaftGroupId, LogPosition, NodeId, Term};
+use tidelog_types::{BrokerId, LogPosition, NodeId, RaftGroupId, Term};
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 

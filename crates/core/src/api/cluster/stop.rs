@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tidelog_proto::v1::{CanStopRequest, CanStopResponse, Error, StopRisk};
 use tidelog_raft::{RaftStatus, Role};
-use tidelog_types::{BrokerId, RaftGroupId, LogIndex, NodeId};
+use tidelog_types::{BrokerId, LogIndex, NodeId, RaftGroupId};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 

@@ -11,7 +11,7 @@ use tidelog_proto::v1::{
     ListGroupsResponse,
 };
 use tidelog_state::group::{Command, Group, Member, State};
-use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, GroupName, MemberId, PartitionId, TopicId};
+use tidelog_types::{BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 

@@ -9,7 +9,7 @@ use tidelog_proto::v1::{
 use tidelog_raft::CommandError;
 use tidelog_state::group::{Command, Group};
 use tidelog_state::metadata::TopicState;
-use tidelog_types::{ErrorCode, RaftGroupId, GroupName, PartitionId, TopicId};
+use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
 use tokio::time::Instant;
 use tracing::info;
 

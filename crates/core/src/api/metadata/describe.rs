@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_proto::v1::{Broker, BrokerSoftware, TopicDescription};
 use tidelog_state::metadata::Machine;
-use tidelog_types::{BrokerId, RaftGroupId, PartitionId, TopicId};
+use tidelog_types::{BrokerId, PartitionId, RaftGroupId, TopicId};
 
 use crate::api::Session;
 use crate::cluster::Cluster;

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tidelog_proto::v1::{Appended, Error, InitProducerRequest, InitProducerResponse};
 use tidelog_raft::{PendingAppend, ProposeError};
 use tidelog_types::batch::{Batch, Info};
-use tidelog_types::{ErrorCode, RaftGroupId, ProducerEpoch, Term, failpoint};
+use tidelog_types::{ErrorCode, ProducerEpoch, RaftGroupId, Term, failpoint};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::admission::Reserved;

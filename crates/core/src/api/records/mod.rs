@@ -7,7 +7,7 @@ mod write;
 
 use std::time::Duration;
 
-use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, Kind};
+use tidelog_types::{BrokerId, ErrorCode, Kind, RaftGroupId};
 use tokio::time::Instant;
 
 pub(super) use self::read::{Fetched, fetch};

@@ -8,7 +8,7 @@ use prost::Message;
 use tidelog_proto::v1::{
     Error, FetchRecordsRequest, FetchRecordsResponse, FetchedRecord, Record, RecordHeader,
 };
-use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, Offset, batch};
+use tidelog_types::{BrokerId, ErrorCode, Offset, RaftGroupId, batch};
 use tokio::time::{Instant, sleep};
 
 use super::{RETRY_DELAY, may_retry, remote_leader};

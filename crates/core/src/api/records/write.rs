@@ -14,7 +14,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_types::batch::{self, Builder, Codec, NewRecord};
 use tidelog_types::partitioner::partition_for_key;
-use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, ProducerEpoch, ProducerId, Timestamp};
+use tidelog_types::{BrokerId, ErrorCode, ProducerEpoch, ProducerId, RaftGroupId, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::{RETRY_DELAY, may_retry, remote_leader};

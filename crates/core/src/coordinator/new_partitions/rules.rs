@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use tidelog_state::group::{Command, Group, OFFSETS_MAX, OffsetChange, Topics};
 use tidelog_state::metadata::Machine;
-use tidelog_types::{RaftGroupId, GroupName, Offset, PartitionId, Timestamp, TopicId, TopicName};
+use tidelog_types::{GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId, TopicName};
 
 use super::first_records::FirstRecord;
 

@@ -13,8 +13,8 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::EntryPayload;
-use tidelog_log::{self as log, GroupRecord, Log, NewEntry, Salvaged, is_full};
-use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, canary};
+use tidelog_log::{self as log, Log, NewEntry, Salvaged, VoteRecord, is_full};
+use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, canary};
 use tracing::{info, warn};
 
 use super::repair::{RepairError, RepairStats};
@@ -119,7 +119,7 @@ impl Node {
         voters: &[NodeId],
     ) -> Result<RepairStats, RepairError> {
         let log = self.open_catch_up_log(group).await?;
-        let last = log.frontier().last;
+        let last = log.log_tail().last;
         // Fetch our last entry too, to check that the other log has the same entry at that index.
         let from = last.map_or(LogIndex::ZERO, |last| last.index).max(log.first_index());
 
@@ -166,13 +166,13 @@ impl Node {
     ) -> Result<Option<Vec<BTreeSet<NodeId>>>, RepairError> {
         let log = Arc::clone(log);
         let find = move || -> io::Result<Option<Members>> {
-            let start = log.newest_start().map_err(io::Error::other)?;
+            let start = log.newest_checkpoint().map_err(io::Error::other)?;
             let mut next = start.as_ref().map_or(log.first_index(), |start| start.index);
             let stored =
                 start.map(|start| membership_codec::decode_stored(&mut &start.machine[..]));
             let stored = stored.transpose().map_err(io::Error::other)?;
             let mut members = stored.map(|stored| stored.membership().clone());
-            let end = log.frontier().next_index();
+            let end = log.log_tail().next_index();
             while next < end {
                 for entry in log.load(next..end, SEARCH_BYTES).map_err(io::Error::other)? {
                     next = entry.header.position.index.next();
@@ -232,7 +232,7 @@ impl Node {
         mut reading: LogStream,
         until: Option<LogIndex>,
     ) -> Result<RepairStats, RepairError> {
-        let (group, held) = (log.group(), log.frontier());
+        let (group, held) = (log.group(), log.log_tail());
         let mut first = Vec::new();
         if let Some(last) = held.last {
             first = reading.next().await?.unwrap_or_default();
@@ -242,7 +242,7 @@ impl Node {
                 first.remove(0);
             } else {
                 let commit = self.shared.votes.get(group).and_then(|record| record.commit);
-                let committed = commit.max(log.newest_start_position()).min(Some(last));
+                let committed = commit.max(log.newest_checkpoint_position()).min(Some(last));
                 let from = committed.map_or(LogIndex::ZERO, |last| last.index.next());
                 let from = from.max(log.first_index());
                 reading = LogStream::open(peer, group, from, until).await?;
@@ -322,9 +322,10 @@ impl Node {
 
 /// Whether every log that acks before fsync is fully synced. Returns `false` if there is no such
 /// log.
-fn is_all_synced(open: &[Arc<Log>], groups: &[(RaftGroupId, GroupRecord)]) -> bool {
+fn is_all_synced(open: &[Arc<Log>], groups: &[(RaftGroupId, VoteRecord)]) -> bool {
     let is_synced = |log: &&Arc<Log>| log.unsynced() == 0 && log.poisoned().is_none();
-    let synced: BTreeSet<RaftGroupId> = open.iter().filter(is_synced).map(|log| log.group()).collect();
+    let synced: BTreeSet<RaftGroupId> =
+        open.iter().filter(is_synced).map(|log| log.group()).collect();
     let mut ahead = groups.iter().filter(|(_, it)| it.runs_ahead && !it.deleted).peekable();
     // A log that this process never opened may have unsynced writes from the previous process.
     ahead.peek().is_some() && ahead.all(|(group, _)| synced.contains(group))

@@ -13,9 +13,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError};
 
 use tidelog_log::{
-    self as log, Damage, DamagedFile, Log, Mending, NewEntry, Salvaged, Scrub, Scrubbed,
+    self as log, Damage, DamagedFile, Log, NewEntry, Salvaged, Scrub, Scrubbed, SegmentRepair,
 };
-use tidelog_types::{RaftGroupId, LogIndex, NodeId};
+use tidelog_types::{LogIndex, NodeId, RaftGroupId};
 use tonic::{Code, Status};
 use tracing::{debug, info};
 
@@ -101,7 +101,7 @@ impl Node {
         let mut problem = String::new();
         for voter in voters.iter().filter(|voter| **voter != self.id()) {
             let from = match &salvaged {
-                Salvaged::Prefix(log) => log.frontier().next_index(),
+                Salvaged::Prefix(log) => log.log_tail().next_index(),
                 Salvaged::Nothing => LogIndex::ZERO,
             };
             let peer = shared.peers.get(*voter);
@@ -218,7 +218,7 @@ impl Node {
             flushed.await?;
             next = reading.next().await?;
         }
-        let end = log.frontier().next_index();
+        let end = log.log_tail().next_index();
         if end > reading.end {
             // The extra entries came from an earlier leader and were never committed.
             self.discard(log).await?;
@@ -259,7 +259,7 @@ impl Node {
                 Scrubbed::Over => return Ok(()),
                 Scrubbed::Damaged(Damage { segment, place: DamagedFile::Start, .. }) => {
                     let log = Arc::clone(log);
-                    let forget = move || log.forget_start(segment);
+                    let forget = move || log.remove_checkpoint(segment);
                     self.shared.blocking(forget).await??;
                 }
                 Scrubbed::Damaged(Damage {
@@ -293,7 +293,10 @@ pub(in crate::node) struct RepairGuard<'a> {
 }
 
 impl<'a> RepairGuard<'a> {
-    pub(in crate::node) fn take(shared: &'a Shared, group: RaftGroupId) -> Result<Self, RepairError> {
+    pub(in crate::node) fn take(
+        shared: &'a Shared,
+        group: RaftGroupId,
+    ) -> Result<Self, RepairError> {
         if shared.groups().contains_key(&group) {
             return Err(RepairError::NoHelp("the replica is still open".to_owned()));
         }
@@ -333,7 +336,7 @@ impl Shared {
         for voter in voters.iter().filter(|voter| **voter != self.config.node) {
             let begin = {
                 let log = Arc::clone(log);
-                move || log.mend(segment)
+                move || log.repair_segment(segment)
             };
             let mending = self.blocking(begin).await??;
             match self.repair_segment_from(mending, log.group(), *voter).await {
@@ -350,7 +353,7 @@ impl Shared {
 
     async fn repair_segment_from(
         &self,
-        mut mending: Mending,
+        mut mending: SegmentRepair,
         group: RaftGroupId,
         voter: NodeId,
     ) -> Result<PathBuf, RepairError> {
@@ -377,7 +380,7 @@ impl Shared {
     /// whose tombstones we have already removed.
     fn check_source_compacted(
         &self,
-        mending: &Mending,
+        mending: &SegmentRepair,
         group: RaftGroupId,
         voter: NodeId,
         reading: &LogStream,

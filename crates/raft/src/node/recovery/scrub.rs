@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tidelog_log::{Damage, DamagedFile, Log, Scrub, Scrubbed};
-use tidelog_types::{RaftGroupId, LogIndex, NodeId};
+use tidelog_types::{LogIndex, NodeId, RaftGroupId};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
@@ -203,7 +203,8 @@ async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
         let needed = logs.values().sum::<u64>().saturating_mul(2) / every.as_secs().max(1);
         let rate = needed.max(RATE_MIN).min(rate_max);
         read.retain(|group, _| logs.contains_key(group));
-        let is_due = |group: &RaftGroupId| read.get(group).is_none_or(|began| began.elapsed() >= every);
+        let is_due =
+            |group: &RaftGroupId| read.get(group).is_none_or(|began| began.elapsed() >= every);
         let mut due: Vec<RaftGroupId> = logs.into_keys().filter(is_due).collect();
         if due.is_empty() {
             continue;
@@ -372,7 +373,7 @@ impl Shared {
         let mended = match place {
             DamagedFile::Start => {
                 let log = Arc::clone(log);
-                let forget = move || log.forget_start(segment);
+                let forget = move || log.remove_checkpoint(segment);
                 let forgotten = self.blocking(forget).await;
                 forgotten.map_err(|err| err.to_string()).and_then(|forgotten| {
                     forgotten.map(|()| reason.clone()).map_err(|err| err.to_string())

@@ -16,10 +16,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tidelog_log::Frontier;
+use tidelog_log::LogTail;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
-use tidelog_types::{RaftGroupId, LogIndex, LogPosition, NodeId, Offset, Term, Timestamp};
+use tidelog_types::{LogIndex, LogPosition, NodeId, Offset, RaftGroupId, Term, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
@@ -165,7 +165,11 @@ impl Node {
     /// # Errors
     /// The replica is not open, its Raft group still has a quorum, none of its members is fenced,
     /// or the replica was recreated and has not caught up.
-    pub async fn recover(&self, group: RaftGroupId, above: Term) -> Result<LogPosition, RecoverError> {
+    pub async fn recover(
+        &self,
+        group: RaftGroupId,
+        above: Term,
+    ) -> Result<LogPosition, RecoverError> {
         let shared = &self.shared;
         let lost = self.lost();
         let not_here = || RecoverError(format!("this broker has no open replica of {group}"));
@@ -231,7 +235,7 @@ impl Shared {
         let Some(log) = log else {
             return Some(LogStatus { term, is_out, ..LogStatus::default() });
         };
-        let Frontier { last, next_offset, append_time, .. } = log.frontier();
+        let LogTail { last, next_offset, append_time, .. } = log.log_tail();
         Some(LogStatus { last, next_offset, append_time, term, is_out, is_behind: is_out })
     }
 

@@ -20,7 +20,7 @@ use openraft::impls::ProgressResponder;
 use smallvec::SmallVec;
 use tidelog_log as log;
 use tidelog_state::partition::{
-    Answer, BatchAnswer, Command, Decision, Sequencer, Settlement, State,
+    BatchOutcome, BatchResult, Command, Decision, Sequencer, Settlement, State,
 };
 use tidelog_types::batch::Info;
 use tidelog_types::{ErrorCode, Term, Timestamp};
@@ -385,15 +385,15 @@ impl SequencerTask {
         }
     }
 
-    fn answer(&mut self, answers: Vec<BatchAnswer>) {
-        for BatchAnswer { ticket, answer } in answers {
+    fn answer(&mut self, answers: Vec<BatchResult>) {
+        for BatchResult { ticket, answer } in answers {
             for (reply, duplicate) in self.waiting.remove(&ticket.0).into_iter().flatten() {
                 let answer = match answer {
-                    Answer::Appended { base_offset, append_time } => {
+                    BatchOutcome::Appended { base_offset, append_time } => {
                         Ok(Appended { base_offset, append_time, duplicate })
                     }
-                    Answer::Again => Err(ProposeError::Retry),
-                    Answer::Unknown => Err(ProposeError::Unknown),
+                    BatchOutcome::Again => Err(ProposeError::Retry),
+                    BatchOutcome::Unknown => Err(ProposeError::Unknown),
                 };
                 reply.send(answer);
             }

@@ -93,7 +93,7 @@ impl Replica {
         if !self.quiescence.is_active() {
             return self.spawn_wake_leader();
         }
-        let Some(last) = self.log.frontier().last.filter(|last| last.index < self.log.synced_end())
+        let Some(last) = self.log.log_tail().last.filter(|last| last.index < self.log.synced_end())
         else {
             return;
         };
@@ -135,7 +135,7 @@ impl Replica {
         follows
             && now.leader == Some(leader)
             && now.term == term
-            && at(self.log.frontier().last.map(|last| last.index))
+            && at(self.log.log_tail().last.map(|last| last.index))
             && at(latest(&self.raft.metrics(), |metrics| {
                 metrics.last_applied.as_ref().map(|at| position(at).index)
             }))

@@ -10,7 +10,7 @@ mod replication_factor;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::{BrokerId, RaftGroupId, NodeId, TopicId};
+use tidelog_types::{BrokerId, NodeId, RaftGroupId, TopicId};
 
 pub use forecast::{RebuildForecast, forecast_rebuild};
 pub use rebalance::rebalance;
