@@ -92,7 +92,7 @@ impl WorstDay {
             sim.client("auditor", stage.clone().look_again());
             until_all_ended(sim)?;
             for other in &names {
-                let told = format!("broker {other} ended: Err(\"broker {} says", self.left);
+                let told = format!("broker {other} ended: Err(\"broker {} reports", self.left);
                 if !stage.trace.look(|text| text.contains(&told)) {
                     let what = format!("{other} came back and was not sent away");
                     stage.history.violated("the_lost_stay_out", what);
