@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, ClusterConfig};
-use crate::settings::{FOREVER, invalid_setting, millis};
+use crate::settings::{FOREVER, invalid, millis};
 use crate::{
     Admin, BatchHandler, ConsumerBuilder, Environment, Error, Handler, IntoTopicName,
     ProducerBuilder, ReaderBuilder, RunnerBuilder,
@@ -155,7 +155,7 @@ impl ClientBuilder {
             "socket.connection.setup.timeout.ms" => {
                 self.config.connect_timeout = millis(key, value)?;
             }
-            _ => return Err(invalid_setting(key, value, "is not a client setting")),
+            _ => return Err(invalid(key, value, "is not a client setting")),
         }
         Ok(())
     }
@@ -174,7 +174,7 @@ impl ClientBuilder {
             return Err(error);
         }
         if self.config.bootstrap.is_empty() {
-            return Err(invalid_setting("bootstrap.servers", "", "must list at least one broker"));
+            return Err(invalid("bootstrap.servers", "", "must list at least one broker"));
         }
         let cluster = Arc::new(Cluster::new(self.config, self.environment)?);
         cluster.connect().await?;

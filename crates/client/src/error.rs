@@ -1,7 +1,6 @@
 //! The error type shared by all parts of the client.
 
 use std::error::Error as _;
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -251,25 +250,14 @@ impl BrokerError {
 
 /// Returns the root cause of `status`, such as "connection refused" rather than "transport error".
 fn reason(status: &Status) -> String {
-    let mut cause: Option<&(dyn std::error::Error + 'static)> = status.source();
-    let mut innermost = None;
-    while let Some(error) = cause {
-        innermost = Some(error.to_string());
-        cause = error.source();
-    }
-    match innermost {
-        Some(innermost) => innermost,
+    match std::iter::successors(status.source(), |&error| error.source()).last() {
+        Some(root) => root.to_string(),
         None if status.message().is_empty() => status.code().description().to_owned(),
         None => status.message().to_owned(),
     }
 }
 
 fn listed(tried: &[Attempt]) -> String {
-    let mut text = String::new();
-    for Attempt { address, reason } in tried {
-        let comma = if text.is_empty() { "" } else { ", " };
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{comma}{address} ({reason})");
-    }
-    text
+    let attempts = tried.iter().map(|Attempt { address, reason }| format!("{address} ({reason})"));
+    attempts.collect::<Vec<_>>().join(", ")
 }

@@ -9,7 +9,7 @@ use crate::Error;
 pub(crate) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 /// Returns the error for an unknown key or an invalid value.
-pub(crate) fn invalid_setting(key: &str, value: &str, reason: impl Into<String>) -> Error {
+pub(crate) fn invalid(key: &str, value: &str, reason: impl Into<String>) -> Error {
     Error::Setting { key: key.to_owned(), value: value.to_owned(), reason: reason.into() }
 }
 
@@ -20,11 +20,11 @@ pub(crate) fn millis(key: &str, value: &str) -> Result<Duration, Error> {
 
 /// Parses a non-negative integer.
 pub(crate) fn number(key: &str, value: &str) -> Result<u64, Error> {
-    value.parse().map_err(|_| invalid_setting(key, value, "must be a non-negative integer"))
+    value.parse().map_err(|_| invalid(key, value, "must be a non-negative integer"))
 }
 
 /// Parses a number of bytes or records.
 pub(crate) fn size(key: &str, value: &str) -> Result<usize, Error> {
     let number = number(key, value)?;
-    usize::try_from(number).map_err(|_| invalid_setting(key, value, "is too large"))
+    usize::try_from(number).map_err(|_| invalid(key, value, "is too large"))
 }

@@ -5,17 +5,15 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tidelog_proto::v1;
-use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tidelog_types::{ErrorCode, TopicName};
 use tokio::time::{Instant, sleep};
-use tonic::transport::Channel;
 
 use super::decode::{topic_id, topic_name};
 use super::{
     Admin, CreatedTopic, ITEMS_MAX, NewTopic, PerItem, TopicDescription, TopicSummary, admin,
 };
 use crate::Error;
-use crate::cluster::{ANY_BROKER, Backoff, RESPONSE_BYTES_MAX};
+use crate::cluster::{ANY_BROKER, Backoff, metadata_client};
 use crate::error::BrokerError;
 
 impl Admin {
@@ -231,7 +229,7 @@ impl Admin {
             let request = v1::DescribeTopicsRequest { topics, include_configs: true };
             let call = |channel| {
                 let request = request.clone();
-                async move { metadata(channel).describe_topics(request).await }
+                async move { metadata_client(channel).describe_topics(request).await }
             };
             let response = self.cluster.request_any(self.cluster.request_timeout(), call).await?;
             let mut results = response.results.into_iter();
@@ -275,7 +273,7 @@ impl Admin {
             let request = v1::ListTopicsRequest { after, max_topics: 0 };
             let call = |channel| {
                 let request = request.clone();
-                async move { metadata(channel).list_topics(request).await }
+                async move { metadata_client(channel).list_topics(request).await }
             };
             let page = self.cluster.request_any(self.cluster.request_timeout(), call).await?;
             let more = page.more && !page.topics.is_empty();
@@ -292,10 +290,6 @@ impl Admin {
             }
         }
     }
-}
-
-fn metadata(channel: Channel) -> MetadataServiceClient<Channel> {
-    MetadataServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 fn already_exists(error: &v1::Error) -> bool {

@@ -16,6 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tidelog_proto::NOT_READY_HEADER;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
@@ -82,13 +83,14 @@ pub(crate) struct Cluster {
 /// The retry backoff while brokers are starting or the cluster is bootstrapping.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 
+pub(crate) fn metadata_client(channel: Channel) -> MetadataServiceClient<Channel> {
+    MetadataServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
+}
+
 /// Sends `DescribeCluster` to one broker. If the broker has not joined a cluster yet, returns a
 /// retriable error so that the caller tries another broker.
 async fn describe(channel: Channel) -> Result<Response<DescribeClusterResponse>, Status> {
-    let described = MetadataServiceClient::new(channel)
-        .max_decoding_message_size(RESPONSE_BYTES_MAX)
-        .describe_cluster(DescribeClusterRequest {})
-        .await?;
+    let described = metadata_client(channel).describe_cluster(DescribeClusterRequest {}).await?;
     if described.get_ref().cluster_id.is_empty() {
         let waiting_for = described.into_inner().waiting_for;
         return Err(v1::Error::new(ErrorCode::ClusterNotFormed, waiting_for).into());
@@ -327,6 +329,14 @@ fn not_formed(error: Error) -> Error {
 /// Locks `mutex`, ignoring poisoning. The client never leaves guarded state half-updated.
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Awaits the future, or never resolves if there is none.
+pub(crate) async fn maybe<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
+    match future {
+        Some(future) => future.await,
+        None => std::future::pending().await,
+    }
 }
 
 /// Exponential backoff between retries.

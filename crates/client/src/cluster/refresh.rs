@@ -11,12 +11,11 @@ use futures_util::future::{BoxFuture, Shared, WeakShared};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tidelog_proto::v1::describe_topics_result::Result as Described;
-use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tidelog_proto::v1::{DescribeTopicsRequest, DescribeTopicsResponse};
 use tidelog_types::{ErrorCode, TopicName, TopicPartition};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Backoff, Cluster, RESPONSE_BYTES_MAX, TopicMetadata, locked, unreachable};
+use super::{Backoff, Cluster, TopicMetadata, locked, metadata_client, unreachable};
 use crate::Error;
 use crate::error::BrokerError;
 
@@ -127,27 +126,25 @@ impl Cluster {
     fn shared_refresh(self: &Arc<Self>, topic: &TopicName, avoid: Option<&str>) -> Shared<Refresh> {
         let mut refreshes = locked(&self.refreshes.in_progress);
         let in_progress = refreshes.get(topic).and_then(WeakShared::upgrade);
-        if let Some(shared_refresh) =
-            in_progress.filter(|shared_refresh| shared_refresh.peek().is_none())
-        {
-            return shared_refresh;
+        if let Some(shared) = in_progress.filter(|shared| shared.peek().is_none()) {
+            return shared;
         }
-        refreshes.retain(|_, shared_refresh| shared_refresh.upgrade().is_some());
+        refreshes.retain(|_, shared| shared.upgrade().is_some());
         let cluster = Arc::clone(self);
         let addresses = self.addresses(avoid);
         let asked = topic.clone();
         let not_before = *locked(&self.refreshes.not_before);
-        let shared_refresh = async move {
+        let shared = async move {
             if let Some(not_before) = not_before {
                 sleep_until(not_before).await;
             }
             cluster.fetch_topic(&asked, addresses).await
         };
-        let shared_refresh = shared_refresh.boxed().shared();
-        if let Some(weak) = shared_refresh.downgrade() {
+        let shared = shared.boxed().shared();
+        if let Some(weak) = shared.downgrade() {
             refreshes.insert(topic.clone(), weak);
         }
-        shared_refresh
+        shared
     }
 
     async fn fetch_topic(&self, topic: &TopicName, addresses: Vec<String>) -> Result<(), Error> {
@@ -193,12 +190,7 @@ impl Cluster {
     async fn describe_at(&self, topic: &TopicName, address: String) -> (String, Result<(), Error>) {
         let request =
             DescribeTopicsRequest { topics: vec![topic.to_string()], include_configs: true };
-        let call = |channel| async move {
-            MetadataServiceClient::new(channel)
-                .max_decoding_message_size(RESPONSE_BYTES_MAX)
-                .describe_topics(request)
-                .await
-        };
+        let call = |channel| async move { metadata_client(channel).describe_topics(request).await };
         let response = self.request(&address, RESPONSE_TIMEOUT, call).await;
         let learned = response.and_then(|response| self.learn(topic, &address, response));
         (address, learned)

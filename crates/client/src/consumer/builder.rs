@@ -12,7 +12,7 @@ use super::{Consumer, RebalanceListener, StartPolicy, membership};
 use crate::cluster::Cluster;
 use crate::fetch::FetchConfig;
 use crate::group::{GroupClient, group_name};
-use crate::settings::{FOREVER, invalid_setting, millis, number, size};
+use crate::settings::{FOREVER, invalid, millis, number, size};
 use crate::{Error, IntoTopicName};
 
 /// The range of session and rebalance timeouts that the coordinator accepts.
@@ -117,7 +117,7 @@ impl ConsumerBuilder {
         match InstanceId::new(id) {
             Ok(id) => self.config.instance_id = Some(id),
             Err(error) => {
-                let error = invalid_setting("group.instance.id", id, error.to_string());
+                let error = invalid("group.instance.id", id, error.to_string());
                 self.setting_error.get_or_insert(error);
             }
         }
@@ -219,21 +219,21 @@ impl ConsumerBuilder {
             ("enable.auto.commit", "true") => config.auto_commit = true,
             ("enable.auto.commit", "false") => config.auto_commit = false,
             ("enable.auto.commit", _) => {
-                return Err(invalid_setting(key, value, "must be true or false"));
+                return Err(invalid(key, value, "must be true or false"));
             }
             ("auto.commit.interval.ms", _) => config.auto_commit_interval = millis(key, value)?,
             ("auto.offset.reset", "earliest") => self.start = Some(StartPolicy::Earliest),
             ("auto.offset.reset", "latest") => self.start = Some(StartPolicy::Latest),
             ("auto.offset.reset", "none") => self.start = Some(StartPolicy::Error),
             ("auto.offset.reset", _) => {
-                return Err(invalid_setting(key, value, "must be earliest, latest or none"));
+                return Err(invalid(key, value, "must be earliest, latest or none"));
             }
             ("max.poll.interval.ms", _) => config.processing_deadline = Some(millis(key, value)?),
             ("fetch.max.bytes", _) => config.buffer_bytes = size(key, value)?,
             ("fetch.min.bytes", _) => {
                 config.fetch.min_bytes = number(key, value)?.min(1 << 20) as u32;
             }
-            _ => return Err(invalid_setting(key, value, "is not a consumer setting")),
+            _ => return Err(invalid(key, value, "is not a consumer setting")),
         }
         Ok(())
     }
@@ -249,26 +249,18 @@ impl ConsumerBuilder {
             return Err(error.clone());
         }
         if self.config.topics.is_empty() && self.config.pattern.is_none() {
-            return Err(invalid_setting(
-                "topics",
-                "",
-                "subscribe to at least one topic or to a pattern",
-            ));
+            return Err(invalid("topics", "", "subscribe to at least one topic or to a pattern"));
         }
         let bounded = |key: &str, timeout: Duration| {
             if (TIMEOUT_MIN..=TIMEOUT_MAX).contains(&timeout) {
                 return Ok(());
             }
-            Err(invalid_setting(
-                key,
-                &timeout.as_millis().to_string(),
-                "must be between 1000 and 1800000",
-            ))
+            Err(invalid(key, &timeout.as_millis().to_string(), "must be between 1000 and 1800000"))
         };
         bounded("session.timeout.ms", self.config.session_timeout)?;
         bounded("rebalance.timeout.ms", self.config.rebalance_timeout)?;
         let positive = |key: &str, period: Option<Duration>| match period {
-            Some(Duration::ZERO) => Err(invalid_setting(key, "0", "must be greater than 0")),
+            Some(Duration::ZERO) => Err(invalid(key, "0", "must be greater than 0")),
             _ => Ok(()),
         };
         positive("auto.commit.interval.ms", self.config.auto_commit_every())?;
@@ -276,7 +268,7 @@ impl ConsumerBuilder {
         self.start.ok_or_else(|| {
             let reason =
                 "is required: set a start policy for partitions without a committed offset";
-            invalid_setting("auto.offset.reset", "", reason)
+            invalid("auto.offset.reset", "", reason)
         })
     }
 

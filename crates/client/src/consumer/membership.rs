@@ -20,7 +20,7 @@ use super::heartbeat::{HeartbeatMode, Heartbeater};
 use super::reconcile::{Step, reconcile, release_all};
 use super::{CommitError, ConsumeError};
 use crate::Error;
-use crate::cluster::{ANY_BROKER, Backoff};
+use crate::cluster::{ANY_BROKER, Backoff, maybe};
 
 pub(super) use super::heartbeat::TargetAssignment;
 
@@ -345,13 +345,6 @@ fn every(period: Duration) -> Interval {
 async fn tick(interval: &mut Option<Interval>) {
     match interval {
         Some(interval) => drop(interval.tick().await),
-        None => pending().await,
-    }
-}
-
-async fn maybe<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
-    match future {
-        Some(future) => future.await,
         None => pending().await,
     }
 }

@@ -54,7 +54,7 @@ impl StartPolicy {
 
 /// The initial position in a partition: `group` is the offset to commit, and `begin` the offset to
 /// read from. They differ only after a seek.
-struct InitialPosition {
+struct Initial {
     cursor: Arc<Cursor>,
     group: Offset,
     begin: Offset,
@@ -93,7 +93,7 @@ impl Core {
                 tokio::spawn(Arc::clone(self).find_starts(vec![(cursor, Some(offset))], at));
             }
             None => {
-                let first = InitialPosition { cursor, group: offset, begin: offset };
+                let first = Initial { cursor, group: offset, begin: offset };
                 tokio::spawn(Arc::clone(self).commit_and_start(vec![first]));
             }
         }
@@ -151,11 +151,7 @@ impl Core {
                 match listed {
                     Ok(listed) => {
                         let begin = after_seek.unwrap_or(listed.offset);
-                        found.push(InitialPosition {
-                            cursor,
-                            group: listed.offset.min(begin),
-                            begin,
-                        });
+                        found.push(Initial { cursor, group: listed.offset.min(begin), begin });
                     }
                     Err(error) if should_retry(&error) => {
                         problem = Some(error);
@@ -178,7 +174,7 @@ impl Core {
 
     /// Commits the initial positions, and then starts delivery. If another commit got there first,
     /// starts at that offset instead.
-    async fn commit_and_start(self: Arc<Self>, mut found: Vec<InitialPosition>) {
+    async fn commit_and_start(self: Arc<Self>, mut found: Vec<Initial>) {
         let mut retry = StartRetry::new();
         loop {
             // The application may have committed an offset during the lookup.
@@ -202,8 +198,8 @@ impl Core {
     }
 
     /// Starts the partitions that now have a committed offset, and leaves the others in `found`.
-    fn begin_committed(self: &Arc<Self>, found: &mut Vec<InitialPosition>) {
-        found.retain(|InitialPosition { cursor, begin, .. }| {
+    fn begin_committed(self: &Arc<Self>, found: &mut Vec<Initial>) {
+        found.retain(|Initial { cursor, begin, .. }| {
             match cursor.committed() {
                 // The application's seek takes precedence over the committed offset.
                 Some(_) if cursor.is_after_seek() => self.begin(cursor, (*begin).into()),

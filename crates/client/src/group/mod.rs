@@ -10,12 +10,12 @@ use tidelog_proto::v1;
 use tidelog_types::{GroupName, TopicPartition};
 
 use crate::cluster::ANY_BROKER;
-use crate::settings::invalid_setting;
+use crate::settings::invalid;
 use crate::{Entropy, Environment, Error};
 
 /// Validates a group id.
 pub(crate) fn group_name(group: &str) -> Result<GroupName, Error> {
-    GroupName::new(group).map_err(|error| invalid_setting("group.id", group, error.to_string()))
+    GroupName::new(group).map_err(|error| invalid("group.id", group, error.to_string()))
 }
 
 /// Validates a topic and partition from a response.

@@ -8,7 +8,7 @@ use tidelog_types::batch::Codec;
 use super::{Core, Murmur2, Partitioner, Producer};
 use crate::Error;
 use crate::cluster::Cluster;
-use crate::settings::{FOREVER, invalid_setting, millis, size};
+use crate::settings::{FOREVER, invalid, millis, size};
 
 /// The most batches in flight per partition. Brokers remember this many per producer for
 /// deduplication.
@@ -77,7 +77,7 @@ impl Config {
 
     fn check(&self) -> Result<(), Error> {
         let out_of = |key: &str, value: usize, bounds: String| {
-            Err(invalid_setting(key, &value.to_string(), format!("must be between {bounds}")))
+            Err(invalid(key, &value.to_string(), format!("must be between {bounds}")))
         };
         if !(1..=BATCH_BYTES_MAX).contains(&self.batch_bytes) {
             return out_of("batch.size", self.batch_bytes, format!("1 and {BATCH_BYTES_MAX}"));
@@ -92,11 +92,7 @@ impl Config {
         }
         if self.delivery_timeout <= self.linger {
             let value = self.delivery_timeout.as_millis().to_string();
-            return Err(invalid_setting(
-                "delivery.timeout.ms",
-                &value,
-                "must be greater than linger.ms",
-            ));
+            return Err(invalid("delivery.timeout.ms", &value, "must be greater than linger.ms"));
         }
         let compiled = match self.compression {
             Compression::None => true,
@@ -107,7 +103,7 @@ impl Config {
         };
         if !compiled {
             let value = format!("{:?}", self.compression).to_lowercase();
-            return Err(invalid_setting(
+            return Err(invalid(
                 "compression.type",
                 &value,
                 "needs the Cargo feature of that name",
@@ -234,18 +230,14 @@ impl ProducerBuilder {
             ("compression.type", "gzip") => config.compression = Compression::Gzip,
             ("compression.type", "snappy") => config.compression = Compression::Snappy,
             ("compression.type", _) => {
-                return Err(invalid_setting(key, value, "must be none, gzip, snappy, lz4 or zstd"));
+                return Err(invalid(key, value, "must be none, gzip, snappy, lz4 or zstd"));
             }
             ("acks", "all" | "-1") | ("enable.idempotence", "true") => {}
             ("acks", _) => {
-                return Err(invalid_setting(
-                    key,
-                    value,
-                    "must be all: writes always wait for a quorum",
-                ));
+                return Err(invalid(key, value, "must be all (a quorum)"));
             }
-            ("enable.idempotence", _) => return Err(invalid_setting(key, value, "must be true")),
-            _ => return Err(invalid_setting(key, value, "is not a producer setting")),
+            ("enable.idempotence", _) => return Err(invalid(key, value, "must be true")),
+            _ => return Err(invalid(key, value, "is not a producer setting")),
         }
         Ok(())
     }

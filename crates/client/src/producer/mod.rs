@@ -95,26 +95,26 @@ impl Producer {
         let mut permit = None;
         let mut renewed = false;
         loop {
-            let reservation = match permit.take() {
-                Some(reservation) => reservation,
+            let space = match permit.take() {
+                Some(space) => space,
                 None => self.core().reserve(&record).await?,
             };
-            match self.core().append(record, reservation) {
+            match self.core().append(record, space) {
                 Ok(delivery) => return Ok(delivery),
                 Err(AppendError::Rejected(error)) => return Err(error),
-                Err(AppendError::UnknownTopic(name, back, reservation)) => {
+                Err(AppendError::UnknownTopic(name, back, space)) => {
                     self.core().load_topic(&name).await?;
-                    (record, permit) = (*back, Some(reservation));
+                    (record, permit) = (*back, Some(space));
                 }
                 Err(AppendError::UnknownPartition(error, ..)) if renewed => {
                     return Err(ProduceError::new(error, false));
                 }
-                Err(AppendError::UnknownPartition(error, back, reservation)) => {
+                Err(AppendError::UnknownPartition(error, back, space)) => {
                     if let Error::UnknownPartition { topic, partition, .. } = error {
                         self.core().discover_partition(&TopicPartition { topic, partition }).await;
                     }
                     renewed = true;
-                    (record, permit) = (*back, Some(reservation));
+                    (record, permit) = (*back, Some(space));
                 }
             }
         }
@@ -128,10 +128,10 @@ impl Producer {
     pub fn try_enqueue(&self, record: Record) -> Result<Delivery, TryEnqueueError> {
         let record = record.traced();
         let bytes = self.core().check(&record)?;
-        let Some(reservation) = self.core().try_reserve(bytes) else {
+        let Some(space) = self.core().try_reserve(bytes) else {
             return Err(TryEnqueueError::Full(Box::new(record)));
         };
-        self.core().append(record, reservation).map_err(|error| match error {
+        self.core().append(record, space).map_err(|error| match error {
             AppendError::Rejected(error) => error.into(),
             AppendError::UnknownTopic(_, record, _) => TryEnqueueError::NotReady(record),
             AppendError::UnknownPartition(error, ..) => ProduceError::new(error, false).into(),
@@ -348,12 +348,12 @@ impl Core {
 
     async fn reserve(&self, record: &Record) -> Result<OwnedSemaphorePermit, ProduceError> {
         let bytes = self.check(record)?;
-        if let Some(reservation) = self.try_reserve(bytes) {
-            return Ok(reservation);
+        if let Some(space) = self.try_reserve(bytes) {
+            return Ok(space);
         }
-        let reservation = Arc::clone(&self.buffer).acquire_many_owned(bytes as u32);
-        match timeout(self.config.buffer_timeout, reservation).await {
-            Ok(Ok(reservation)) => Ok(reservation),
+        let space = Arc::clone(&self.buffer).acquire_many_owned(bytes as u32);
+        match timeout(self.config.buffer_timeout, space).await {
+            Ok(Ok(space)) => Ok(space),
             Ok(Err(_)) => Err(ProduceError::new(ProduceFailure::Closed, false)),
             Err(_) => {
                 let after = self.config.buffer_timeout;
@@ -362,19 +362,15 @@ impl Core {
         }
     }
 
-    fn append(
-        &self,
-        record: Record,
-        reservation: OwnedSemaphorePermit,
-    ) -> Result<Delivery, AppendError> {
+    fn append(&self, record: Record, space: OwnedSemaphorePermit) -> Result<Delivery, AppendError> {
         let name = match &record.topic {
             Ok(name) => name,
             Err(error) => return Err(AppendError::rejected(Error::from(error.clone()))),
         };
         let topic = self.topics.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
         match topic {
-            Some(topic) => topic.append(self, &record, reservation),
-            None => Err(AppendError::UnknownTopic(name.clone(), Box::new(record), reservation)),
+            Some(topic) => topic.append(self, &record, space),
+            None => Err(AppendError::UnknownTopic(name.clone(), Box::new(record), space)),
         }
     }
 

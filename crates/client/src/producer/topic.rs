@@ -48,13 +48,8 @@ impl Topic {
         metadata: &TopicMetadata,
         identity: Identity,
     ) -> Self {
-        let topic = Self {
-            id: metadata.id.clone(),
-            name: name.clone(),
-            identity,
-            partitions: Vec::new(),
-            sticky: AtomicU32::new(0),
-        };
+        let (id, name, sticky) = (metadata.id.clone(), name.clone(), AtomicU32::new(0));
+        let topic = Self { id, name, identity, partitions: Vec::new(), sticky };
         topic.with_new_partitions(core, metadata)
     }
 
@@ -77,13 +72,8 @@ impl Topic {
             partition
         });
         let partitions = self.partitions.iter().cloned().chain(new).collect();
-        let topic = Self {
-            id: self.id.clone(),
-            name: self.name.clone(),
-            identity,
-            partitions,
-            sticky: AtomicU32::new(0),
-        };
+        let (id, name, sticky) = (self.id.clone(), name.clone(), AtomicU32::new(0));
+        let topic = Self { id, name, identity, partitions, sticky };
         topic.switch_sticky(core);
         topic
     }
@@ -105,7 +95,7 @@ impl Topic {
         &self,
         core: &Core,
         record: &Record,
-        reservation: OwnedSemaphorePermit,
+        space: OwnedSemaphorePermit,
     ) -> Result<Delivery, AppendError> {
         let partitions = self.partitions.len() as u32;
         let sticky = record.partition.is_none() && record.key.is_none();
@@ -119,14 +109,10 @@ impl Topic {
             let topic = self.name.clone();
             let partition = PartitionId(chosen);
             let error = Error::UnknownPartition { topic, partition, partitions };
-            return Err(AppendError::UnknownPartition(
-                error,
-                Box::new(record.clone()),
-                reservation,
-            ));
+            return Err(AppendError::UnknownPartition(error, Box::new(record.clone()), space));
         };
         let clock = &core.cluster.environment().clock;
-        let appended = locked(&partition.accumulator).append(record, || clock.now(), reservation);
+        let appended = locked(&partition.accumulator).append(record, || clock.now(), space);
         let (delivery, change) = appended.map_err(AppendError::Rejected)?;
         if change != Change::None {
             partition.changed.notify_one();

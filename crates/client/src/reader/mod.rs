@@ -169,10 +169,7 @@ impl Reader {
                 return Poll::Ready(Ok(false));
             };
             let Chunk { high_watermark, records, read, .. } = chunk;
-            let records = match records {
-                Ok(records) => records,
-                Err(error) => return Poll::Ready(Err(error)),
-            };
+            let records = records?;
             if let Some(position) = self.positions.get_mut(read.partition()) {
                 position.high_watermark = high_watermark;
             } else {

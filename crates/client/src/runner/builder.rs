@@ -17,7 +17,7 @@ use super::handler::Call;
 use super::in_flight::InFlight;
 use super::stats::Counters;
 use super::work::Shared;
-use crate::settings::invalid_setting;
+use crate::settings::invalid;
 use crate::{Client, ConsumerBuilder, Error, IntoTopicName, StartPolicy};
 
 /// The default limit on the records in a handler's batch.
@@ -162,17 +162,16 @@ impl RunnerBuilder {
         let topics = self.topics?;
         if self.concurrency_max == 0 || self.concurrency_max > Semaphore::MAX_PERMITS {
             let value = self.concurrency_max.to_string();
-            return Err(invalid_setting("concurrency_max", &value, "must be greater than 0"));
+            return Err(invalid("concurrency_max", &value, "must be greater than 0"));
         }
         if let Grouping::Batches(0) = self.grouping {
-            return Err(invalid_setting("batch_records_max", "0", "must be greater than 0"));
+            return Err(invalid("batch_records_max", "0", "must be greater than 0"));
         }
         let in_flight = InFlight::new(self.consumer.drain_timeout());
         let consumer = self.consumer.listener(in_flight.clone());
         consumer.check()?;
         let group = consumer.group().to_owned();
-        let dead_letter_writer =
-            DeadLetterWriter::open(self.dead_letters, &self.client, &topics).await?;
+        let dlq = DeadLetterWriter::open(self.dead_letters, &self.client, &topics).await?;
         let policy = CallPolicy {
             retry: self.retry,
             probe: self.probe,
@@ -181,14 +180,7 @@ impl RunnerBuilder {
             counters: Counters::default(),
         };
         let clock = Arc::clone(&self.client.environment().clock);
-        let shared = Arc::new(Shared {
-            policy,
-            in_flight,
-            call: self.call,
-            dead_letter_writer,
-            clock,
-            group,
-        });
+        let shared = Arc::new(Shared { policy, in_flight, call: self.call, dlq, clock, group });
         let consumer = consumer.build().await?;
         let dispatcher = Dispatcher::new(consumer, Arc::clone(&shared), self.grouping);
         let (stop, stopped) = watch::channel(false);

@@ -133,12 +133,12 @@ where
 }
 
 /// The future of one handler call.
-pub(super) type CallFuture = BoxFuture<'static, Result<(), HandlerError>>;
+pub(super) type Running = BoxFuture<'static, Result<(), HandlerError>>;
 
 /// A type-erased handler of either kind. A panic counts as a poison record, because a retry would
 /// probably panic again.
 #[derive(Clone)]
-pub(super) struct Call(Arc<dyn Fn(Vec<ReadRecord>) -> CallFuture + Send + Sync>);
+pub(super) struct Call(Arc<dyn Fn(Vec<ReadRecord>) -> Running + Send + Sync>);
 
 impl Call {
     pub(super) fn records(handler: impl Handler) -> Self {
@@ -164,9 +164,7 @@ impl Call {
         })
     }
 
-    pub(super) fn new(
-        call: impl Fn(Vec<ReadRecord>) -> CallFuture + Send + Sync + 'static,
-    ) -> Self {
+    pub(super) fn new(call: impl Fn(Vec<ReadRecord>) -> Running + Send + Sync + 'static) -> Self {
         Self(Arc::new(call))
     }
 

@@ -49,7 +49,7 @@ pub(super) struct Shared {
     pub(super) policy: CallPolicy,
     pub(super) in_flight: InFlight,
     pub(super) call: Call,
-    pub(super) dead_letter_writer: DeadLetterWriter,
+    pub(super) dlq: DeadLetterWriter,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) group: String,
 }
@@ -96,7 +96,7 @@ impl Shared {
         failure: &Failure,
     ) -> Result<(), RunError> {
         let Some(_guard) = self.enter(record) else { return Ok(()) };
-        self.dead_letter_writer.write(record, failure).await?;
+        self.dlq.write(record, failure).await?;
         record.mark();
         self.policy.counters.dead_lettered();
         Ok(())

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_proto::v1::DescribeClusterRequest;
-use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tidelog_types::TopicPartition;
 use tokio::time::Instant;
 
 use super::Sender;
 use crate::Error;
+use crate::cluster::metadata_client;
 use crate::producer::Core;
 use crate::producer::prepare::Session;
 
@@ -81,7 +81,7 @@ async fn check_leader(
             return None;
         }
         let call = |channel| async move {
-            MetadataServiceClient::new(channel).describe_cluster(DescribeClusterRequest {}).await
+            metadata_client(channel).describe_cluster(DescribeClusterRequest {}).await
         };
         let asked = core.cluster.request(address, PROBE_TIMEOUT, call).await;
         // An error response still proves that the broker is alive.

@@ -22,7 +22,7 @@ use super::prepare::{Needs, Ready, Session, prepare};
 use super::window::{EncodedBatch, Identity, ResponseEffect, Window};
 use super::{Core, ProduceError, ProduceFailure};
 use crate::Error;
-use crate::cluster::{Leader, locked};
+use crate::cluster::{Leader, locked, maybe};
 
 /// The state shared between `enqueue` and a partition's sender task.
 pub(super) struct Partition {
@@ -149,12 +149,12 @@ impl Sender {
                 self.on_stream_failure(error);
                 return Ok(());
             }
-            ready = poll(&mut self.preparing), if self.preparing.is_some() => {
+            ready = maybe(&mut self.preparing), if self.preparing.is_some() => {
                 self.preparing = None;
                 self.on_ready(ready.map_err(Ended)?);
                 return Ok(());
             }
-            status = poll(&mut self.leader_check), if self.leader_check.is_some() => {
+            status = maybe(&mut self.leader_check), if self.leader_check.is_some() => {
                 self.leader_check = None;
                 self.on_leader_status(status);
                 return Ok(());
@@ -295,14 +295,6 @@ fn fail(batch: EncodedBatch, reason: ProduceFailure) {
 async fn failed(session: Option<&Session>) -> Error {
     match session {
         Some(session) => session.link.failed().await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Awaits the future, or never resolves if there is none.
-async fn poll<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
-    match future {
-        Some(future) => future.await,
         None => std::future::pending().await,
     }
 }
