@@ -1,8 +1,9 @@
 //! The broker's handle to a local replica of a consumer group coordinator.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use tidelog_state::group::{Command, Group, Machine, Outcome as Done};
+use tidelog_types::sync::RwLockExt;
 use tidelog_types::{GroupName, RaftGroupId};
 use tokio::sync::watch;
 
@@ -81,6 +82,6 @@ impl Coordinator {
     fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
         // Poisoning is harmless: a panic during apply stops the replica, and a stopped replica
         // serves no clients.
-        read(&self.machine.read().unwrap_or_else(PoisonError::into_inner))
+        read(&self.machine.read_locked())
     }
 }

@@ -4,11 +4,12 @@ use std::future::Future;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::{Backoff, Cluster, best_error, locked};
+use super::{Backoff, Cluster, best_error};
 use crate::Error;
 
 /// The broker that responded last. It is tried first, because it is probably still alive.
@@ -43,7 +44,7 @@ impl Cluster {
         let mut backoff = Backoff::long();
         let mut failed = Vec::<(String, Error)>::new();
         loop {
-            let first = locked(&preferred.0).clone();
+            let first = preferred.0.locked().clone();
             let mut addresses = self.addresses(None);
             if let Some(first) = first {
                 addresses.retain(|address| *address != first);
@@ -64,12 +65,12 @@ impl Cluster {
                         failed.push((address, error));
                     }
                     response => {
-                        *locked(&preferred.0) = Some(address);
+                        *preferred.0.locked() = Some(address);
                         return response;
                     }
                 }
             }
-            *locked(&preferred.0) = None;
+            *preferred.0.locked() = None;
             if Instant::now() + pause >= deadline {
                 return Err(best_error(failed));
             }

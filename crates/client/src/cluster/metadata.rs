@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
 use tidelog_proto::v1;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{BrokerId, PartitionId, TopicName, TopicPartition};
-
-use super::locked;
 
 /// The last known leader of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,42 +43,42 @@ struct Cache {
 
 impl Metadata {
     pub(crate) fn cluster_id(&self) -> String {
-        locked(&self.known).cluster_id.clone()
+        self.known.locked().cluster_id.clone()
     }
 
     pub(crate) fn broker_addresses(&self) -> Vec<String> {
-        locked(&self.known).brokers.values().cloned().collect()
+        self.known.locked().brokers.values().cloned().collect()
     }
 
     pub(crate) fn broker_address(&self, broker: BrokerId) -> Option<String> {
-        locked(&self.known).brokers.get(&broker.0).cloned()
+        self.known.locked().brokers.get(&broker.0).cloned()
     }
 
     pub(crate) fn topic(&self, topic: &TopicName) -> Option<TopicMetadata> {
-        locked(&self.known).topics.get(topic).cloned()
+        self.known.locked().topics.get(topic).cloned()
     }
 
     pub(crate) fn leader(&self, topic: &TopicName, partition: PartitionId) -> Option<Leader> {
-        let known = locked(&self.known);
+        let known = self.known.locked();
         known.topics.get(topic)?.leaders.get(partition.0 as usize)?.clone()
     }
 
     pub(crate) fn forget_topic(&self, topic: &TopicName) {
-        locked(&self.known).topics.remove(topic);
+        self.known.locked().topics.remove(topic);
     }
 
     /// Records that a broker rejected this topic id. Either that broker is lagging, or the topic
     /// was re-created and clock skew gave the new one an older creation time.
     pub(crate) fn mark_topic_suspect(&self, topic: &TopicName, id: &str) {
         if let Some(entry) =
-            locked(&self.known).topics.get_mut(topic).filter(|entry| entry.id == id)
+            self.known.locked().topics.get_mut(topic).filter(|entry| entry.id == id)
         {
             entry.is_suspect = true;
         }
     }
 
     pub(crate) fn update_brokers(&self, cluster_id: &str, brokers: &[v1::Broker]) {
-        let mut known = locked(&self.known);
+        let mut known = self.known.locked();
         if !cluster_id.is_empty() {
             known.cluster_id = cluster_id.to_owned();
         }
@@ -93,7 +92,7 @@ impl Metadata {
     /// Merges a topic description into the cache. If two topics have the same name, the newer one
     /// wins. If two leaders conflict, the higher epoch wins.
     pub(crate) fn update_topic(&self, topic: &TopicName, described: v1::TopicDescription) {
-        let mut known = locked(&self.known);
+        let mut known = self.known.locked();
         let Cache { brokers, topics, .. } = &mut *known;
         let batch_bytes_max = described.configs.iter().find(|c| c.name == "max.message.bytes");
         let batch_bytes_max = batch_bytes_max.and_then(|config| config.value.parse().ok());
@@ -128,7 +127,7 @@ impl Metadata {
 
     /// Merges a leader hint into the cache, and returns whether the cached leader changed.
     pub(crate) fn update_leader(&self, partition: &TopicPartition, hint: v1::LeaderHint) -> bool {
-        let mut known = locked(&self.known);
+        let mut known = self.known.locked();
         let Cache { brokers, topics, .. } = &mut *known;
         let slot = topics
             .get_mut(&partition.topic)

@@ -12,7 +12,7 @@ mod refresh;
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -22,6 +22,7 @@ use tidelog_proto::NOT_READY_HEADER;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tidelog_proto::v1::{self, DescribeClusterRequest, DescribeClusterResponse};
 use tidelog_types::ErrorCode;
+use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -235,7 +236,7 @@ impl Cluster {
         };
         if !matches!(error, Error::Refused(_)) {
             // The connection may be broken, so make the next request open a new one.
-            locked(&self.control).remove(address);
+            self.control.locked().remove(address);
         }
         Err(error)
     }
@@ -287,11 +288,11 @@ impl Cluster {
     }
 
     fn control(&self, address: &str) -> Result<Channel, Error> {
-        if let Some(channel) = locked(&self.control).get(address) {
+        if let Some(channel) = self.control.locked().get(address) {
             return Ok(channel.clone());
         }
         let channel = self.dial(address)?;
-        Ok(locked(&self.control).entry(address.to_owned()).or_insert(channel).clone())
+        Ok(self.control.locked().entry(address.to_owned()).or_insert(channel).clone())
     }
 }
 
@@ -324,11 +325,6 @@ fn not_formed(error: Error) -> Error {
         }
         error => error,
     }
-}
-
-/// Locks `mutex`, ignoring poisoning. The client never leaves guarded state half-updated.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Awaits the future, or never resolves if there is none.

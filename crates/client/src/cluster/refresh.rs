@@ -12,10 +12,11 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tidelog_proto::v1::describe_topics_result::Result as Described;
 use tidelog_proto::v1::{DescribeTopicsRequest, DescribeTopicsResponse};
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{ErrorCode, TopicName, TopicPartition};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Backoff, Cluster, TopicMetadata, locked, metadata_client, unreachable};
+use super::{Backoff, Cluster, TopicMetadata, metadata_client, unreachable};
 use crate::Error;
 use crate::error::BrokerError;
 
@@ -46,7 +47,7 @@ pub(super) struct Refreshes {
 
 impl fmt::Debug for Refreshes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Flights").field("under_way", &locked(&self.in_progress).len()).finish()
+        f.debug_struct("Flights").field("under_way", &self.in_progress.locked().len()).finish()
     }
 }
 
@@ -124,7 +125,7 @@ impl Cluster {
     }
 
     fn shared_refresh(self: &Arc<Self>, topic: &TopicName, avoid: Option<&str>) -> Shared<Refresh> {
-        let mut refreshes = locked(&self.refreshes.in_progress);
+        let mut refreshes = self.refreshes.in_progress.locked();
         let in_progress = refreshes.get(topic).and_then(WeakShared::upgrade);
         if let Some(shared) = in_progress.filter(|shared| shared.peek().is_none()) {
             return shared;
@@ -133,7 +134,7 @@ impl Cluster {
         let cluster = Arc::clone(self);
         let addresses = self.addresses(avoid);
         let asked = topic.clone();
-        let not_before = *locked(&self.refreshes.not_before);
+        let not_before = *self.refreshes.not_before.locked();
         let shared = async move {
             if let Some(not_before) = not_before {
                 sleep_until(not_before).await;
@@ -169,7 +170,7 @@ impl Cluster {
                 Ok(()) => {
                     let now = Instant::now();
                     found_by = Some(now + GRACE);
-                    *locked(&self.refreshes.not_before) =
+                    *self.refreshes.not_before.locked() =
                         Some(now + (started.elapsed() * COOLDOWN_FACTOR).min(COOLDOWN_MAX));
                     continue;
                 }

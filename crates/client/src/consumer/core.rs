@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use tidelog_types::TopicPartition;
+use tidelog_types::sync::MutexExt;
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::builder::Config;
@@ -13,7 +14,7 @@ use super::cursor::Cursor;
 use super::event::{Event, Notifier};
 use super::membership::TargetAssignment;
 use super::{ConsumeError, RebalanceListener};
-use crate::cluster::{Cluster, locked};
+use crate::cluster::Cluster;
 use crate::fetch::{Credit, FetchPosition, Fetcher, Source};
 use crate::group::GroupClient;
 use crate::{Error, Position};
@@ -103,7 +104,7 @@ impl Core {
     }
 
     pub(super) fn member(&self) -> Option<Member> {
-        locked(&self.state).member.clone()
+        self.state.locked().member.clone()
     }
 
     /// Stores the member epoch and the target assignment from a heartbeat response.
@@ -113,7 +114,7 @@ impl Core {
     /// and undo the reset. A partition that is being revoked under its known epoch can be committed
     /// until it is released.
     pub(super) fn adopt(&self, member: Member, target: &Arc<TargetAssignment>) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         (state.member, state.target) = (Some(member), Some(Arc::clone(target)));
         for (partition, cursor) in &state.owned {
             let grant = target.partitions.get(partition).map(|grant| grant.epoch);
@@ -125,11 +126,11 @@ impl Core {
     }
 
     pub(super) fn owned(&self) -> Vec<Arc<Cursor>> {
-        locked(&self.state).owned.values().cloned().collect()
+        self.state.locked().owned.values().cloned().collect()
     }
 
     pub(super) fn cursor(&self, partition: &TopicPartition) -> Option<Arc<Cursor>> {
-        locked(&self.state).owned.get(partition).cloned()
+        self.state.locked().owned.get(partition).cloned()
     }
 
     /// Returns whether `partition` is owned under assignment epoch `epoch`, and can still be
@@ -148,7 +149,7 @@ impl Core {
     /// Compares the owned partitions with the target assignment. Stops the revoked partitions and
     /// removes the lost ones.
     pub(super) fn diff_assignment(&self) -> Changes {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         let Some(target) = state.target.clone() else { return Changes::default() };
         let mut changes = Changes { revision: target.revision, ..Changes::default() };
         state.owned.retain(|partition, cursor| {
@@ -168,7 +169,7 @@ impl Core {
 
     /// Releases revoked partitions.
     pub(super) fn release(&self, cursors: &[Arc<Cursor>]) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         for cursor in cursors {
             state.owned.remove(&cursor.partition);
             if let Some(committed) = cursor.committed() {
@@ -182,7 +183,7 @@ impl Core {
 
     /// Clears the membership and the assignment, and returns the partitions that were lost.
     pub(super) fn lose_all(&self) -> Vec<TopicPartition> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         (state.member, state.target) = (None, None);
         state.released.clear();
         let owned = std::mem::take(&mut state.owned);
@@ -193,7 +194,7 @@ impl Core {
     /// Takes ownership of newly assigned partitions. This must use the latest target assignment, or
     /// else offsets from an outdated assignment would be committed under the new member epoch.
     pub(super) fn take(&self) -> Vec<Arc<Cursor>> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         let Some(target) = state.target.clone() else { return Vec::new() };
         let mut new = Vec::new();
         for (partition, grant) in &target.partitions {
@@ -216,7 +217,7 @@ impl Core {
     /// Emits a stream for each new partition that has none yet, if the application uses partition
     /// streams.
     pub(super) fn emit_streams(&self, cursors: &[Arc<Cursor>]) {
-        let state = locked(&self.state);
+        let state = self.state.locked();
         let is_new = |cursor: &&Arc<Cursor>| !cursor.has_stream.load(Ordering::Relaxed);
         if state.streamed {
             cursors.iter().filter(is_new).for_each(|cursor| state.give_stream(cursor));
@@ -225,7 +226,7 @@ impl Core {
 
     /// Replaces a partition's cursor for a seek. Fails if `old` is no longer the active cursor.
     pub(super) fn restart(&self, old: &Arc<Cursor>) -> Result<Arc<Cursor>, Error> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         let owned = state.owned.get_mut(&old.partition).filter(|owned| Arc::ptr_eq(owned, old));
         let owned = owned.filter(|owned| !owned.is_stopped());
         let Some(owned) = owned else {
@@ -256,7 +257,7 @@ impl Core {
     /// Switches to one stream per partition, and returns the channel that emits the streams.
     pub(super) fn split(&self) -> mpsc::UnboundedReceiver<Event> {
         let (events, receiver) = mpsc::unbounded_channel();
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         (state.events, state.streamed) = (events, true);
         for cursor in state.owned.values() {
             cursor.set_notifier(Notifier::Stream);
@@ -289,7 +290,7 @@ impl Core {
 
     fn send(&self, event: Event) {
         // The send fails only if the consumer was dropped.
-        let _ = locked(&self.state).events.send(event);
+        let _ = self.state.locked().events.send(event);
     }
 }
 

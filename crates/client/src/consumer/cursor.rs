@@ -9,6 +9,7 @@ use std::task::Context;
 use std::vec;
 
 use futures_util::task::AtomicWaker;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, TopicPartition};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 use super::event::{Event, Notifier, Taken};
 use super::marks::Marks;
 use super::{ConsumeError, ConsumerRecord};
-use crate::cluster::locked;
 use crate::fetch::{Chunk, FetchPosition, Reservation, Sink};
 use crate::{ReadPosition, ReadRecord};
 
@@ -115,11 +115,11 @@ impl Cursor {
     /// Ends this cursor for a seek, and returns its replacement under the same assignment epoch.
     pub(super) fn again(&self) -> Self {
         let (partition, topic_id) = (self.partition.clone(), self.topic_id.clone());
-        let mut old = locked(&self.state);
+        let mut old = self.state.locked();
         let notifier = old.notifier.clone();
         let new = Self::new(partition, topic_id, self.granted_epoch, old.committed, notifier);
         {
-            let mut state = locked(&new.state);
+            let mut state = new.state.locked();
             (state.paused, state.after_seek, state.carried_over) =
                 (old.paused, true, old.uncommitted());
             state.high_watermark = old.high_watermark;
@@ -132,7 +132,7 @@ impl Cursor {
 
     /// Starts delivery at `start`. `read` spawns the fetcher task.
     pub(super) fn begin(&self, start: FetchPosition, read: impl FnOnce() -> AbortHandle) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         if state.phase == Phase::Starting {
             state.phase = Phase::Delivering;
             (state.start, state.fetched) = (start.offset, start);
@@ -143,59 +143,59 @@ impl Cursor {
 
     /// Returns the position to restart the fetcher at, if its last error was retriable.
     pub(super) fn retry(&self) -> Option<FetchPosition> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         let retry = std::mem::take(&mut state.retry) && state.phase == Phase::Delivering;
         retry.then_some(state.fetched)
     }
 
     /// Stops delivery. Records can still be marked and committed.
     pub(super) fn stop(&self) {
-        locked(&self.state).end(Phase::Stopped);
+        self.state.locked().end(Phase::Stopped);
         self.waker.wake();
     }
 
     /// Stops delivery, and ignores marks from now on.
     pub(super) fn end(&self) {
-        locked(&self.state).end(Phase::Ended);
+        self.state.locked().end(Phase::Ended);
         self.waker.wake();
     }
 
     pub(super) fn is_starting(&self) -> bool {
-        locked(&self.state).phase == Phase::Starting
+        self.state.locked().phase == Phase::Starting
     }
 
     /// Returns whether a seek created this cursor and no record has been marked since.
     pub(super) fn is_after_seek(&self) -> bool {
-        locked(&self.state).after_seek
+        self.state.locked().after_seek
     }
 
     pub(super) fn is_owned(&self) -> bool {
-        locked(&self.state).phase < Phase::Ended
+        self.state.locked().phase < Phase::Ended
     }
 
     pub(super) fn is_stopped(&self) -> bool {
-        locked(&self.state).phase > Phase::Delivering
+        self.state.locked().phase > Phase::Delivering
     }
 
     pub(super) fn is_paused(&self) -> bool {
-        locked(&self.state).paused
+        self.state.locked().paused
     }
 
     pub(super) fn pause(self: &Arc<Self>, paused: bool) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         state.paused = paused;
         self.notify(&mut state);
     }
 
     /// Changes how the cursor signals that it has records.
     pub(super) fn set_notifier(self: &Arc<Self>, notifier: Notifier) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         (state.notifier, state.listed) = (notifier, false);
         self.notify(&mut state);
     }
 
     pub(super) fn mark(&self, offset: Offset) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         if state.phase < Phase::Ended {
             state.marks.mark(offset);
             state.after_seek = false;
@@ -205,39 +205,39 @@ impl Cursor {
 
     /// Returns the position to commit, if the marks have advanced past the committed offset.
     pub(super) fn uncommitted(&self) -> Option<FetchPosition> {
-        locked(&self.state).uncommitted()
+        self.state.locked().uncommitted()
     }
 
     /// Returns a leader epoch to commit with `offset`, or `None` if the cursor has not fetched that
     /// far. It is the epoch of the preceding record, or a later epoch of the same log.
     pub(super) fn epoch_before(&self, offset: Offset) -> Option<i32> {
-        let fetched = locked(&self.state).fetched;
+        let fetched = self.state.locked().fetched;
         fetched.epoch.filter(|_| offset <= fetched.offset)
     }
 
     pub(super) fn committed(&self) -> Option<FetchPosition> {
-        locked(&self.state).committed
+        self.state.locked().committed
     }
 
     /// Records a successful commit.
     pub(super) fn set_committed(&self, position: FetchPosition) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         state.committed = state.committed.max(Some(position));
     }
 
     /// Returns whether any delivered record is still unmarked.
     pub(super) fn is_waiting(&self) -> bool {
-        let state = locked(&self.state);
+        let state = self.state.locked();
         state.phase == Phase::Delivering && !state.marks.is_done()
     }
 
     /// Returns the time from which the processing deadline is measured.
     pub(super) fn progress(&self) -> Instant {
-        locked(&self.state).progress
+        self.state.locked().progress
     }
 
     pub(super) fn position(&self) -> ReadPosition {
-        let state = locked(&self.state);
+        let state = self.state.locked();
         ReadPosition {
             partition: self.partition.clone(),
             next: (state.phase > Phase::Starting).then(|| state.marks.next()),
@@ -247,14 +247,14 @@ impl Cursor {
 
     /// Returns the number of records that are not yet delivered.
     pub(super) fn lag(&self) -> Option<u64> {
-        let state = locked(&self.state);
+        let state = self.state.locked();
         let next = (state.phase > Phase::Starting).then(|| state.marks.next())?;
         Some(state.high_watermark?.0.saturating_sub(next.0))
     }
 
     /// Queues an error behind the buffered records.
     pub(super) fn fail(self: &Arc<Self>, error: ConsumeError) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         if state.phase < Phase::Stopped {
             state.queue.push_back(Entry::Failure(error));
             self.notify(&mut state);
@@ -263,7 +263,7 @@ impl Cursor {
 
     /// Takes the next record. The flag is true if the consumer should move on to another partition.
     pub(super) fn take(self: &Arc<Self>) -> (Taken, bool) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         match state.pop() {
             None => {
                 state.listed = false;
@@ -288,7 +288,7 @@ impl Cursor {
         max: usize,
         records: &mut Vec<ConsumerRecord>,
     ) -> (Option<ConsumeError>, bool) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         loop {
             if records.len() >= max {
                 return (None, self.requeue(&mut state));
@@ -401,7 +401,7 @@ impl State {
 impl Sink for Arc<Cursor> {
     fn put(&self, chunk: Chunk) {
         let Chunk { high_watermark, next, records, read } = chunk;
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         if state.phase != Phase::Delivering {
             return;
         }
@@ -424,7 +424,7 @@ impl Sink for Arc<Cursor> {
     }
 
     fn advance(&self, high_watermark: Offset, next: FetchPosition) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         if state.phase == Phase::Delivering {
             (state.high_watermark, state.fetched) = (Some(high_watermark), next);
             state.skip();

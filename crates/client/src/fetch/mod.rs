@@ -19,13 +19,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, TopicPartition};
 use tokio::sync::Notify;
 use tonic::transport::Channel;
 
 pub(crate) use fetcher::Fetcher;
 
-use crate::cluster::{Cluster, locked};
+use crate::cluster::Cluster;
 use crate::{Error, ReadError, ReadRecord, Until};
 
 /// The bounds of one partition's credit limit.
@@ -84,7 +85,7 @@ impl Source {
     }
 
     fn connection(&self, address: &str) -> Result<Channel, Error> {
-        let mut connections = locked(&self.connections);
+        let mut connections = self.connections.locked();
         if let Some(channel) = connections.get(address) {
             return Ok(channel.clone());
         }
@@ -94,7 +95,7 @@ impl Source {
     }
 
     fn forget(&self, address: &str) {
-        locked(&self.connections).remove(address);
+        self.connections.locked().remove(address);
     }
 }
 

@@ -6,10 +6,10 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
 use super::{ProduceError, RecordMetadata};
-use crate::cluster::locked;
 
 /// The base offset and append time of an acknowledged batch.
 #[derive(Clone, Copy, Debug)]
@@ -54,13 +54,13 @@ impl Completion {
 
     /// Records that the batch was split, so that it waits for one more outcome.
     pub(super) fn split(&self) {
-        locked(&self.unfinished).left += 1;
+        self.unfinished.locked().left += 1;
     }
 
     /// Sets the outcome of the part that starts at record index `first`. Call this once per part.
     pub(super) fn complete(&self, first: u32, outcome: Result<Written, ProduceError>) {
         let parts = {
-            let mut unfinished = locked(&self.unfinished);
+            let mut unfinished = self.unfinished.locked();
             unfinished.done.push(Part { first, outcome });
             unfinished.left -= 1;
             if unfinished.left > 0 {
@@ -70,7 +70,7 @@ impl Completion {
         };
         let is_first = self.outcome.set(parts).is_ok();
         assert!(is_first, "each part has one outcome");
-        let waiting = std::mem::take(&mut *locked(&self.waiting));
+        let waiting = std::mem::take(&mut *self.waiting.locked());
         waiting.into_iter().for_each(Waker::wake);
     }
 
@@ -85,7 +85,7 @@ impl Completion {
         if let Some(outcome) = self.outcome.get() {
             return Some(outcome);
         }
-        let mut waiting = locked(&self.waiting);
+        let mut waiting = self.waiting.locked();
         // Check again under the lock. `complete` sets the outcome before it takes the wakers, so no
         // wakeup is lost.
         if let Some(outcome) = self.outcome.get() {

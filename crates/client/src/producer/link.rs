@@ -7,6 +7,7 @@ use std::time::Duration;
 use tidelog_proto::framing::PRODUCE;
 use tidelog_proto::v1::produce_response::Result as Outcome;
 use tidelog_proto::v1::{self, ProduceRequest, ProduceResponse};
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
@@ -16,7 +17,7 @@ use tonic::transport::Channel;
 
 use super::completion::Written;
 use crate::Error;
-use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Cluster, locked};
+use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Cluster};
 
 /// The timeout for opening a produce stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -98,7 +99,7 @@ impl Link {
         request: ProduceRequest,
         responses: &mpsc::UnboundedSender<BatchResponse>,
     ) {
-        locked(&self.shared.waiting).insert(request.correlation_id, responses.clone());
+        self.shared.waiting.locked().insert(request.correlation_id, responses.clone());
         // If the send fails, the link has failed and `failed` reports the error.
         let _ = self.requests.send(request);
     }
@@ -125,12 +126,12 @@ impl Shared {
             }
             alive
         });
-        locked(&self.waiting).clear();
+        self.waiting.locked().clear();
     }
 
     fn on_response(&self, address: &str, response: ProduceResponse) -> Result<(), Error> {
         let request = response.correlation_id;
-        let waiting = locked(&self.waiting).remove(&request);
+        let waiting = self.waiting.locked().remove(&request);
         let waiting = waiting
             .ok_or_else(|| Error::protocol(address, format!("unknown correlation id {request}")))?;
         let outcome = match response.result {
@@ -200,7 +201,7 @@ impl Links {
 
     /// Returns the link to `address`. Opens a new one if there is none or it has failed.
     pub(super) fn to(&self, cluster: &Cluster, address: &str) -> Result<Arc<Link>, Error> {
-        let mut links = locked(&self.links);
+        let mut links = self.links.locked();
         if let Some(link) = links.get(address).filter(|link| !link.has_failed()) {
             return Ok(Arc::clone(link));
         }
@@ -211,6 +212,6 @@ impl Links {
 
     /// Closes all streams.
     pub(super) fn close(&self) {
-        locked(&self.links).clear();
+        self.links.locked().clear();
     }
 }

@@ -27,9 +27,11 @@ mod window;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
+use tidelog_types::sync::MutexExt;
+use tidelog_types::sync::RwLockExt;
 use tidelog_types::{TopicName, TopicPartition};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -42,7 +44,7 @@ pub use error::{ProduceError, ProduceFailure, TryEnqueueError};
 pub use partitioner::{Murmur2, Partitioner, murmur2};
 pub use record::{IntoTopicName, Record, RecordMetadata};
 
-use crate::cluster::{ANY_BROKER, Cluster, TopicMetadata, locked};
+use crate::cluster::{ANY_BROKER, Cluster, TopicMetadata};
 use crate::{Error, trace};
 use completion::Completion;
 use config::Config;
@@ -260,7 +262,7 @@ impl Core {
             cluster,
             config,
         });
-        locked(&core.tasks).spawn(Self::refresh_periodically(Arc::clone(&core)));
+        core.tasks.locked().spawn(Self::refresh_periodically(Arc::clone(&core)));
         Ok(core)
     }
 
@@ -275,7 +277,7 @@ impl Core {
     }
 
     fn topic_names(&self) -> Vec<TopicName> {
-        self.topics.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
+        self.topics.read_locked().keys().cloned().collect()
     }
 
     /// Refreshes a topic's metadata and applies it with [`Core::apply_metadata`].
@@ -304,7 +306,7 @@ impl Core {
     /// partitions.
     fn apply_metadata(self: &Arc<Self>, name: &TopicName) {
         let Some(metadata) = self.cluster.metadata().topic(name) else { return };
-        let mut topics = self.topics.write().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.write_locked();
         if let Some(topic) = topics.get_mut(name)
             && topic.id() == metadata.id
             && !self.closed.load(Ordering::Acquire)
@@ -367,7 +369,7 @@ impl Core {
             Ok(name) => name,
             Err(error) => return Err(AppendError::rejected(Error::from(error.clone()))),
         };
-        let topic = self.topics.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
+        let topic = self.topics.read_locked().get(name).cloned();
         match topic {
             Some(topic) => topic.append(self, &record, space),
             None => Err(AppendError::UnknownTopic(name.clone(), Box::new(record), space)),
@@ -378,7 +380,7 @@ impl Core {
     async fn load_topic(self: &Arc<Self>, name: &TopicName) -> Result<(), ProduceError> {
         let metadata = self.cluster.topic(name).await;
         let metadata = metadata.map_err(|error| ProduceError::new(error, false))?;
-        let identity = if locked(&self.known).contains(name) {
+        let identity = if self.known.locked().contains(name) {
             // New sender tasks start at sequence 0, so they need a new producer id. With the old
             // id, the broker would discard their batches as duplicates.
             let identity = new_identity(&self.cluster).await;
@@ -386,13 +388,13 @@ impl Core {
         } else {
             self.identity
         };
-        let mut topics = self.topics.write().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.write_locked();
         if self.closed.load(Ordering::Acquire) {
             // Fail here, or `enqueue` would retry the lookup forever.
             return Err(ProduceError::new(ProduceFailure::Closed, false));
         }
         if !topics.contains_key(name) {
-            let first = locked(&self.known).insert(name.clone());
+            let first = self.known.locked().insert(name.clone());
             if !first && identity == self.identity {
                 // The topic was added and removed during the lookup, so this id is used up. The
                 // caller retries.
@@ -406,14 +408,14 @@ impl Core {
 
     /// Drops a topic that was deleted or re-created. The next record looks it up again.
     fn forget_topic(&self, name: &TopicName, id: &str, why: &ProduceError) {
-        let mut topics = self.topics.write().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.write_locked();
         if topics.get(name).is_some_and(|topic| topic.id() == id)
             && let Some(topic) = topics.remove(name)
         {
             // End the other partitions too. Their tasks may be idle, and would never notice the
             // deletion.
             topic.end(why);
-            let mut gone = locked(&self.gone);
+            let mut gone = self.gone.locked();
             gone.retain(|topic| topic.is_pending());
             gone.push(topic);
         }
@@ -426,7 +428,7 @@ impl Core {
     /// Drops a topic that appears deleted and has no unfinished batches, so that short-lived topics
     /// don't leak memory. If it still exists, the next record looks it up again.
     fn forget_idle(&self, name: &TopicName, why: Error) {
-        let mut topics = self.topics.write().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.write_locked();
         // A concurrent append also holds a reference to the topic.
         let is_idle = |topic: &Arc<Topic>| Arc::strong_count(topic) == 1 && !topic.is_pending();
         if topics.get(name).is_some_and(is_idle)
@@ -439,8 +441,8 @@ impl Core {
 
     /// Closes all open batches, and returns the completions of all unfinished batches.
     fn close_batches(&self) -> Vec<Arc<Completion>> {
-        let topics = self.topics.read().unwrap_or_else(PoisonError::into_inner);
-        let mut gone = locked(&self.gone);
+        let topics = self.topics.read_locked();
+        let mut gone = self.gone.locked();
         gone.retain(|topic| topic.is_pending());
         topics.values().chain(&*gone).flat_map(|topic| topic.close_batches()).collect()
     }
@@ -449,11 +451,10 @@ impl Core {
     fn stop(&self) {
         self.closed.store(true, Ordering::Release);
         self.buffer.close();
-        let topics =
-            std::mem::take(&mut *self.topics.write().unwrap_or_else(PoisonError::into_inner));
+        let topics = std::mem::take(&mut *self.topics.write_locked());
         // Abort only after taking the topics lock, so that tasks spawned by a concurrent refresh
         // are included.
-        locked(&self.tasks).abort_all();
+        self.tasks.locked().abort_all();
         let closed = ProduceError::new(ProduceFailure::Closed, false);
         topics.values().for_each(|topic| topic.end(&closed));
         self.links.close();
@@ -463,14 +464,14 @@ impl Core {
 /// Obtains a new producer id within the request timeout.
 async fn new_identity(cluster: &Cluster) -> Result<Identity, Error> {
     let last = Mutex::new(None);
-    let on_error = |error| *locked(&last) = Some(error);
+    let on_error = |error| *last.locked() = Some(error);
     let identity = prepare::init_producer(cluster, None, &on_error);
     let after = cluster.request_timeout();
     match timeout(after, identity).await {
         Ok(identity) => identity,
         Err(_) => {
             let any = || Error::TimedOut { address: ANY_BROKER.to_owned(), after };
-            Err(locked(&last).take().unwrap_or_else(any))
+            Err(last.locked().take().unwrap_or_else(any))
         }
     }
 }

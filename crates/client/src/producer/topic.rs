@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{PartitionId, TopicName, TopicPartition};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
@@ -12,7 +13,7 @@ use super::sender::{Partition, Sender};
 use super::window::Identity;
 use super::{Core, ProduceError, ProduceFailure, Record};
 use crate::Error;
-use crate::cluster::{TopicMetadata, locked};
+use crate::cluster::TopicMetadata;
 
 /// Why a record was not appended.
 pub(super) enum AppendError {
@@ -57,7 +58,7 @@ impl Topic {
     pub(super) fn with_new_partitions(&self, core: &Arc<Core>, metadata: &TopicMetadata) -> Self {
         let (name, identity) = (&self.name, self.identity);
         let batch_bytes = core.batch_bytes(metadata);
-        let mut tasks = locked(&core.tasks);
+        let mut tasks = core.tasks.locked();
         // Reap the finished tasks of deleted topics.
         while tasks.try_join_next().is_some() {}
         let present = self.partitions.len() as u32;
@@ -88,7 +89,7 @@ impl Topic {
 
     /// Changes the batch size limit of all partitions.
     pub(super) fn limit(&self, batch_bytes: usize) {
-        self.partitions.iter().for_each(|it| locked(&it.accumulator).limit(batch_bytes));
+        self.partitions.iter().for_each(|it| it.accumulator.locked().limit(batch_bytes));
     }
 
     pub(super) fn append(
@@ -112,7 +113,7 @@ impl Topic {
             return Err(AppendError::UnknownPartition(error, Box::new(record.clone()), space));
         };
         let clock = &core.cluster.environment().clock;
-        let appended = locked(&partition.accumulator).append(record, || clock.now(), space);
+        let appended = partition.accumulator.locked().append(record, || clock.now(), space);
         let (delivery, change) = appended.map_err(AppendError::Rejected)?;
         if change != Change::None {
             partition.changed.notify_one();
@@ -127,7 +128,7 @@ impl Topic {
     /// (KIP-480).
     fn sticky_partition(&self, core: &Core) -> u32 {
         let sticky = self.sticky.load(Ordering::Relaxed);
-        let open = |partition: &Arc<Partition>| locked(&partition.accumulator).is_open();
+        let open = |partition: &Arc<Partition>| partition.accumulator.locked().is_open();
         if self.partitions.get(sticky as usize).is_some_and(open) {
             return sticky;
         }
@@ -145,7 +146,7 @@ impl Topic {
         let (one, other) = (random % partitions, (random >> 32) % partitions);
         let backlog = |at: u64| {
             let partition = self.partitions.get(at as usize);
-            partition.map_or(0, |partition| locked(&partition.accumulator).backlog())
+            partition.map_or(0, |partition| partition.accumulator.locked().backlog())
         };
         let chosen = if backlog(other) < backlog(one) { other } else { one } as u32;
         self.sticky.store(chosen, Ordering::Relaxed);
@@ -156,7 +157,7 @@ impl Topic {
     pub(super) fn close_batches(&self) -> Vec<Arc<Completion>> {
         let partitions = self.partitions.iter();
         let pending = partitions.flat_map(|partition| {
-            let mut accumulator = locked(&partition.accumulator);
+            let mut accumulator = partition.accumulator.locked();
             accumulator.close();
             partition.changed.notify_one();
             accumulator.pending()
@@ -167,7 +168,7 @@ impl Topic {
     /// Fails the unsent batches with `why`. Each sender task ends once its window is empty.
     pub(super) fn end(&self, why: &ProduceError) {
         for partition in &self.partitions {
-            for batch in locked(&partition.accumulator).end(why.clone()) {
+            for batch in partition.accumulator.locked().end(why.clone()) {
                 batch.promise.complete(Err(why.clone()));
             }
             partition.changed.notify_one();
@@ -176,6 +177,6 @@ impl Topic {
 
     /// Returns whether any batch is unfinished.
     pub(super) fn is_pending(&self) -> bool {
-        self.partitions.iter().any(|partition| !locked(&partition.accumulator).pending().is_empty())
+        self.partitions.iter().any(|partition| !partition.accumulator.locked().pending().is_empty())
     }
 }

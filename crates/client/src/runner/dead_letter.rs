@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use tidelog_types::batch::BATCH_BYTES_MAX;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{ErrorCode, TopicName};
 use tokio::time::sleep;
 use tracing::warn;
@@ -12,7 +13,6 @@ use tracing::warn;
 use super::RunError;
 use super::attempts::Failure;
 use crate::admin::{NewTopic, TopicDescription};
-use crate::cluster::locked;
 use crate::{Admin, Client, Error, ProduceError, ProduceFailure, Producer, ReadRecord, Record};
 
 /// The dead-letter header with the record's original topic.
@@ -206,7 +206,7 @@ impl DeadLetterWriter {
 
     /// Returns the dead-letter topic for `topic`, creating it if needed.
     async fn target(&self, topic: &TopicName) -> Result<Option<TopicName>, RunError> {
-        if let Some(target) = locked(&self.targets).get(topic) {
+        if let Some(target) = self.targets.locked().get(topic) {
             return Ok(Some(target.clone()));
         }
         self.ensure_target(topic).await
@@ -219,7 +219,7 @@ impl DeadLetterWriter {
             match self.dead_letters.prepare(&self.admin, topic).await {
                 Ok(target) => {
                     let known = target.iter().map(|target| (topic.clone(), target.clone()));
-                    locked(&self.targets).extend(known);
+                    self.targets.locked().extend(known);
                     return Ok(target);
                 }
                 Err(error) if error.is_retriable() => {
@@ -243,7 +243,7 @@ impl DeadLetterWriter {
         // would create `.dlq.dlq` and so on without end.
         let is_letter = record.headers.iter().any(|it| it.name.as_str() == DEAD_LETTER_TOPIC);
         let is_dead_lettered = is_letter && self.dead_letters.contains(topic);
-        if is_dead_lettered && !locked(&self.targets).contains_key(topic) {
+        if is_dead_lettered && !self.targets.locked().contains_key(topic) {
             warn!(%topic, offset = record.offset.0, "handler failed on a dead letter, skipping it");
             return Ok(());
         }

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tidelog_types::TopicPartition;
+use tidelog_types::sync::MutexExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::cluster::locked;
 use crate::{ListenerFuture, RebalanceListener};
 
 /// Counts the running calls per partition, and blocks new calls for revoked partitions. Clones
@@ -43,7 +43,7 @@ impl InFlight {
 
     /// Registers a call. Returns `None` if the partition is revoked or the runner is stopping.
     pub(super) fn enter(&self, partition: &TopicPartition) -> Option<CallGuard> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         if state.stopping || state.revoked.contains(partition) {
             return None;
         }
@@ -53,14 +53,14 @@ impl InFlight {
 
     /// Blocks all new calls, and waits up to `within` for the running ones.
     pub(super) async fn stop(&self, within: Duration) {
-        locked(&self.state).stopping = true;
+        self.state.locked().stopping = true;
         self.wait_until(within, |state| state.running.is_empty()).await;
     }
 
     async fn wait_until(&self, within: Duration, is_done: impl Fn(&State) -> bool) {
         let mut changed = self.changed.subscribe();
         let wait = async {
-            while !is_done(&locked(&self.state)) {
+            while !is_done(&self.state.locked()) {
                 // This cannot fail, because `self` holds the sender.
                 let _ = changed.changed().await;
             }
@@ -72,7 +72,7 @@ impl InFlight {
 
 impl Drop for CallGuard {
     fn drop(&mut self) {
-        let mut state = locked(&self.in_flight.state);
+        let mut state = self.in_flight.state.locked();
         if let Some(running) = state.running.get_mut(&self.partition) {
             *running -= 1;
             if *running == 0 {
@@ -86,20 +86,20 @@ impl Drop for CallGuard {
 
 impl RebalanceListener for InFlight {
     fn assigned<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.locked();
         state.revoked.retain(|partition| !partitions.contains(partition));
         Box::pin(std::future::ready(()))
     }
 
     fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        locked(&self.state).revoked.extend(partitions.iter().cloned());
+        self.state.locked().revoked.extend(partitions.iter().cloned());
         Box::pin(self.wait_until(self.drain_timeout, |state| {
             partitions.iter().all(|partition| !state.running.contains_key(partition))
         }))
     }
 
     fn lost<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        locked(&self.state).revoked.extend(partitions.iter().cloned());
+        self.state.locked().revoked.extend(partitions.iter().cloned());
         Box::pin(std::future::ready(()))
     }
 }

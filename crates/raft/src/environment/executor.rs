@@ -2,9 +2,10 @@
 //!
 //! We don't use tokio's blocking pool, because it would stop simulated time under a paused clock.
 
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::{fmt, io};
 
+use tidelog_types::sync::MutexExt;
 use tokio::sync::oneshot;
 
 /// A piece of blocking work.
@@ -73,7 +74,7 @@ impl ThreadExecutor {
             let jobs = Arc::clone(&jobs);
             std::thread::Builder::new().name(format!("cold-{number}")).spawn(move || {
                 loop {
-                    let job = jobs.lock().unwrap_or_else(PoisonError::into_inner).recv();
+                    let job = jobs.locked().recv();
                     let Ok(job) = job else { return };
                     // Keep the thread alive after a panic. The job's caller gets an error.
                     let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));

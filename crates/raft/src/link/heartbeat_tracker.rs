@@ -2,10 +2,11 @@
 //! tracker, so a heartbeat that repeats the previous list needs no work per Raft group.
 
 use std::collections::BTreeMap;
+use std::sync::RwLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock};
 
 use tidelog_types::NodeId;
+use tidelog_types::sync::RwLockExt;
 use tokio::time::Instant;
 
 /// When each peer last responded to or sent a coalesced heartbeat, and a count of local quiescence
@@ -39,12 +40,12 @@ impl HeartbeatTracker {
 
     /// Records that `node` responded to the heartbeat that was sent at `sent`.
     pub(crate) fn record_response(&self, node: NodeId, sent: Instant) {
-        self.answered.write().unwrap_or_else(PoisonError::into_inner).insert(node, sent);
+        self.answered.write_locked().insert(node, sent);
     }
 
     /// Returns the send time of the latest heartbeat that `node` responded to.
     pub(crate) fn last_response(&self, node: NodeId) -> Option<Instant> {
-        self.answered.read().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
+        self.answered.read_locked().get(&node).copied()
     }
 
     /// Records a full list from `leader`. `all_quiesced` says whether all listed Raft groups are
@@ -60,13 +61,13 @@ impl HeartbeatTracker {
         let quiesced =
             (all_quiesced && self.change_count() == change_count).then_some(change_count);
         let heard = Heard { list, at: Instant::now(), quiesced };
-        self.heard.write().unwrap_or_else(PoisonError::into_inner).insert(leader, heard);
+        self.heard.write_locked().insert(leader, heard);
     }
 
     /// Records that `leader` repeated `list`. Returns `false` if the list is unknown or a local
     /// replica has changed since, in which case the leader must send it in full.
     pub(crate) fn repeat_list(&self, leader: NodeId, list: u64) -> bool {
-        let mut heard = self.heard.write().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.heard.write_locked();
         let holds =
             |heard: &&mut Heard| heard.list == list && heard.quiesced == Some(self.change_count());
         let Some(heard) = heard.get_mut(&leader).filter(holds) else { return false };
@@ -76,7 +77,7 @@ impl HeartbeatTracker {
 
     /// Returns when the last heartbeat for `list` arrived, if that is the leader's latest list.
     pub(crate) fn heard(&self, leader: NodeId, list: u64) -> Option<Instant> {
-        let heard = self.heard.read().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.heard.read_locked();
         heard.get(&leader).filter(|heard| heard.list == list).map(|heard| heard.at)
     }
 }

@@ -1,7 +1,7 @@
 //! Implements openraft's network traits, with one [`Link`] per Raft group, target node and lane.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -19,6 +19,7 @@ use tidelog_log::Checkpoint;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogPosition, NodeId, RaftGroupId};
 use tokio::time::timeout;
 
@@ -101,7 +102,7 @@ impl Link {
 
     /// Records that the follower has acked everything up to `last`.
     pub(super) fn record_ack(&self, last: LogPosition) {
-        let mut acked = self.acked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut acked = self.acked.locked();
         *acked = (*acked).max(Some(last));
     }
 
@@ -111,7 +112,7 @@ impl Link {
         match self.lane {
             // openraft sets each heartbeat's previous entry to the last acked entry.
             Lane::Control => prev,
-            Lane::Appends if is_first => *self.acked.lock().unwrap_or_else(PoisonError::into_inner),
+            Lane::Appends if is_first => *self.acked.locked(),
             Lane::Appends => None,
         }
     }

@@ -5,12 +5,13 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{Probe, RaftResponse, StreamHello};
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -139,10 +140,6 @@ impl Peer {
         Arc::new(Self { hello, node, connection, status, address, observed, sinks })
     }
 
-    fn observed(&self) -> MutexGuard<'_, Observed> {
-        self.observed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The peer's node id.
     pub(crate) fn node(&self) -> NodeId {
         self.node
@@ -170,13 +167,13 @@ impl Peer {
 
     /// Records the address that the peer advertised.
     pub(crate) fn set_advertised(&self, address: &str) {
-        self.observed().advertised = Some(address.to_owned());
+        self.observed.locked().advertised = Some(address.to_owned());
     }
 
     /// Picks the address for a connection attempt, alternating between the registered and the
     /// advertised address.
     fn pick_address(&self, registered: String, tries: u32) -> String {
-        self.observed().advertised.clone().filter(|_| tries % 2 == 1).unwrap_or(registered)
+        self.observed.locked().advertised.clone().filter(|_| tries % 2 == 1).unwrap_or(registered)
     }
 
     /// Watches the peer's liveness.
@@ -264,7 +261,7 @@ impl Peer {
         let control = Arc::clone(&connection.control);
         let appends = Arc::clone(&connection.appends);
         // The peer may have restarted with another version.
-        self.observed().coalesces = None;
+        self.observed.locked().coalesces = None;
         self.connection.send_replace(Some(connection));
         self.set_status(PeerStatus::Live);
 
@@ -305,24 +302,24 @@ impl Peer {
 
     /// Whether the peer's last probe response reported a nearly full disk.
     pub(crate) fn is_low_on_space(&self) -> bool {
-        self.observed().low_on_space
+        self.observed.locked().low_on_space
     }
 
     /// Whether the peer reported a nearly full disk or a possibly skewed clock.
     pub(crate) fn is_unfit_to_lead(&self) -> bool {
-        self.is_low_on_space() || self.observed().clock_in_doubt
+        self.is_low_on_space() || self.observed.locked().clock_in_doubt
     }
 
     /// Estimates the peer's wall clock from its last report, if any.
     pub(crate) fn clock(&self) -> Option<Timestamp> {
-        let (reported, at) = self.observed().clock?;
+        let (reported, at) = self.observed.locked().clock?;
         Some(Timestamp(reported.0.saturating_add(at.elapsed().as_millis() as i64)))
     }
 
     /// Whether the peer supports coalesced heartbeats. `None` unless it is live and has reported
     /// that on the current connection.
     pub(crate) fn supports_coalescing(&self) -> Option<bool> {
-        let support = self.observed().coalesces;
+        let support = self.observed.locked().coalesces;
         support.filter(|_| *self.status.borrow() == PeerStatus::Live)
     }
 
@@ -330,11 +327,11 @@ impl Peer {
     /// failure however brief it was.
     fn record_probe(&self, response: &RaftResponse, run: &mut Option<u64>) {
         let Some(ResponseBody::Probe(reply)) = &response.body else { return };
-        self.observed().low_on_space = reply.low_on_space;
-        self.observed().clock_in_doubt = reply.clock_in_doubt;
+        self.observed.locked().low_on_space = reply.low_on_space;
+        self.observed.locked().clock_in_doubt = reply.clock_in_doubt;
         let before = self.clock();
         let clock = (reply.clock_ms > 0).then(|| (Timestamp(reply.clock_ms), Instant::now()));
-        self.observed().clock = clock;
+        self.observed.locked().clock = clock;
         let is_steady = match (before, clock) {
             (Some(before), Some((now, _))) => (now.0 - before.0).abs() < CLOCK_JUMP_MS,
             (before, now) => before.is_none() && now.is_none(),
@@ -342,7 +339,7 @@ impl Peer {
         if !is_steady {
             self.sinks.clock_changes.fetch_add(1, Ordering::Relaxed);
         }
-        self.observed().coalesces = Some(reply.beats);
+        self.observed.locked().coalesces = Some(reply.beats);
         if run.replace(reply.run).is_some_and(|before| before != reply.run) {
             info!(node = %self.node, "peer restarted");
             self.report_death();
@@ -351,7 +348,7 @@ impl Peer {
         let cannot_reach_us = self.sinks.reachability.reported_us_unreachable(self.node).is_some();
         // A leader that cannot connect to its followers is as good as dead to them.
         let could_reach_us =
-            !std::mem::replace(&mut self.observed().cannot_reach_us, cannot_reach_us);
+            !std::mem::replace(&mut self.observed.locked().cannot_reach_us, cannot_reach_us);
         if could_reach_us && cannot_reach_us {
             debug!(node = %self.node, "peer cannot connect to this broker");
             self.report_death();
@@ -362,7 +359,7 @@ impl Peer {
     /// leader, or has been silent for `wait_max`.
     pub(crate) fn is_gone(&self, heard: Option<Instant>, wait_max: Duration) -> bool {
         let is_dead = *self.status.borrow() == PeerStatus::Dead;
-        let lost = self.observed().lost;
+        let lost = self.observed.locked().lost;
         // Messages that the peer sent before it died can arrive after we detect the death.
         let grace = if is_dead { DEATH_GRACE } else { Duration::ZERO };
         let has_died = lost.is_some_and(|lost| match heard {
@@ -380,7 +377,7 @@ impl Peer {
     }
 
     fn report_death(&self) {
-        self.observed().lost = Some(Instant::now());
+        self.observed.locked().lost = Some(Instant::now());
         // This fails only while the node is stopping.
         let _ = self.sinks.deaths.send(self.node);
     }

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tidelog_proto::v1::StreamHello;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
@@ -94,7 +95,7 @@ impl Peers {
 
     /// Returns the peer for `node`. The first call starts its task.
     pub(crate) fn get(self: &Arc<Self>, node: NodeId) -> Arc<Peer> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.locked();
         if let Some(peer) = known.peers.get(&node) {
             return Arc::clone(peer);
         }
@@ -114,7 +115,7 @@ impl Peers {
 
     /// Returns the panic message if a peer's task has panicked.
     pub(crate) fn panicked(&self) -> Option<String> {
-        panic_among(&mut self.known.lock().unwrap_or_else(PoisonError::into_inner).tasks)
+        panic_among(&mut self.known.locked().tasks)
     }
 
     /// Whether `leader` has failed since it was last `heard`. Silence counts after about half the
@@ -129,7 +130,7 @@ impl Peers {
         let others: Vec<NodeId> =
             addresses.keys().copied().filter(|node| *node != self.me).collect();
         {
-            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.known.locked();
             known.addresses = addresses;
             self.sinks.clock_changes.fetch_add(1, Ordering::Relaxed);
             for (node, peer) in &known.peers {
@@ -149,7 +150,7 @@ impl Peers {
 
     /// Closes the connections to fenced nodes.
     pub(crate) fn disconnect_fenced(&self) {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.locked();
         for (_, peer) in known.peers.iter().filter(|(node, _)| self.fence.is_fenced(**node)) {
             peer.set_address(None);
             peer.close();
@@ -165,7 +166,7 @@ impl Peers {
     /// registered address, which may be stale: a broker that has moved cannot register its new
     /// address until the metadata leader can reach it.
     pub(crate) fn record_caller(&self, node: NodeId, address: &str) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.locked();
         if let Some(peer) = known.peers.get(&node) {
             peer.set_advertised(address);
         }
@@ -177,7 +178,7 @@ impl Peers {
     /// Adds the addresses of unregistered callers to the known addresses.
     pub(crate) fn connect_to_callers(self: &Arc<Self>) {
         let addresses = {
-            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.known.locked();
             let unregistered = std::mem::take(&mut known.unregistered);
             unregistered.into_iter().chain(known.addresses.clone()).collect()
         };
@@ -208,7 +209,7 @@ impl Peers {
 
     fn live_and(&self, is_wanted: fn(&Peer) -> bool) -> BTreeSet<NodeId> {
         let live = self.live();
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.locked();
         let wanted = known.peers.iter().filter(|(_, peer)| is_wanted(peer));
         wanted.map(|(node, _)| *node).filter(|node| live.contains(node)).collect()
     }
@@ -217,7 +218,7 @@ impl Peers {
     /// Removed brokers and old incarnations are excluded, so that a wrong clock doesn't count
     /// twice.
     pub(crate) fn clocks(&self) -> BTreeMap<NodeId, Timestamp> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.locked();
         let members = known.peers.iter().filter(|(node, _)| known.addresses.contains_key(node));
         members.filter_map(|(node, peer)| Some((*node, peer.clock()?))).collect()
     }
@@ -230,7 +231,7 @@ impl Peers {
     /// Returns whether each live peer supports coalesced heartbeats, for those that have reported
     /// it.
     pub(crate) fn coalescing_support(&self) -> BTreeMap<NodeId, bool> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.locked();
         let support =
             |(node, peer): (&NodeId, &Arc<Peer>)| Some((*node, peer.supports_coalescing()?));
         known.peers.iter().filter_map(support).collect()
@@ -238,7 +239,7 @@ impl Peers {
 
     /// Stops the peers' tasks and closes every connection.
     pub(crate) fn close(&self) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.locked();
         known.tasks.abort_all();
         for peer in known.peers.values() {
             peer.close();

@@ -7,10 +7,11 @@
 //! the health check names the broken direction.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tidelog_proto::v1;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{BrokerId, NodeId};
 use tokio::time::Instant;
 
@@ -118,7 +119,7 @@ impl Reachability {
 
     /// The reports that have not expired.
     fn reports(&self) -> MutexGuard<'_, BTreeMap<NodeId, Report>> {
-        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.reports.locked();
         reports.retain(|node, it| *node == self.me || it.received.elapsed() < self.expires_after);
         reports
     }

@@ -2,9 +2,10 @@
 //! that failed would look the same as one that is still in progress.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use tidelog_types::NodeId;
+use tidelog_types::sync::MutexExt;
 
 /// The voters that rejected a pre-vote or could not be reached.
 #[derive(Debug, Default)]
@@ -12,12 +13,12 @@ pub(crate) struct PreVoteRejections(Mutex<BTreeSet<NodeId>>);
 
 impl PreVoteRejections {
     pub(super) fn record(&self, voter: NodeId) {
-        self.voters().insert(voter);
+        self.0.locked().insert(voter);
     }
 
     /// Forgets all rejections. Call this before starting a new pre-vote.
     pub(crate) fn clear(&self) {
-        self.voters().clear();
+        self.0.locked().clear();
     }
 
     /// Whether the `live` voters that have not rejected the pre-vote are too few for a majority.
@@ -26,13 +27,9 @@ impl PreVoteRejections {
         voters: &BTreeSet<NodeId>,
         live: &BTreeSet<NodeId>,
     ) -> bool {
-        let rejected = self.voters();
+        let rejected = self.0.locked();
         let may_agree = voters.intersection(live).filter(|voter| !rejected.contains(voter));
         may_agree.count() <= voters.len() / 2
-    }
-
-    fn voters(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

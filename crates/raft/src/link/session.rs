@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use tidelog_proto::framing::EXCHANGE;
@@ -10,6 +10,7 @@ use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::{
     ExchangeRequest, ExchangeResponse, RaftRequest, RaftResponse, StreamHello,
 };
+use tidelog_types::sync::MutexExt;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
@@ -96,13 +97,13 @@ impl Session {
         });
         let writer = tokio::spawn(write(queued, messages)).abort_handle();
         let reader = tokio::spawn(read(Arc::downgrade(&session), responses)).abort_handle();
-        session.tasks.lock().unwrap_or_else(PoisonError::into_inner).extend([writer, reader]);
+        session.tasks.locked().extend([writer, reader]);
         Ok(session)
     }
 
     /// When the last response arrived, for any Raft group.
     pub(crate) fn last_heard(&self) -> Instant {
-        *self.last_heard.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.last_heard.locked()
     }
 
     /// Completes when the stream has closed. Only the peer's task may wait on this.
@@ -135,14 +136,10 @@ impl Session {
     fn register(&self, waiter: Waiter) -> u64 {
         let stream = self.next_stream.fetch_add(1, Ordering::Relaxed);
         // If the stream has closed, dropping the waiter fails its call immediately.
-        if let Some(waiters) = self.waiters().as_mut() {
+        if let Some(waiters) = self.waiters.locked().as_mut() {
             waiters.insert(stream, waiter);
         }
         stream
-    }
-
-    fn waiters(&self) -> MutexGuard<'_, Option<HashMap<u64, Waiter>>> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn push(
@@ -163,9 +160,9 @@ impl Session {
     /// Fails all outstanding and future calls.
     pub(crate) fn close(&self) {
         self.budget.close();
-        *self.waiters() = None;
+        *self.waiters.locked() = None;
         self.ended.notify_one();
-        for task in self.tasks.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        for task in self.tasks.locked().drain(..) {
             task.abort();
         }
     }
@@ -183,8 +180,8 @@ async fn read(session: Weak<Session>, mut responses: tonic::Streaming<ExchangeRe
     // Waiters treat a stream error and a clean close the same way.
     while let Some(Ok(message)) = responses.next().await {
         let Some(session) = session.upgrade() else { return };
-        *session.last_heard.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-        let mut waiters = session.waiters();
+        *session.last_heard.locked() = Instant::now();
+        let mut waiters = session.waiters.locked();
         let Some(waiters) = waiters.as_mut() else { return };
         for response in message.responses {
             match waiters.get(&response.stream) {
@@ -238,7 +235,7 @@ struct Registered {
 
 impl Drop for Registered {
     fn drop(&mut self) {
-        if let Some(waiters) = self.session.waiters().as_mut() {
+        if let Some(waiters) = self.session.waiters.locked().as_mut() {
             waiters.remove(&self.stream);
         }
     }

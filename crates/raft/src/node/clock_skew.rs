@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, Timestamp};
 use tokio::time::Instant;
 use tracing::{error, info};
@@ -92,7 +93,7 @@ impl AgreedClock {
 
     fn compare(&self) -> Comparison {
         let (own, changes) = (self.own(), self.peers.clock_changes());
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.locked();
         let is_valid = |cached: &Comparison| {
             let passed = cached.at.elapsed();
             let jump = own.0 - cached.own.0 - passed.as_millis() as i64;

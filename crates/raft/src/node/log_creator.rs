@@ -1,9 +1,10 @@
 //! Batches log creation, so that logs created at the same time share their fsyncs.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tidelog_log::{Log, NewLog, OpenError};
+use tidelog_types::sync::MutexExt;
 use tokio::sync::oneshot;
 
 use crate::environment::executor::{self, Executor};
@@ -28,23 +29,19 @@ impl LogCreator {
             Err(err) => return Ok(Err(err)),
         };
         let (done, created) = oneshot::channel();
-        self.built().push((new, done));
+        self.0.locked().push((new, done));
         let log_creator = Arc::clone(self);
         executor.run(Box::new(move || log_creator.place_all()));
         created.await.map_err(|_| io::Error::other("log creation panicked"))
     }
 
     fn place_all(&self) {
-        let built = std::mem::take(&mut *self.built());
+        let built = std::mem::take(&mut *self.0.locked());
         let (logs, waiting): (Vec<_>, Vec<_>) = built.into_iter().unzip();
         for (created, done) in NewLog::place_all(logs).into_iter().zip(waiting) {
             // If the caller was cancelled, its next attempt finds the log on disk.
             drop(done.send(created));
         }
-    }
-
-    fn built(&self) -> MutexGuard<'_, Vec<(NewLog, oneshot::Sender<Created>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -28,11 +28,12 @@ pub(crate) mod status;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
+use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, RaftGroupId, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -195,7 +196,7 @@ impl Node {
             tasks: Mutex::new(JoinSet::new()),
         });
         {
-            let mut tasks = shared.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut tasks = shared.tasks.locked();
             tasks.spawn(failover::follow_deaths(Arc::clone(&shared), died));
             tasks.spawn(failover::follow_returns(Arc::clone(&shared)));
             tasks.spawn(maintenance::clean(Arc::clone(&shared)));
@@ -277,7 +278,7 @@ impl Node {
     pub async fn panicked(&self) -> String {
         loop {
             let of_node = {
-                let mut tasks = self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut tasks = self.shared.tasks.locked();
                 panic_among(&mut tasks)
             };
             if let Some(reason) = of_node.or_else(|| self.shared.peers.panicked()) {
@@ -313,7 +314,7 @@ impl Node {
 
     fn stop_tasks(&self) {
         self.shared.stopped.send_replace(true);
-        self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
+        self.shared.tasks.locked().abort_all();
         self.shared.peers.close();
         self.shared.groups_mut().clear();
     }
@@ -370,11 +371,11 @@ impl Shared {
     }
 
     fn groups(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<RaftGroupId, Arc<Hosted>>> {
-        self.groups.read().unwrap_or_else(PoisonError::into_inner)
+        self.groups.read_locked()
     }
 
     fn groups_mut(&self) -> std::sync::RwLockWriteGuard<'_, BTreeMap<RaftGroupId, Arc<Hosted>>> {
-        self.groups.write().unwrap_or_else(PoisonError::into_inner)
+        self.groups.write_locked()
     }
 
     /// Runs blocking work on the node's executor.

@@ -1,9 +1,10 @@
 //! A per-Raft-group lock that serializes opening, closing and deleting its replica.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use tidelog_types::RaftGroupId;
+use tidelog_types::sync::MutexExt;
 use tokio::sync::Notify;
 
 /// The locked Raft groups. The lock ensures that a log is never open twice.
@@ -19,7 +20,7 @@ impl ReplicaLocks {
         loop {
             // Subscribe before checking, so that an unlock in between is not missed.
             let freed = self.freed.notified();
-            if self.busy.lock().unwrap_or_else(PoisonError::into_inner).insert(group) {
+            if self.busy.locked().insert(group) {
                 return ReplicaGuard { locks: self, group };
             }
             freed.await;
@@ -37,7 +38,7 @@ pub(super) struct ReplicaGuard<'a> {
 impl Drop for ReplicaGuard<'_> {
     fn drop(&mut self) {
         let busy = &self.locks.busy;
-        busy.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.group);
+        busy.locked().remove(&self.group);
         self.locks.freed.notify_waiters();
     }
 }

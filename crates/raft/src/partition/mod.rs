@@ -13,13 +13,14 @@ pub(crate) mod watermarks;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use tidelog_log::CacheBudget;
 use tidelog_state::partition::Command;
 use tidelog_types::batch::Info;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, RaftGroupId, Timestamp, canary};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -183,12 +184,12 @@ impl Partition {
     pub fn set_config(&self, config: PartitionConfig) {
         self.replica.log.set_segment_bytes(config.segment_bytes);
         self.replica.log.set_durability(config.durability);
-        *self.config.lock().unwrap_or_else(PoisonError::into_inner) = config;
+        *self.config.locked() = config;
     }
 
     /// The configuration that the partition was last given.
     pub(crate) fn config(&self) -> PartitionConfig {
-        *self.config.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.config.locked()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Deletes a partition's old records by age and by size.
 
-use std::sync::PoisonError;
-
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, Timestamp};
 use tokio::sync::oneshot;
 
@@ -25,7 +24,7 @@ impl Partition {
             return;
         }
         let now = self.time_to_clean().await;
-        *self.cleaned_at.lock().unwrap_or_else(PoisonError::into_inner) = now;
+        *self.cleaned_at.locked() = now;
         if self.replica.leadership.borrow().role != Role::Leader {
             return;
         }
@@ -55,7 +54,7 @@ impl Partition {
         if self.replica.leadership.borrow().role != Role::Leader {
             return None;
         }
-        *self.cleaned_at.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.cleaned_at.locked()
     }
 
     /// Returns the current time for retention, or `None` if this replica is not the leader or its

@@ -6,11 +6,12 @@
 //! or if recovery discards a torn tail. With its shorter log, it could elect a leader that lacks
 //! committed entries.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use openraft::Raft;
 use tidelog_log::Log;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, LogPosition, Term, canary};
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -74,38 +75,34 @@ impl CatchUpBarrier {
 
     /// Whether the replica may campaign with this log.
     pub(crate) fn may_campaign(&self, log: &Log) -> bool {
-        self.lock().allows(log, log.last()).is_ok()
+        self.0.locked().allows(log, log.last()).is_ok()
     }
 
     /// Lowers the position that a torn tail requires. `None` ends the requirement.
     pub(super) fn lower_requirement(&self, position: Option<LogPosition>) {
-        let mut missing = self.lock();
+        let mut missing = self.0.locked();
         missing.required = missing.required.min(position);
     }
 
     /// The position that a torn tail requires, unless the log has reached it.
     pub(super) fn unmet_requirement(&self, log: &Log) -> Option<LogPosition> {
-        self.lock().required.filter(|required| log.last() < Some(*required))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Missing> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked().required.filter(|required| log.last() < Some(*required))
     }
 
     /// Returns the last acked entry that the disk lost, until the log has it again.
     pub(super) fn lost(&self, log: &Log) -> Option<LogIndex> {
-        let lost = self.lock().lost?;
+        let lost = self.0.locked().lost?;
         (log.last() < Some(lost)).then_some(lost.index)
     }
 
     /// Fails if the replica was recreated and has not yet caught up to where it was removed.
     pub(super) fn check_recreated(&self, log: &Log) -> Result<(), String> {
-        self.lock().check_recreated(log)
+        self.0.locked().check_recreated(log)
     }
 
     /// Stops waiting for lost entries. For unsafe recovery, where no replica has them.
     pub(super) fn clear(&self) {
-        let mut missing = self.lock();
+        let mut missing = self.0.locked();
         (missing.lost, missing.required) = (None, None);
     }
 }
@@ -122,7 +119,7 @@ impl Replica {
 
     /// Fails if the catch-up barrier forbids voting for a candidate whose log ends at `last`.
     pub(super) fn may_vote_for(&self, last: Option<LogPosition>) -> Result<(), String> {
-        self.barrier.lock().allows(&self.log, last)
+        self.barrier.0.locked().allows(&self.log, last)
     }
 
     /// Raises the barrier if the disk has lost `acked`, which this replica acked to the leader with
@@ -136,7 +133,7 @@ impl Replica {
             return;
         }
         {
-            let mut missing = self.barrier.lock();
+            let mut missing = self.barrier.0.locked();
             if missing.lost >= Some(acked) {
                 return;
             }
@@ -164,7 +161,7 @@ async fn campaign_when_caught_up(
         {
             // Hold the lock until elections are enabled, so that we don't override a newly raised
             // barrier.
-            let mut missing = barrier.lock();
+            let mut missing = barrier.0.locked();
             if missing.allows(&log, log.last()).is_ok() {
                 // Clear the barrier. If a later leader truncates these entries, they were never
                 // committed.

@@ -6,7 +6,7 @@
 //! the old leader's lease. That is safe because no read relies on a lease.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -15,6 +15,7 @@ use openraft::vote::RaftVote;
 use tidelog_proto::v1::VoteReply;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, Term};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -85,13 +86,13 @@ impl Voting {
         // Allow more time on slow disks: the winner must also save its own vote, and then its win.
         let wait_max = WINNER_TIMEOUT.max(self.began.elapsed() * 3);
         let now = Instant::now();
-        self.failover.election().cast = Some((now, now + wait_max));
+        self.failover.election.locked().cast = Some((now, now + wait_max));
     }
 }
 
 impl Drop for Voting {
     fn drop(&mut self) {
-        self.failover.election().open -= 1;
+        self.failover.election.locked().open -= 1;
     }
 }
 
@@ -110,11 +111,11 @@ impl Failover {
 
     /// Records a message from the leader.
     pub(super) fn record_leader_message(&self) {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.heard.locked() = Some(Instant::now());
     }
 
     fn heard(&self) -> Option<Instant> {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.heard.locked()
     }
 
     /// Records that this replica has begun a leadership transfer in `term`.
@@ -129,19 +130,15 @@ impl Failover {
         self.resigned.load(Ordering::Relaxed) >= term.0
     }
 
-    fn election(&self) -> MutexGuard<'_, Election> {
-        self.election.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that this replica is about to vote.
     pub(super) fn vote(self: &Arc<Self>) -> Voting {
-        self.election().open += 1;
+        self.election.locked().open += 1;
         Voting { failover: Arc::clone(self), began: Instant::now() }
     }
 
     /// Whether an election that this replica voted in is still undecided.
     fn is_electing(&self) -> bool {
-        let (heard, election) = (self.heard(), self.election());
+        let (heard, election) = (self.heard(), self.election.locked());
         let is_open =
             |(cast, until)| heard.is_none_or(|heard| heard < cast) && Instant::now() < until;
         election.open > 0 || election.cast.is_some_and(is_open)

@@ -4,7 +4,7 @@
 //! (`StartPoint`) of the state at that point. A restart loads the newest checkpoint and reapplies
 //! the entries after it. Checkpoints also serve as Raft snapshots (Raft paper, section 7).
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -15,6 +15,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use tidelog_log::{Checkpoint, Error, Log, LogTail};
 use tidelog_state::partition;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, LogPosition, Offset, canary, failpoint};
 use tracing::debug;
 
@@ -79,7 +80,7 @@ enum Current {
 
 impl Current {
     fn set(current: &Mutex<Option<Self>>, new: Self) {
-        *current.lock().unwrap_or_else(PoisonError::into_inner) = Some(new);
+        *current.locked() = Some(new);
     }
 }
 
@@ -283,7 +284,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let current = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let current = self.snapshot.locked().clone();
         let wanted = match current {
             Some(Current::Installed(start)) => return as_snapshot(start),
             Some(Current::Segment(index)) => Some(index),

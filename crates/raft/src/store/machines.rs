@@ -1,10 +1,11 @@
 //! Adapts the partition, metadata and coordinator state machines to the applier.
 
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use openraft::EntryPayload;
 use tidelog_state::{group, metadata, partition};
+use tidelog_types::sync::RwLockExt;
 use tidelog_types::{LogPosition, Offset, Term};
 use tokio::sync::watch;
 
@@ -177,7 +178,7 @@ impl CoordinatorMachine {
 
 impl Machine for CoordinatorMachine {
     fn apply(&mut self, entry: &Entry) -> io::Result<Outcome> {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write_locked();
         let EntryPayload::Normal(Proposal::Command { append_time, body }) = &entry.payload else {
             state.pass(entry.position());
             return Ok(Outcome::None);
@@ -189,12 +190,12 @@ impl Machine for CoordinatorMachine {
     }
 
     fn encode(&self) -> Vec<u8> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner).encode()
+        self.state.read_locked().encode()
     }
 
     fn restore(&mut self, bytes: &[u8]) -> io::Result<()> {
         let machine = group::Machine::decode(bytes).map_err(io::Error::other)?;
-        *self.state.write().unwrap_or_else(PoisonError::into_inner) = machine;
+        *self.state.write_locked() = machine;
         self.changed = true;
         Ok(())
     }
@@ -203,7 +204,7 @@ impl Machine for CoordinatorMachine {
         if std::mem::take(&mut self.changed) {
             self.changes.send_modify(|count| *count += 1);
         }
-        let applied = self.state.read().unwrap_or_else(PoisonError::into_inner).applied();
+        let applied = self.state.read_locked().applied();
         self.progress.send_replace(Progress { applied, ..Progress::default() });
     }
 

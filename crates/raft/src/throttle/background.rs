@@ -6,9 +6,10 @@
 //! and other partitions that replicate large volumes. Without foreground writes, nothing is
 //! throttled.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, RaftGroupId};
 use tokio::time::Instant;
 
@@ -166,7 +167,7 @@ impl ReadPause {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.locked()
 }
 
 #[cfg(test)]

@@ -5,9 +5,10 @@
 //! promoted, never are. All learners of a node's leaders share one rate.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, RaftGroupId, Term};
 use tokio::time::{Instant, sleep_until};
 
@@ -35,7 +36,7 @@ impl LearnerThrottle {
 
     /// Replaces the set of throttled learners of a Raft group.
     pub(crate) fn set_learners(&self, group: RaftGroupId, term: Term, nodes: BTreeSet<NodeId>) {
-        let mut learning = self.learning.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut learning = self.learning.locked();
         if nodes.is_empty() {
             learning.remove(&group);
         } else {
@@ -64,7 +65,7 @@ impl LearnerThrottle {
     }
 
     fn is_learning(&self, group: RaftGroupId, term: Term, node: NodeId) -> bool {
-        let learning = self.learning.lock().unwrap_or_else(PoisonError::into_inner);
+        let learning = self.learning.locked();
         let noted = learning.get(&group);
         noted.is_some_and(|(noted, nodes)| *noted == term && nodes.contains(&node))
     }

@@ -10,9 +10,10 @@ pub(crate) mod learners;
 pub(crate) mod reads;
 
 use std::num::NonZeroU64;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep_until};
 
 /// A token bucket that limits a rate in bytes per second. It only does the accounting: the caller
@@ -33,7 +34,7 @@ impl Throttle {
     /// Returns when everything taken so far is paid for.
     #[must_use]
     pub fn free_at(&self) -> Instant {
-        *self.free_at.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.free_at.locked()
     }
 
     /// Charges `bytes`, starting at `at` or after all earlier charges, whichever is later. Returns
@@ -50,7 +51,7 @@ impl Throttle {
     /// Like [`Self::take`], but forgives whatever would not be paid for by `latest`.
     fn charge(&self, tokens: f64, at: Instant, latest: Option<Instant>) -> Instant {
         let cost = Duration::from_secs_f64(tokens / self.rate.get() as f64);
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.locked();
         let paid = at.max(*free_at) + cost;
         *free_at = latest.map_or(paid, |latest| paid.min(latest));
         *free_at

@@ -1,7 +1,8 @@
 //! Applies the node's rate limit for consumer reads to each partition.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use tidelog_types::sync::MutexExt;
 use tokio::time::Instant;
 
 use super::Throttle;
@@ -27,7 +28,7 @@ impl ReadShare {
 
     /// Returns when the next read may begin, or `None` if it may begin now.
     pub(crate) fn due(&self) -> Option<Instant> {
-        let due = *self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        let due = *self.due.locked();
         (due > Instant::now()).then_some(due)
     }
 
@@ -38,7 +39,7 @@ impl ReadShare {
 
     /// Charges a read of `bytes` that started at `began`.
     pub(crate) fn count(&self, bytes: usize, began: Instant) {
-        let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut due = self.due.locked();
         *due = self.all.take(bytes, began);
     }
 }

@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use tidelog_proto::v1::ProduceRequest;
 use tidelog_types::TopicPartition;
 use tidelog_types::batch::BATCH_BYTES_MAX;
+use tidelog_types::sync::MutexExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
@@ -22,7 +23,7 @@ use super::prepare::{Needs, Ready, Session, prepare};
 use super::window::{EncodedBatch, Identity, ResponseEffect, Window};
 use super::{Core, ProduceError, ProduceFailure};
 use crate::Error;
-use crate::cluster::{Leader, locked, maybe};
+use crate::cluster::{Leader, maybe};
 
 /// The state shared between `enqueue` and a partition's sender task.
 pub(super) struct Partition {
@@ -104,14 +105,14 @@ impl Sender {
         for batch in self.window.take_all() {
             fail(batch, error.clone().into());
         }
-        for batch in locked(&self.partition.accumulator).end(ended.clone()) {
+        for batch in self.partition.accumulator.locked().end(ended.clone()) {
             batch.promise.complete(Err(ended.clone()));
         }
     }
 
     /// Returns the error with which the whole topic was dropped, if it was.
     fn topic_error(&self) -> Option<Error> {
-        match locked(&self.partition.accumulator).ended()?.failure() {
+        match self.partition.accumulator.locked().ended()?.failure() {
             ProduceFailure::Client(error) => Some(error.clone()),
             _ => None,
         }
@@ -171,7 +172,7 @@ impl Sender {
         let now = Instant::now();
         while self.has_space() {
             let linger = self.core.config.linger;
-            let Some(batch) = locked(&self.partition.accumulator).take(linger, now) else { return };
+            let Some(batch) = self.partition.accumulator.locked().take(linger, now) else { return };
             let PendingBatch { builder, opened, promise } = batch;
             let records = builder.count();
             match builder.finish(self.core.config.codec(), Some(self.window.next_claim())) {
@@ -231,7 +232,7 @@ impl Sender {
         let last_error = Arc::clone(&self.last_error);
         let on_error = move |error: Error| {
             debug!(err = %error, "looking for the leader");
-            *locked(&last_error) = Some(error);
+            *last_error.locked() = Some(error);
         };
         self.leader_check = None;
         self.preparing = Some(Box::pin(prepare(core, name, topic_id, need, on_error)));
@@ -271,7 +272,7 @@ impl Sender {
     fn next_timer(&self) -> Option<Instant> {
         let config = &self.core.config;
         let (ready, collected) = {
-            let accumulator = locked(&self.partition.accumulator);
+            let accumulator = self.partition.accumulator.locked();
             (accumulator.ready_at(config.linger), accumulator.oldest())
         };
         let has_space = self.has_space();

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_proto::v1;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{ErrorCode, Kind};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
 use super::{Sender, fail};
 use crate::Error;
-use crate::cluster::{Leader, locked};
+use crate::cluster::Leader;
 use crate::error::BrokerError;
 use crate::producer::prepare::Session;
 use crate::producer::window::EncodedBatch;
@@ -31,7 +32,7 @@ impl Sender {
             let oldest = self.window.take_oldest();
             self.fail_and_bump_epoch(oldest, &self.timed_out());
         }
-        let old = locked(&self.partition.accumulator).take_older(limit);
+        let old = self.partition.accumulator.locked().take_older(limit);
         for batch in old {
             batch.promise.complete(Err(ProduceError::new(self.timed_out(), false)));
         }
@@ -41,7 +42,7 @@ impl Sender {
     /// a system suspend, or with a long delivery timeout.
     pub(super) fn expire_unsafe_retries(&mut self) {
         if self.window.is_past_deduplication(self.core.cluster.environment().clock.now()) {
-            let last = locked(&self.last_error).clone();
+            let last = self.last_error.locked().clone();
             let reason = last.map_or_else(|| self.timed_out(), ProduceFailure::SequenceLost);
             self.fail_and_bump_epoch(None, &reason);
         }
@@ -76,7 +77,7 @@ impl Sender {
     }
 
     fn timed_out(&self) -> ProduceFailure {
-        let last = locked(&self.last_error).clone().map(Box::new);
+        let last = self.last_error.locked().clone().map(Box::new);
         ProduceFailure::TimedOut { after: self.core.config.delivery_timeout, last }
     }
 
@@ -85,7 +86,7 @@ impl Sender {
         let Some(session) = self.session.take() else { return };
         let (topic, partition) = (&self.name.topic, self.name.partition.0);
         debug!(%topic, partition, err = %error, "produce stream failed");
-        *locked(&self.last_error) = Some(error);
+        *self.last_error.locked() = Some(error);
         if let Some(failure) = self.window.abandon() {
             // The broker had already rejected a batch, and that error is more informative.
             return self.recover(failure, Some(session));
@@ -102,7 +103,7 @@ impl Sender {
         let reason = Error::from(rejection.clone());
         let (topic, partition) = (&self.name.topic, self.name.partition.0);
         debug!(%topic, partition, err = %reason, "batch was not written");
-        *locked(&self.last_error) = Some(reason.clone());
+        *self.last_error.locked() = Some(reason.clone());
         match code {
             Some(ErrorCode::DuplicateSequence) => {
                 if let Some(batch) = self.window.take_oldest() {
@@ -157,7 +158,7 @@ impl Sender {
             return false;
         }
         let (core, topic) = (Arc::clone(&self.core), self.name.topic.clone());
-        let mut tasks = locked(&self.core.tasks);
+        let mut tasks = self.core.tasks.locked();
         // Reap the refresh tasks of earlier splits.
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move { core.refresh_topic(&topic).await });

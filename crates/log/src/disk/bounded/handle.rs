@@ -5,7 +5,9 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use tidelog_types::sync::MutexExt;
 
 use super::table::{HandleId, Table};
 use crate::disk::{Disk, File, Open};
@@ -91,7 +93,7 @@ struct State {
 impl Handle {
     /// The open file. It is not closed while the caller holds it.
     pub(super) fn file(self: &Arc<Self>, pool: &Pool) -> io::Result<Arc<dyn File>> {
-        self.file_locked(&mut self.state(), pool, self.reopen)
+        self.file_locked(&mut self.state.locked(), pool, self.reopen)
     }
 
     fn file_locked(
@@ -113,7 +115,7 @@ impl Handle {
 
     /// The file for a sync, and the number of writes completed so far.
     fn file_to_sync(self: &Arc<Self>, pool: &Pool) -> io::Result<(Arc<dyn File>, u64)> {
-        let mut state = self.state();
+        let mut state = self.state.locked();
         if let Some(failure) = &state.sync_failure {
             return Err(duplicate(failure));
         }
@@ -141,10 +143,6 @@ impl Handle {
         pool.table.closed(self.id);
         true
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Copies an error, keeping its errno: callers use it to distinguish a full disk from a failed one.
@@ -170,7 +168,7 @@ impl BoundedFile {
         let file = Self { pool: Arc::clone(pool), handle: Arc::clone(&handle) };
         // Register first and under the handle's lock, so that a concurrent rename waits for the
         // open.
-        let mut state = handle.state();
+        let mut state = handle.state.locked();
         pool.table.register(&handle, path);
         handle.file_locked(&mut state, pool, open)?;
         Ok(file)
@@ -180,7 +178,7 @@ impl BoundedFile {
         let file = self.handle.file(&self.pool)?;
         let written = write(&*file);
         // Count the write while `file` is still held, so the descriptor cannot be closed unsynced.
-        self.handle.state().writes += 1;
+        self.handle.state.locked().writes += 1;
         written
     }
 
@@ -188,7 +186,7 @@ impl BoundedFile {
         // Writes that complete during the sync may not be covered by it.
         let (file, covered) = self.handle.file_to_sync(&self.pool)?;
         sync(&*file)?;
-        let mut state = self.handle.state();
+        let mut state = self.handle.state.locked();
         state.writes_synced = state.writes_synced.max(covered);
         Ok(())
     }
@@ -225,7 +223,7 @@ impl File for BoundedFile {
 
     fn uncache(&self, range: Range<u64>) {
         // A hint is not worth reopening the file.
-        let file = self.handle.state().file.clone();
+        let file = self.handle.state.locked().file.clone();
         if let Some(file) = file {
             file.uncache(range);
         }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
+use tidelog_types::sync::MutexExt;
+
 use super::handle::Handle;
 
 /// Identifies a handle. Ids are never reused.
@@ -39,7 +41,7 @@ impl Table {
     }
 
     pub(super) fn unregister(&self, id: HandleId) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.locked();
         entries.open.remove(&id);
         if let Some(path) = entries.paths.remove(&id).flatten() {
             entries.by_path.remove(&(path, id));
@@ -48,11 +50,11 @@ impl Table {
 
     /// The path that reopens the handle's file, if there is one.
     pub(super) fn path(&self, id: HandleId) -> Option<PathBuf> {
-        self.lock().paths.get(&id)?.clone()
+        self.entries.locked().paths.get(&id)?.clone()
     }
 
     pub(super) fn opened(&self, handle: &Arc<Handle>) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.locked();
         // A rename may reopen a handle that its owner has just dropped.
         if entries.paths.contains_key(&handle.id) {
             entries.open.insert(handle.id, Arc::clone(handle));
@@ -60,16 +62,16 @@ impl Table {
     }
 
     pub(super) fn closed(&self, id: HandleId) {
-        self.lock().open.remove(&id);
+        self.entries.locked().open.remove(&id);
     }
 
     pub(super) fn open_files(&self) -> usize {
-        self.lock().open.len()
+        self.entries.locked().open.len()
     }
 
     /// The next handle with a descriptor, round-robin.
     pub(super) fn next_open(&self) -> Option<Arc<Handle>> {
-        let mut entries = self.lock();
+        let mut entries = self.entries.locked();
         let (_, next) = entries.open.range(entries.clock_hand..).chain(&entries.open).next()?;
         let next = Arc::clone(next);
         entries.clock_hand = HandleId(next.id.0 + 1);
@@ -88,7 +90,7 @@ impl Table {
 
     /// Ends a change. Only the handles of a successful rename's source keep a path.
     pub(super) fn end_change(&self, from: &Path, to: Option<&Path>, succeeded: bool) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.locked();
         let moved = entries.clear_paths_below(from);
         if let Some(to) = to {
             entries.clear_paths_below(to);
@@ -107,12 +109,8 @@ impl Table {
         };
         let is_changing = |entries: &mut Entries| entries.changing.iter().any(overlaps);
         self.change_ended
-            .wait_while(self.lock(), is_changing)
+            .wait_while(self.entries.locked(), is_changing)
             .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,10 +10,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use openraft::EntryPayload;
 use tidelog_log::{self as log, Log, NewEntry, Salvaged, VoteRecord, is_full};
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, canary};
 use tracing::{info, warn};
 
@@ -41,19 +42,15 @@ pub(in crate::node) struct CatchUpLogs(Mutex<BTreeMap<RaftGroupId, Arc<Log>>>);
 
 impl CatchUpLogs {
     pub(in crate::node) fn find(&self, group: RaftGroupId) -> Option<Arc<Log>> {
-        self.logs().get(&group).cloned()
+        self.0.locked().get(&group).cloned()
     }
 
     /// Closes the log if it is open. Blocks until its I/O has finished.
     fn close(&self, group: RaftGroupId) {
-        let log = self.logs().remove(&group);
+        let log = self.0.locked().remove(&group);
         if let Some(log) = log {
             log.retire();
         }
-    }
-
-    fn logs(&self) -> MutexGuard<'_, BTreeMap<RaftGroupId, Arc<Log>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -206,7 +203,7 @@ impl Node {
         let opened = self.shared.blocking(open).await??;
         let log = opened
             .ok_or_else(|| RepairError::NoHelp("the local log is also corrupt".to_owned()))?;
-        self.shared.behind.logs().insert(group, Arc::clone(&log));
+        self.shared.behind.0.locked().insert(group, Arc::clone(&log));
         Ok(log)
     }
 

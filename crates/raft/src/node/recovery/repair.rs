@@ -10,11 +10,12 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use tidelog_log::{
     self as log, Damage, DamagedFile, Log, NewEntry, Salvaged, Scrub, Scrubbed, SegmentRepair,
 };
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, NodeId, RaftGroupId};
 use tonic::{Code, Status};
 use tracing::{debug, info};
@@ -300,7 +301,7 @@ impl<'a> RepairGuard<'a> {
         if shared.groups().contains_key(&group) {
             return Err(RepairError::NoHelp("the replica is still open".to_owned()));
         }
-        let mut all = shared.repairing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = shared.repairing.locked();
         if !all.insert(group) {
             return Err(RepairError::NoHelp("the replica is already being repaired".to_owned()));
         }
@@ -311,7 +312,7 @@ impl<'a> RepairGuard<'a> {
 impl Drop for RepairGuard<'_> {
     fn drop(&mut self) {
         let all = &self.shared.repairing;
-        all.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.group);
+        all.locked().remove(&self.group);
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tidelog_log::{Damage, DamagedFile, Log, Scrub, Scrubbed};
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, NodeId, RaftGroupId};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -141,11 +142,7 @@ impl Scrubber {
 
     /// Takes the queue of replicas to quarantine. Only the first call returns it.
     pub(in crate::node) fn quarantines(&self) -> Option<mpsc::Receiver<QuarantineRequest>> {
-        self.quarantine_queue.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
-    }
-
-    fn retries(&self) -> std::sync::MutexGuard<'_, BTreeMap<(RaftGroupId, LogIndex), Retry>> {
-        self.left.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.quarantine_queue.locked().take()
     }
 
     /// Returns the channel on which readers report corruption.
@@ -171,7 +168,7 @@ async fn check_suspects(shared: &Shared, mut suspects: mpsc::Receiver<Suspect>) 
             suspect = suspects.recv() => {
                 let Some(Suspect { group, segment }) = suspect else { return };
                 // Skip a segment that is already waiting for a retry.
-                if !shared.scrubber.retries().contains_key(&(group, segment)) {
+                if !shared.scrubber.left.locked().contains_key(&(group, segment)) {
                     shared.check_suspect(group, segment).await;
                 }
             }
@@ -179,7 +176,7 @@ async fn check_suspects(shared: &Shared, mut suspects: mpsc::Receiver<Suspect>) 
                 let now = Instant::now();
                 again = shared.ticker.after(now, BACKOFF_MIN);
                 let due: Vec<_> = {
-                    let left = shared.scrubber.retries();
+                    let left = shared.scrubber.left.locked();
                     left.iter().filter(|(_, left)| left.at <= now).map(|(segment, _)| *segment).collect()
                 };
                 for (group, segment) in due {
@@ -283,7 +280,7 @@ impl Shared {
     async fn check_suspect(&self, group: RaftGroupId, segment: LogIndex) {
         match self.log_of(group) {
             Some(log) => drop(self.check_segment(&log, segment, &mut ScrubReport::default()).await),
-            None => drop(self.scrubber.retries().remove(&(group, segment))),
+            None => drop(self.scrubber.left.locked().remove(&(group, segment))),
         }
     }
 
@@ -312,7 +309,7 @@ impl Shared {
                 Scrubbed::Blanked(what) => self.count_repaired_padding(what, report),
                 Scrubbed::Over => {
                     if is_intact
-                        && self.scrubber.retries().remove(&(log.group(), segment)).is_some()
+                        && self.scrubber.left.locked().remove(&(log.group(), segment)).is_some()
                     {
                         // The corrupt data has been deleted or is no longer needed.
                         self.scrubber.counters.repaired();
@@ -365,7 +362,7 @@ impl Shared {
             return true;
         }
         let Damage { segment, place, is_last, reason } = damage;
-        let before = self.scrubber.retries().get(&(group, segment)).copied();
+        let before = self.scrubber.left.locked().get(&(group, segment)).copied();
         if before.is_none() {
             error!(%group, %segment, reason, "found corruption on disk");
             self.scrubber.counters.found();
@@ -403,7 +400,7 @@ impl Shared {
                 Err(format!("{reason}; it will be repaired after the next metadata change"))
             }
             DamagedFile::Entries | DamagedFile::FirstStart => {
-                self.scrubber.retries().remove(&(group, segment));
+                self.scrubber.left.locked().remove(&(group, segment));
                 report.stepped_out.push(reason.clone());
                 self.request_quarantine(QuarantineRequest { group, reason }).await;
                 return true;
@@ -412,7 +409,7 @@ impl Shared {
         match mended {
             Ok(how) => {
                 info!(%group, %segment, how, "corruption repaired");
-                self.scrubber.retries().remove(&(group, segment));
+                self.scrubber.left.locked().remove(&(group, segment));
                 self.scrubber.counters.repaired();
                 report.mended.push(how);
             }
@@ -421,7 +418,7 @@ impl Shared {
                 report.left.push(why);
                 let pause = before.map_or(BACKOFF_MIN, |left| (left.pause * 2).min(BACKOFF_MAX));
                 let left = Retry { at: Instant::now() + pause, pause };
-                self.scrubber.retries().insert((group, segment), left);
+                self.scrubber.left.locked().insert((group, segment), left);
             }
         }
         false

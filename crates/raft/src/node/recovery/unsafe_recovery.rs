@@ -12,13 +12,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tidelog_log::LogTail;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, LogPosition, NodeId, Offset, RaftGroupId, Term, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -241,7 +242,7 @@ impl Shared {
 
     fn lock_recovery(&self, by: NodeId, within: Duration) -> Result<(), RecoverError> {
         let now = Instant::now();
-        let mut holder = self.recovery.holder.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut holder = self.recovery.holder.locked();
         match *holder {
             Some((other, until)) if other != by && now < until => Err(RecoverError(format!(
                 "broker {} is running an unsafe recovery; wait for it to finish",
@@ -255,7 +256,7 @@ impl Shared {
     }
 
     fn unlock_recovery(&self, by: NodeId) {
-        let mut holder = self.recovery.holder.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut holder = self.recovery.holder.locked();
         if holder.is_some_and(|(node, _)| node == by) {
             *holder = None;
         }

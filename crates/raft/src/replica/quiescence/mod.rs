@@ -25,10 +25,11 @@ mod timers;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, Term};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
@@ -132,12 +133,12 @@ impl Quiescence {
 
     /// Records activity, which resets the idle time.
     pub(crate) fn touch(&self) {
-        *self.busy.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.busy.locked() = Instant::now();
     }
 
     /// The time since the last activity.
     pub(crate) fn idle(&self) -> Duration {
-        self.busy.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+        self.busy.locked().elapsed()
     }
 
     /// Applies `change` to the phase, and returns whether it changed anything.
