@@ -1,13 +1,12 @@
-//! Errors for people.
+//! Formats an error together with its causes.
 
-/// An error with everything under it, in one line.
+/// Formats an error and its chain of sources as one line, separated by colons.
 #[must_use]
 pub fn with_sources(err: &dyn std::error::Error) -> String {
     let mut line = err.to_string();
     let mut source = err.source();
     while let Some(err) = source {
-        line.push_str(": ");
-        line.push_str(&err.to_string());
+        line.push_str(&format!(": {err}"));
         source = err.source();
     }
     line

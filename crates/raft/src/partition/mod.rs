@@ -126,7 +126,7 @@ impl Partition {
             _ => {}
         }
         let (reply, outcome) = oneshot::channel();
-        let reply = Reply::new(reply, reservation);
+        let reply = Reply { outcome: reply, reservation: Box::new(reservation) };
         self.appends.try_send(Append { batch, info, reply }).map_err(|err| match err {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ProposeError::NotLeader { hint: None },

@@ -75,29 +75,15 @@ impl Partition {
         from: Offset,
         bytes_max: usize,
     ) -> Result<log::Read, ReadError> {
-        let watermarks = self.watermarks();
-        let Progress { log_start, high_watermark, .. } = watermarks.progress;
-        if from < log_start || from > high_watermark {
-            return Err(ReadError::OutOfRange { offset: from, log_start, high_watermark });
-        }
-        if from >= watermarks.readable {
+        let readable = self.readable_end(from)?;
+        if from >= readable {
             return Ok(log::Read { batches: Vec::new(), next: from });
         }
         // Serve recent records directly from the cache, so that they don't queue behind disk reads.
         let bytes_here = bytes_max.min(CACHED_READ_BYTES_MAX);
-        match self.replica.log.read_in_memory(from, watermarks.readable, bytes_here) {
-            Some(read) => Ok(read),
-            None => self.read_files(pause, from, watermarks.readable, bytes_max).await,
+        if let Some(read) = self.replica.log.read_in_memory(from, readable, bytes_here) {
+            return Ok(read);
         }
-    }
-
-    async fn read_files(
-        &self,
-        pause: Option<&mut ReadPause>,
-        from: Offset,
-        readable: Offset,
-        bytes_max: usize,
-    ) -> Result<log::Read, ReadError> {
         let (log, began) = (Arc::clone(&self.replica.log), Instant::now());
         let bytes_max = self.reads.as_ref().map_or(bytes_max, |it| it.bytes_max().min(bytes_max));
         let bytes_max = bytes_max.min(self.background.read_bytes_max());
@@ -121,8 +107,8 @@ impl Partition {
     /// never throttled.
     ///
     /// This enforces [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max) and, through
-    /// `pause`, [`BackgroundLimits::read_percent`](crate::BulkLimits::read_percent). The pause may
-    /// end earlier if the partition grows.
+    /// `pause`, [`BackgroundLimits::read_percent`](crate::BackgroundLimits::read_percent). The pause
+    /// may end earlier if the partition grows.
     #[must_use]
     pub fn read_due(&self, pause: ReadPause, from: Offset) -> Option<Instant> {
         let readable = self.watermarks().readable;
@@ -162,15 +148,21 @@ impl Partition {
     /// # Errors
     /// See [`ReadError`].
     pub async fn append_time_at(&self, offset: Offset) -> Result<Option<Timestamp>, ReadError> {
+        let readable = self.readable_end(offset)?;
+        let log = Arc::clone(&self.replica.log);
+        let find = move || log.append_time_at(offset, readable);
+        let found = executor::read(&*self.executor, find).await.map_err(storage)?;
+        found.map_err(|err| self.read_error(offset, &err))
+    }
+
+    /// Returns the end of the readable records, or an error if `offset` is out of range.
+    fn readable_end(&self, offset: Offset) -> Result<Offset, ReadError> {
         let watermarks = self.watermarks();
         let Progress { log_start, high_watermark, .. } = watermarks.progress;
         if offset < log_start || offset > high_watermark {
             return Err(ReadError::OutOfRange { offset, log_start, high_watermark });
         }
-        let log = Arc::clone(&self.replica.log);
-        let find = move || log.append_time_at(offset, watermarks.readable);
-        let found = executor::read(&*self.executor, find).await.map_err(storage)?;
-        found.map_err(|err| self.read_error(offset, &err))
+        Ok(watermarks.readable)
     }
 
     fn read_error(&self, offset: Offset, err: &log::Error) -> ReadError {

@@ -51,10 +51,8 @@ impl Partition {
     /// Compaction reuses it, because every reading of a clock that has jumped ahead makes the jump
     /// guard trust it a little more.
     pub(crate) fn cleaned_at(&self) -> Option<Timestamp> {
-        if self.replica.leadership.borrow().role != Role::Leader {
-            return None;
-        }
-        *self.cleaned_at.locked()
+        let leads = self.replica.leadership.borrow().role == Role::Leader;
+        self.cleaned_at.locked().filter(|_| leads)
     }
 
     /// Returns the current time for retention, or `None` if this replica is not the leader or its

@@ -6,7 +6,7 @@
 //! and other partitions that replicate large volumes. Without foreground writes, nothing is
 //! throttled.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tidelog_types::sync::MutexExt;
@@ -77,7 +77,7 @@ impl BackgroundThrottle {
         if !(1..FOREGROUND_BYTES).contains(&bytes) {
             return;
         }
-        let mut foreground = lock(&self.foreground);
+        let mut foreground = self.foreground.locked();
         if foreground[0].is_some_and(|(last, _)| last != group) {
             foreground[1] = foreground[0];
         }
@@ -121,7 +121,7 @@ impl BackgroundThrottle {
     }
 
     fn expects_foreground(&self, to: impl Fn(RaftGroupId) -> bool) -> bool {
-        let foreground = *lock(&self.foreground);
+        let foreground = *self.foreground.locked();
         foreground.into_iter().flatten().any(|(group, at)| to(group) && at.elapsed() < EXPECTED_FOR)
     }
 
@@ -164,10 +164,6 @@ impl ReadPause {
         let Pause { until, grown_to } = self.0?;
         (readable < grown_to && Instant::now() < until).then_some(until)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.locked()
 }
 
 #[cfg(test)]

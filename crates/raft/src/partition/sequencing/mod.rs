@@ -345,7 +345,7 @@ impl SequencerTask {
         let outcome = propose(self.replica.clone(), proposal, term).await;
         let (ordinal, bytes) = (sealed.ordinal, open.bytes);
         self.bytes_in_flight += bytes;
-        self.in_flight.push(Box::pin(async move { (ordinal, bytes, settlement(outcome.await)) }));
+        self.in_flight.push(Box::pin(async move { (ordinal, bytes, outcome.await) }));
     }
 
     async fn command(
@@ -362,9 +362,9 @@ impl SequencerTask {
             propose(self.replica.clone(), Proposal::Command { append_time, body }, term).await;
         tokio::spawn(async move {
             let answer = match outcome.await {
-                Proposed::Applied(_) => Ok(()),
-                Proposed::Refused => Err(ProposeError::Retry),
-                Proposed::Lost => Err(ProposeError::Unknown),
+                Settlement::Applied(_) => Ok(()),
+                Settlement::Refused => Err(ProposeError::Retry),
+                Settlement::Lost => Err(ProposeError::Unknown),
             };
             // The caller may have stopped waiting.
             let _ = reply.send(answer);
@@ -412,37 +412,28 @@ async fn machine(replica: Replica) -> Option<tidelog_state::partition::Machine> 
 /// Proposes an entry that only the leader of `term` may append. It is rejected in any later term,
 /// even on this node. Resolves when openraft has queued the proposal, and returns a future of its
 /// outcome.
-async fn propose(replica: Replica, proposal: Proposal, term: Term) -> BoxFuture<'static, Proposed> {
+async fn propose(
+    replica: Replica,
+    proposal: Proposal,
+    term: Term,
+) -> BoxFuture<'static, Settlement> {
     replica.wake_leader().await;
     let (responder, outcome) = ProgressResponder::complete_only();
     let write = replica.raft.write(proposal).with_leader(LeaderId::new(term.0));
     match write.responder(responder).await {
         Ok(()) => Box::pin(async move {
             match outcome.await {
-                Ok(Ok(written)) => Proposed::Applied(written.data),
-                Ok(Err(ClientWriteError::ForwardToLeader(_))) => Proposed::Refused,
+                Ok(Ok(written)) => match written.data {
+                    Outcome::Partition(outcome) => Settlement::Applied(outcome),
+                    other => unreachable!("unexpected outcome from a partition: {other}"),
+                },
+                Ok(Err(ClientWriteError::ForwardToLeader(_))) => Settlement::Refused,
                 // A later leader truncated the entry, or openraft stopped. The entry may still
                 // commit elsewhere.
-                Ok(Err(_)) | Err(_) => Proposed::Lost,
+                Ok(Err(_)) | Err(_) => Settlement::Lost,
             }
         }),
         // openraft has stopped, and may or may not have appended the entry.
-        Err(_) => Box::pin(std::future::ready(Proposed::Lost)),
-    }
-}
-
-/// The outcome of a proposal.
-enum Proposed {
-    Applied(Outcome),
-    Refused,
-    Lost,
-}
-
-fn settlement(proposed: Proposed) -> Settlement {
-    match proposed {
-        Proposed::Applied(Outcome::Partition(outcome)) => Settlement::Applied(outcome),
-        Proposed::Applied(other) => unreachable!("unexpected outcome from a partition: {other}"),
-        Proposed::Refused => Settlement::Refused,
-        Proposed::Lost => Settlement::Lost,
+        Err(_) => Box::pin(std::future::ready(Settlement::Lost)),
     }
 }

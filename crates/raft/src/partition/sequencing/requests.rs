@@ -63,19 +63,12 @@ pub enum ProposeError {
 /// The channel that returns a batch's result to its caller.
 #[derive(Debug)]
 pub(crate) struct Reply {
-    outcome: oneshot::Sender<Result<Appended, ProposeError>>,
+    pub(crate) outcome: oneshot::Sender<Result<Appended, ProposeError>>,
     /// The batch's memory reservation, which is released when the result is sent.
-    reservation: Box<dyn fmt::Debug + Send>,
+    pub(crate) reservation: Box<dyn fmt::Debug + Send>,
 }
 
 impl Reply {
-    pub(crate) fn new(
-        outcome: oneshot::Sender<Result<Appended, ProposeError>>,
-        reservation: impl fmt::Debug + Send + 'static,
-    ) -> Self {
-        Self { outcome, reservation: Box::new(reservation) }
-    }
-
     pub(super) fn send(self, outcome: Result<Appended, ProposeError>) {
         drop(self.reservation);
         // The caller may have stopped waiting.

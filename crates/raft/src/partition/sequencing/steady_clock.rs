@@ -29,7 +29,7 @@ struct Reading {
 }
 
 impl Reading {
-    fn at_once(time: Timestamp) -> Self {
+    fn new(time: Timestamp) -> Self {
         Self { time, at: Instant::now() }
     }
 
@@ -43,13 +43,13 @@ impl Reading {
 impl SteadyClock {
     /// Returns the filtered time, given the wall-clock reading `now`.
     pub(super) fn read(&mut self, now: Timestamp) -> Timestamp {
-        let since = *self.since.get_or_insert_with(|| Reading::at_once(now));
+        let since = *self.since.get_or_insert_with(|| Reading::new(now));
         if now <= since.now() {
             self.jumped = None;
             return now;
         }
         let same = self.jumped.filter(|jumped| now.0 <= jumped.now().0.saturating_add(JUMP_MS_MIN));
-        let jumped = *self.jumped.insert(same.unwrap_or_else(|| Reading::at_once(now)));
+        let jumped = *self.jumped.insert(same.unwrap_or_else(|| Reading::new(now)));
         if jumped.at.elapsed() < Duration::from_millis(PRODUCER_KEPT_MS_MIN as u64) {
             return since.now();
         }
