@@ -11,7 +11,7 @@ use tidelog_types::{LogPosition, RaftGroupId, Term};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::network::{Link, RpcError, unreachable};
-use super::session::{AppendStream, ConnectionLost};
+use super::session::AppendStream;
 use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, TypeConfig, position};
 
@@ -71,17 +71,9 @@ where
         if self.failed {
             return None;
         }
-        match self.step().await {
-            Ok(Some(response)) => {
-                self.failed = response.is_err();
-                Some(Ok(response))
-            }
-            Ok(None) => None,
-            Err(err) => {
-                self.failed = true;
-                Some(Err(err))
-            }
-        }
+        let result = self.step().await.transpose()?;
+        self.failed = !matches!(result, Ok(Ok(_)));
+        Some(result)
     }
 
     async fn step(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RpcError> {
@@ -110,10 +102,8 @@ where
                 match input {
                     Some(input) if open => {
                         if let Some((term, at)) = next_at {
-                            link.peers
-                                .learner_throttle
-                                .wait(link.group, term, link.peer.node(), at)
-                                .await;
+                            let throttle = &link.peers.learner_throttle;
+                            throttle.wait(link.group, term, link.peer.node(), at).await;
                         }
                         input.next().await
                     }
@@ -124,8 +114,8 @@ where
                 biased;
                 response = response_arrives => {
                     let response = response
-                        .map_err(|_| unreachable("append request timed out".to_owned()))?
-                        .map_err(|err| unreachable(err.to_string()))?;
+                        .map_err(|_| unreachable("append request timed out"))?
+                        .map_err(unreachable)?;
                     self.outstanding -= 1;
                     if let Some(ResponseBody::Append(v1::AppendSuccess { last: Some(last) })) = &response.body {
                         link.record_ack(wire::position_in(*last));
@@ -179,16 +169,11 @@ where
         self.sent = request.entries.last().map(Entry::position).or(before);
         let (mut message, bytes) = wire::append_out(request);
         message.acked = self.link.acked(before, self.stream.is_none()).map(wire::position_out);
-        let lost = |err: ConnectionLost| unreachable(err.to_string());
         let stream = match &mut self.stream {
             Some(stream) => stream,
-            none => {
-                let group = self.link.group.to_bytes().to_vec();
-                none.insert(self.link.session()?.stream(group))
-            }
+            none => none.insert(self.link.session()?.stream(self.link.group.to_bytes().to_vec())),
         };
-        let permit = stream.reserve(bytes).await.map_err(lost)?;
-        stream.send(RequestBody::Append(message), bytes, permit).map_err(lost)?;
+        stream.send(RequestBody::Append(message), bytes).await.map_err(unreachable)?;
         debug_assert!(self.outstanding < STREAM_WINDOW, "the append window was exceeded");
         self.outstanding += 1;
         let link = self.link;
@@ -205,7 +190,7 @@ fn result(response: RaftResponse) -> Result<StreamAppendResult<TypeConfig>, RpcE
             Ok(Err(StreamAppendError::Conflict(wire::log_id_in(at))))
         }
         Some(ResponseBody::HigherVote(vote)) => {
-            let vote = wire::vote_in(Some(vote)).map_err(|err| unreachable(err.to_string()))?;
+            let vote = wire::vote_in(Some(vote)).map_err(unreachable)?;
             Ok(Err(StreamAppendError::HigherVote(vote)))
         }
         Some(ResponseBody::Unavailable(reason)) => Err(unreachable(reason)),

@@ -11,9 +11,7 @@ use futures_util::TryFutureExt;
 use futures_util::stream::BoxStream;
 use openraft::EntryPayload;
 use openraft::errors::Fatal;
-use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest};
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftRequest, RaftResponse};
@@ -26,6 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::server::{Host, RequestHandler, not_here};
 use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, Proposal, TypeConfig};
+use crate::store::disk_space::DiskSpace;
 
 /// The minimum number of Raft groups in `pending` before idle ones are pruned.
 const PENDING_MIN: usize = 1024;
@@ -67,12 +66,10 @@ impl Demux {
     pub(super) fn route(&mut self, request: RaftRequest) -> Result<(), String> {
         while self.calls.try_join_next().is_some() {}
         let stream = request.stream;
-        let Some(body) = request.body else {
-            return Err("request without a body".to_owned());
-        };
+        let body = request.body.ok_or("request without a body")?;
         match body {
             RequestBody::Probe(probe) => {
-                let reachability = self.groups.reachability();
+                let reachability = &self.groups.peers().reachability;
                 reachability.record(self.from, probe.reachability.as_ref());
                 let reply = v1::ProbeReply {
                     run: self.run,
@@ -110,7 +107,7 @@ impl Demux {
         // and retrying, so the queue would grow without bound. Don't limit a disk that is merely
         // slow: there each request renews the leader's lease.
         let many = Arc::strong_count(&pending) > CALLS_PER_GROUP_MAX + 1;
-        if many && self.groups.is_full() && !self.streams.contains_key(&stream) {
+        if many && self.groups.space() >= DiskSpace::Full && !self.streams.contains_key(&stream) {
             let reason = format!("the replica of {group} is blocked by a full or hanging disk");
             self.respond(stream, ResponseBody::Unavailable(reason));
             return Ok(());
@@ -145,11 +142,11 @@ impl Demux {
             },
             RequestBody::Vote(vote) => {
                 let reply = handler.vote(wire::vote_request_in(vote)?);
-                self.call(stream, pending, reply.map_ok(vote_response));
+                self.call(stream, pending, reply.map_ok(wire::vote_reply_out));
             }
             RequestBody::PreVote(vote) => {
                 let reply = handler.pre_vote(wire::vote_request_in(vote)?);
-                self.call(stream, pending, reply.map_ok(vote_response));
+                self.call(stream, pending, reply.map_ok(wire::vote_reply_out));
             }
             RequestBody::Transfer(transfer) => {
                 let from = wire::vote_in(transfer.from)?;
@@ -194,7 +191,7 @@ impl Demux {
         append: &AppendEntriesRequest<TypeConfig>,
         handler: &Arc<dyn RequestHandler>,
     ) -> bool {
-        let (log, takes_records) = (handler.log(), self.groups.takes_records());
+        let (log, takes_records) = (handler.log(), self.groups.space() < DiskSpace::VeryLow);
         let waits = log.waits_for_space();
         if takes_records && !waits {
             return false;
@@ -271,10 +268,6 @@ async fn respond_to_appends(
             return;
         }
     }
-}
-
-fn vote_response(reply: VoteResponse<TypeConfig>) -> ResponseBody {
-    ResponseBody::Vote(wire::vote_reply_out(&reply))
 }
 
 fn transfer_response(result: Result<(), String>) -> ResponseBody {

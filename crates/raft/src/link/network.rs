@@ -145,11 +145,11 @@ impl Link {
         let response = timeout(option.hard_ttl(), call)
             .await
             .map_err(|_| unreachable(format!("request to node {} timed out", self.peer.node())))?
-            .map_err(|err| unreachable(err.to_string()))?;
+            .map_err(unreachable)?;
         match response.body {
             Some(ResponseBody::Unavailable(reason)) => Err(unreachable(reason)),
             Some(response) => Ok(response),
-            None => Err(unreachable("empty response".to_owned())),
+            None => Err(unreachable("empty response")),
         }
     }
 
@@ -159,16 +159,14 @@ impl Link {
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         match self.call(body, option).await? {
-            ResponseBody::Vote(reply) => {
-                wire::vote_reply_in(reply).map_err(|err| unreachable(err.to_string()))
-            }
+            ResponseBody::Vote(reply) => wire::vote_reply_in(reply).map_err(unreachable),
             other => Err(unexpected(&other)),
         }
     }
 }
 
-pub(super) fn unreachable(reason: String) -> RpcError {
-    RPCError::Unreachable(Unreachable::from_string(reason))
+pub(super) fn unreachable(reason: impl ToString) -> RpcError {
+    RPCError::Unreachable(Unreachable::from_string(reason.to_string()))
 }
 
 fn unexpected(response: &ResponseBody) -> RpcError {
@@ -253,10 +251,9 @@ impl NetSnapshot<TypeConfig> for Link {
             let mut client = v1::raft_service_client::RaftServiceClient::new(channel);
             let reply = timeout(option.hard_ttl(), client.install_snapshot(requests))
                 .await
-                .map_err(|_| unreachable("snapshot transfer timed out".to_owned()))?
-                .map_err(|status| unreachable(status.message().to_owned()))?;
-            let vote = wire::vote_in(reply.into_inner().vote)
-                .map_err(|err| unreachable(err.to_string()))?;
+                .map_err(|_| unreachable("snapshot transfer timed out"))?
+                .map_err(|status| unreachable(status.message()))?;
+            let vote = wire::vote_in(reply.into_inner().vote).map_err(unreachable)?;
             Ok::<_, RpcError>(SnapshotResponse::new(vote))
         };
         tokio::select! {

@@ -191,6 +191,18 @@ impl Peer {
         self.connection.subscribe().wait_for(Option::is_some).await.ok()?.clone()
     }
 
+    /// Sends one request on the control stream. Returns `None` if there is no connection or the
+    /// peer does not respond within `wait_max`.
+    pub(crate) async fn call(
+        &self,
+        group: Vec<u8>,
+        body: RequestBody,
+        wait_max: Duration,
+    ) -> Option<ResponseBody> {
+        let control = self.connection()?.control;
+        timeout(wait_max, control.call(group, body)).await.ok()?.ok()?.body
+    }
+
     /// Connects, probes the connection until it breaks, and reconnects. Runs until dropped.
     pub(crate) async fn run(self: Arc<Self>, connector: Arc<dyn Connector>, probing: Probing) {
         let mut addresses = self.address.subscribe();

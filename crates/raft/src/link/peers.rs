@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use tidelog_proto::v1::StreamHello;
+use tidelog_proto::v1::raft_request::Body as RequestBody;
+use tidelog_proto::v1::raft_response::Body as ResponseBody;
+use tidelog_proto::v1::{Campaign, StreamHello};
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{NodeId, Timestamp};
+use tidelog_types::{NodeId, RaftGroupId, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -19,6 +22,9 @@ use crate::throttle::learners::LearnerThrottle;
 
 /// The maximum number of remembered callers that are not in the broker registry.
 const UNREGISTERED_MAX: usize = 1024;
+
+/// How long a peer may take to accept a request to campaign.
+pub(crate) const CAMPAIGN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The status of every peer.
 pub(crate) type Liveness = BTreeMap<NodeId, PeerStatus>;
@@ -39,7 +45,7 @@ pub(crate) struct Peers {
     liveness: watch::Sender<Liveness>,
     sinks: Arc<Sinks>,
     /// The nodes that were declared lost. This node never connects to them.
-    fence: Arc<Fence>,
+    pub(crate) fence: Arc<Fence>,
 }
 
 #[derive(Debug, Default)]
@@ -68,14 +74,12 @@ impl Peers {
         learner_throttle: LearnerThrottle,
         fence: Arc<Fence>,
     ) -> (Arc<Self>, mpsc::UnboundedReceiver<NodeId>) {
-        let known = Mutex::new(Known::default());
-        let liveness = watch::Sender::new(Liveness::new());
         // A peer sends at most a few events per probe or reconnect, and the receiver handles each
         // without awaiting, so the queue stays about as short as the list of peers.
         let (deaths, died) = mpsc::unbounded_channel();
         // A live node reports with every probe, so this spans several reports.
         let reachability = Arc::new(Reachability::new(me, probing.every + probing.missed));
-        let (fenced_by_peer, clock_changes) = Default::default();
+        let (known, liveness, fenced_by_peer, clock_changes) = Default::default();
         let sinks = Arc::new(Sinks { deaths, fenced_by_peer, clock_changes, reachability });
         let peers = Self {
             me,
@@ -123,6 +127,17 @@ impl Peers {
     pub(crate) fn has_lost(self: &Arc<Self>, leader: NodeId, heard: Option<Instant>) -> bool {
         let Probing { every, missed, .. } = self.probing;
         self.get(leader).is_gone(heard, (missed / 2).max(every * 2))
+    }
+
+    /// Asks `voter` to start an election. Returns whether it was reachable and agreed.
+    pub(crate) async fn ask_to_campaign(
+        self: &Arc<Self>,
+        group: RaftGroupId,
+        voter: NodeId,
+    ) -> bool {
+        let (peer, ask) = (self.get(voter), RequestBody::Campaign(Campaign {}));
+        let body = peer.call(group.to_bytes().to_vec(), ask, CAMPAIGN_TIMEOUT).await;
+        matches!(body, Some(ResponseBody::Transfer(reply)) if reply.refusal.is_empty())
     }
 
     /// Sets the brokers' addresses. Peers that are not listed lose their address.

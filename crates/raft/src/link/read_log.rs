@@ -5,9 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use futures_util::stream::StreamExt;
-use smallvec::SmallVec;
 use tidelog_log::{self as log, Checkpoint, Kind, Log, NewEntry};
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
@@ -81,8 +80,12 @@ async fn send(
     // far.
     let (first, last) = (log.first_index(), log.log_tail().next_index());
     let end = until.map_or(last, |until| until.min(last));
-    let start =
-        if first > from && until.is_none() { oldest_start(log, executor).await? } else { None };
+    let mut start = None;
+    if first > from && until.is_none() {
+        let log = Arc::clone(log);
+        let read = executor::run(&**executor, move || log.oldest_checkpoint()).await?;
+        start = read.map_err(|err| Status::internal(err.to_string()))?;
+    }
     let bytes = start.as_ref().map(Checkpoint::encode).unwrap_or_default();
     let header = v1::ReadLogHeader {
         vote: vote.as_ref().map(wire::vote_out),
@@ -110,15 +113,6 @@ async fn send(
         to.send(Ok(message)).await.map_err(gone)?;
     }
     Ok(())
-}
-
-async fn oldest_start(
-    log: &Arc<Log>,
-    executor: &Arc<dyn Executor>,
-) -> Result<Option<Checkpoint>, Status> {
-    let log = Arc::clone(log);
-    let read = executor::run(&**executor, move || log.oldest_checkpoint()).await;
-    read?.map_err(|err| Status::internal(err.to_string()))
 }
 
 async fn load(
@@ -169,7 +163,7 @@ fn entry_in(entry: v1::RaftEntry) -> Result<NewEntry, Status> {
         kind,
         append_time: Timestamp(entry.append_time),
         ordinal: entry.ordinal,
-        body: entry.parts.into_iter().collect::<SmallVec<[Bytes; 1]>>(),
+        body: entry.parts.into_iter().collect(),
         expect_chain: Some(entry.chain.ok_or_else(malformed)?),
         original,
     })
@@ -215,11 +209,10 @@ impl LogStream {
         let first =
             within(OPEN_TIMEOUT, stream.next()).await?.transpose()?.and_then(|first| first.header);
         let header = first.ok_or_else(|| Status::data_loss("the response has no header"))?;
-        let malformed = |err: &dyn std::fmt::Display| Status::data_loss(err.to_string());
         let vote = header.vote.map(|vote| wire::vote_in(Some(vote))).transpose();
         let start = read_start(&mut stream, header.start_bytes).await?;
         Ok(Self {
-            vote: vote.map_err(|err| malformed(&err))?,
+            vote: vote.map_err(|err| Status::data_loss(err.to_string()))?,
             start,
             first: LogIndex(header.first),
             end: LogIndex(header.end),

@@ -23,10 +23,11 @@ use tracing::debug;
 
 use super::demux::Demux;
 use super::heartbeat_tracker::HeartbeatTracker;
-use super::reachability::Reachability;
+use super::peers::Peers;
 use super::{REQUESTS_PER_MESSAGE, read_log, wire};
 use crate::config::{TypeConfig, Vote};
 use crate::environment::executor::Executor;
+use crate::store::disk_space::DiskSpace;
 
 /// The maximum number of response messages queued for HTTP/2.
 const MESSAGES_AHEAD: usize = 4;
@@ -88,14 +89,8 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     /// log is open.
     fn catch_up_log(&self, group: RaftGroupId) -> Option<Arc<Log>>;
 
-    /// Records the address that a calling node advertised.
-    fn record_caller(&self, node: NodeId, address: &str);
-
     /// The executor for log reads on behalf of peers.
     fn executor(&self) -> Arc<dyn Executor>;
-
-    /// Whether `node` was declared permanently lost.
-    fn is_fenced(&self, node: NodeId) -> bool;
 
     /// Reports the log positions of the local replicas. Fences the lost nodes first if the request
     /// says so.
@@ -105,8 +100,8 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     /// The state of the coalesced heartbeats with other nodes.
     fn heartbeats(&self) -> &HeartbeatTracker;
 
-    /// Which nodes cannot connect to which.
-    fn reachability(&self) -> &Reachability;
+    /// This node's peers.
+    fn peers(&self) -> &Peers;
 
     /// This node's own wall clock, uncorrected.
     fn clock(&self) -> Timestamp;
@@ -118,11 +113,8 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     /// Whether the disk is nearly full or hangs, or the metadata replica has failed.
     fn is_low_on_space(&self) -> bool;
 
-    /// Whether the disk has enough free space to accept records from leaders.
-    fn takes_records(&self) -> bool;
-
-    /// Whether any write, possibly of a vote, is blocked by a full or hanging disk.
-    fn is_full(&self) -> bool;
+    /// The state of this node's disk.
+    fn space(&self) -> DiskSpace;
 }
 
 /// Responds to handshakes, whether or not the broker has joined a cluster.
@@ -134,8 +126,8 @@ pub trait Introduce: Send + Sync + fmt::Debug + 'static {
 /// The gRPC service for Raft traffic between brokers.
 #[derive(Clone, Debug)]
 pub struct RaftServer {
-    me: Option<(NodeId, String)>,
-    groups: Option<Arc<dyn Host>>,
+    /// The node's id, its cluster's id and the node. `None` until the broker has joined a cluster.
+    node: Option<(NodeId, String, Arc<dyn Host>)>,
     introduce: Arc<dyn Introduce>,
     /// A random id chosen at startup, which lets peers tell a restart from a broken connection.
     run: u64,
@@ -151,7 +143,7 @@ impl RaftServer {
     #[must_use]
     pub fn unformed(introduce: Arc<dyn Introduce>) -> Self {
         let (stopped, log_reads) = (watch::channel(false).1, Arc::new(Semaphore::new(0)));
-        Self { me: None, groups: None, introduce, run: 0, stopped, log_reads }
+        Self { node: None, introduce, run: 0, stopped, log_reads }
     }
 
     pub(crate) fn new(
@@ -163,14 +155,7 @@ impl RaftServer {
         stopped: watch::Receiver<bool>,
     ) -> Self {
         let log_reads = Arc::new(Semaphore::new(LOG_READS_MAX));
-        Self {
-            me: Some((me, cluster_id)),
-            groups: Some(groups),
-            introduce,
-            run,
-            stopped,
-            log_reads,
-        }
+        Self { node: Some((me, cluster_id, groups)), introduce, run, stopped, log_reads }
     }
 
     /// Serves one `Exchange` call, independently of how its messages were decoded.
@@ -205,7 +190,7 @@ impl RaftServer {
                     message = incoming.next() => message,
                 };
                 let Some(Ok(message)) = message else { return };
-                if groups.is_fenced(from) {
+                if groups.peers().fence.is_fenced(from) {
                     return;
                 }
                 for request in message.requests {
@@ -225,7 +210,7 @@ impl RaftServer {
         let hello = hello.ok_or_else(|| {
             Status::invalid_argument("the stream does not begin with a hello message")
         })?;
-        let (Some((me, cluster_id)), Some(groups)) = (&self.me, &self.groups) else {
+        let Some((me, cluster_id, groups)) = &self.node else {
             return Err(Status::unavailable("this broker has not joined a cluster yet"));
         };
         if *self.stopped.borrow() {
@@ -244,7 +229,7 @@ impl RaftServer {
             )));
         }
         let from = NodeId::from_u64(hello.from);
-        if groups.is_fenced(from) {
+        if groups.peers().fence.is_fenced(from) {
             let mut status = Status::permission_denied(format!(
                 "broker {} was declared lost for good and cannot rejoin the cluster with its old data",
                 from.broker
@@ -253,7 +238,7 @@ impl RaftServer {
             return Err(status);
         }
         if !hello.address.is_empty() {
-            groups.record_caller(from, &hello.address);
+            groups.peers().record_caller(from, &hello.address);
         }
         Ok(Arc::clone(groups))
     }

@@ -250,29 +250,17 @@ pub(crate) struct AppendStream {
 }
 
 impl AppendStream {
-    /// Waits until the session's budget has capacity for `bytes` of payload.
-    pub(crate) fn reserve(
-        &self,
-        bytes: usize,
-    ) -> impl Future<Output = Result<OwnedSemaphorePermit, ConnectionLost>> + Send + use<> {
-        let budget = Arc::clone(&self.registered.session.budget);
-        let permits = bytes.min(LINK_BYTES_MAX) as u32;
-        async move { budget.acquire_many_owned(permits).await.map_err(|_| ConnectionLost) }
+    /// Queues a request, once the session's budget has capacity for its `bytes` of payload.
+    pub(crate) async fn send(&self, body: RequestBody, bytes: usize) -> Result<(), ConnectionLost> {
+        let session = &self.registered.session;
+        let permit =
+            Arc::clone(&session.budget).acquire_many_owned(bytes.min(LINK_BYTES_MAX) as u32);
+        let permit = permit.await.map_err(|_| ConnectionLost)?;
+        session.push(self.request(body), bytes, Some(permit))
     }
 
-    /// Queues a request that holds `bytes` of payload.
-    pub(crate) fn send(
-        &self,
-        body: RequestBody,
-        bytes: usize,
-        permit: OwnedSemaphorePermit,
-    ) -> Result<(), ConnectionLost> {
-        let request = RaftRequest {
-            group: self.group.clone(),
-            stream: self.registered.stream,
-            body: Some(body),
-        };
-        self.registered.session.push(request, bytes, Some(permit))
+    fn request(&self, body: RequestBody) -> RaftRequest {
+        RaftRequest { group: self.group.clone(), stream: self.registered.stream, body: Some(body) }
     }
 
     /// Returns the next response, or `ConnectionLost` if the connection has closed. Cancel safe.
@@ -283,11 +271,7 @@ impl AppendStream {
 
 impl Drop for AppendStream {
     fn drop(&mut self) {
-        let end = RaftRequest {
-            group: self.group.clone(),
-            stream: self.registered.stream,
-            body: Some(RequestBody::End(tidelog_proto::v1::EndStream {})),
-        };
+        let end = self.request(RequestBody::End(tidelog_proto::v1::EndStream {}));
         // If the connection has closed, the peer has already dropped the stream.
         let _ = self.registered.session.push(end, 0, None);
     }

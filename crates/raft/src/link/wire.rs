@@ -1,10 +1,13 @@
 //! Conversions between openraft's messages and their protobuf form.
 
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
+};
 use smallvec::SmallVec;
 use tidelog_log::{self as log, Kind};
 use tidelog_proto::v1;
+use tidelog_proto::v1::raft_response::Body;
 use tidelog_types::batch::{self, Info};
 use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp};
 
@@ -41,7 +44,7 @@ pub(crate) fn vote_in(vote: Option<v1::RaftVote>) -> Result<Vote, Malformed> {
     })
 }
 
-pub(super) const fn position_out(at: LogPosition) -> v1::RaftLogId {
+pub(crate) const fn position_out(at: LogPosition) -> v1::RaftLogId {
     v1::RaftLogId { term: at.term.0, index: at.index.0 }
 }
 
@@ -167,9 +170,7 @@ fn checked(part: &bytes::Bytes) -> Result<Info, Malformed> {
     Info::read(part).map_err(|_| Malformed("record batch"))
 }
 
-pub(crate) fn vote_request_out(
-    request: &openraft::raft::VoteRequest<TypeConfig>,
-) -> v1::VoteRequest {
+pub(crate) fn vote_request_out(request: &VoteRequest<TypeConfig>) -> v1::VoteRequest {
     v1::VoteRequest {
         vote: Some(vote_out(&request.vote)),
         last: request.last_log_id.as_ref().map(log_id_out),
@@ -179,19 +180,15 @@ pub(crate) fn vote_request_out(
 
 pub(crate) fn vote_request_in(
     request: v1::VoteRequest,
-) -> Result<openraft::raft::VoteRequest<TypeConfig>, Malformed> {
-    let mut decoded =
-        openraft::raft::VoteRequest::new(vote_in(request.vote)?, request.last.map(log_id_in));
+) -> Result<VoteRequest<TypeConfig>, Malformed> {
+    let mut decoded = VoteRequest::new(vote_in(request.vote)?, request.last.map(log_id_in));
     decoded.leadership_transfer = request.leadership_transfer;
     Ok(decoded)
 }
 
-pub(crate) fn vote_reply_out(reply: &VoteResponse<TypeConfig>) -> v1::VoteReply {
-    v1::VoteReply {
-        vote: Some(vote_out(&reply.vote)),
-        granted: reply.vote_granted,
-        last: reply.last_log_id.as_ref().map(log_id_out),
-    }
+pub(crate) fn vote_reply_out(reply: VoteResponse<TypeConfig>) -> Body {
+    let (vote, last) = (Some(vote_out(&reply.vote)), reply.last_log_id.as_ref().map(log_id_out));
+    Body::Vote(v1::VoteReply { vote, granted: reply.vote_granted, last })
 }
 
 pub(crate) fn vote_reply_in(reply: v1::VoteReply) -> Result<VoteResponse<TypeConfig>, Malformed> {
@@ -199,10 +196,7 @@ pub(crate) fn vote_reply_in(reply: v1::VoteReply) -> Result<VoteResponse<TypeCon
 }
 
 /// Converts the result of one append request to protobuf.
-pub(crate) fn append_response_out(
-    response: Result<Option<LogId>, StreamAppendError<TypeConfig>>,
-) -> v1::raft_response::Body {
-    use v1::raft_response::Body;
+pub(crate) fn append_response_out(response: StreamAppendResult<TypeConfig>) -> Body {
     match response {
         Ok(last) => Body::Append(v1::AppendSuccess { last: last.as_ref().map(log_id_out) }),
         Err(StreamAppendError::Conflict(at)) => Body::Conflict(log_id_out(&at)),

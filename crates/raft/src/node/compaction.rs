@@ -196,7 +196,7 @@ impl Shared {
             // over.
             Err(err) if err.kind() == log::ErrorKind::Retry => {}
             Err(err) => {
-                Suspect::report(&self.scrubber.suspects(), group, &err);
+                Suspect::report(&self.scrubber.suspects, group, &err);
                 warn!(%group, %err, "compaction failed");
             }
         }

@@ -8,19 +8,13 @@
 //! Other programs can still fill the disk. Writes that fail for lack of space then wait in memory
 //! and are retried at every check.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_log::VotesLog;
-use tidelog_log::disk::Disk;
-use tidelog_log::flusher::Flusher;
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::{error, info, warn};
 
-use crate::environment::executor::{self, Executor};
-use crate::environment::ticker::Ticker;
+use super::Shared;
 use crate::store::disk_space::DiskSpace;
 
 /// The interval between checks. With a longer interval, more is written before low space is
@@ -54,26 +48,9 @@ impl Oldest {
     }
 }
 
-/// The disk to monitor, and what the monitor needs.
-#[derive(Debug)]
-pub(crate) struct DiskMonitor {
-    pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) executor: Arc<dyn Executor>,
-    pub(crate) dir: PathBuf,
-    /// The minimum free space in bytes. 0 disables the thresholds.
-    pub(crate) free_min: u64,
-    /// Tracks the writes that are in progress or waiting for space.
-    pub(crate) votes: Arc<VotesLog>,
-    pub(crate) flusher: Arc<dyn Flusher>,
-    /// Publishes the free bytes.
-    pub(crate) free: watch::Sender<Option<u64>>,
-    pub(crate) ticker: Ticker,
-}
-
 /// Monitors the disk until the node stops.
-pub(crate) async fn monitor_disk(monitor: DiskMonitor, space: watch::Sender<DiskSpace>) {
-    let DiskMonitor { disk, executor, dir, free_min, votes, flusher, free: published, ticker } =
-        monitor;
+pub(super) async fn monitor_disk(shared: Arc<Shared>) {
+    let Shared { config, env, votes, space, ticker, .. } = &*shared;
     let (mut was_logged, mut free) = (false, u64::MAX);
     let mut oldest = Oldest { number: None, since: Instant::now() };
     let mut pending = None;
@@ -81,8 +58,8 @@ pub(crate) async fn monitor_disk(monitor: DiskMonitor, space: watch::Sender<Disk
         let idle_until = ticker.after(Instant::now(), IDLE_CHECK_INTERVAL);
         let written = votes.stats().synced_bytes();
         let query = || {
-            let (disk, path) = (Arc::clone(&disk), dir.clone());
-            Box::pin(executor::run(&*executor, move || disk.free_bytes(&path)))
+            let (disk, path) = (Arc::clone(&env.disk), config.data_dir.clone());
+            Box::pin(shared.blocking(move || disk.free_bytes(&path)))
         };
         // Keep at most one query outstanding, because each one that hangs blocks a thread.
         match timeout(RESPONSE_TIMEOUT, pending.get_or_insert_with(query)).await {
@@ -94,11 +71,11 @@ pub(crate) async fn monitor_disk(monitor: DiskMonitor, space: watch::Sender<Disk
                 match answer {
                     Ok(bytes) => {
                         (was_logged, free) = (false, bytes);
-                        published.send_replace(Some(bytes));
+                        shared.free.send_replace(Some(bytes));
                     }
                     Err(err) if !was_logged => {
                         was_logged = true;
-                        let dir = dir.display();
+                        let dir = config.data_dir.display();
                         error!(%err, %dir, "cannot query the free disk space");
                     }
                     Err(_) => {}
@@ -109,12 +86,12 @@ pub(crate) async fn monitor_disk(monitor: DiskMonitor, space: watch::Sender<Disk
         let waiting = votes.space_waiters().waiter_count();
         let now = match oldest.update(votes.in_flight().oldest()) {
             true => DiskSpace::Hangs,
-            false => level(before, free, free_min, waiting),
+            false => level(before, free, config.free_min, waiting),
         };
         if space.send_if_modified(|known| std::mem::replace(known, now) != now) {
-            log_change(before, now, free, free_min, waiting);
+            log_change(before, now, free, config.free_min, waiting);
         }
-        votes.space_waiters().try_again(&*flusher);
+        votes.space_waiters().try_again(&*env.flusher);
         let is_idle = || {
             now == DiskSpace::Enough
                 && votes.stats().synced_bytes() == written

@@ -13,7 +13,7 @@ use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_types::{NodeId, RaftGroupId, Term};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use super::Shared;
 use crate::replica::Replica;
@@ -178,19 +178,14 @@ fn build_lists(idle_groups: Idle, support: &Support) -> BTreeMap<NodeId, Due> {
 
 async fn send(shared: Arc<Shared>, node: NodeId, list: u64, due: Due) -> Sent {
     let at = Instant::now();
-    let (mut groups, mut listed) = (Vec::new(), Vec::new());
-    for (replica, group) in due {
-        groups.push((replica, Term(group.term)));
-        listed.push(group);
-    }
-    let response = async {
-        let control = shared.peers.get(node).connection()?.control;
-        let beat = control.call(Vec::new(), RequestBody::Beat(v1::Beat { groups: listed, list }));
-        let response = timeout(RESPONSE_TIMEOUT, beat).await.ok()?.ok()?;
-        let Some(ResponseBody::Beat(reply)) = response.body else { return None };
-        Some(reply)
+    let (groups, listed): (Vec<_>, Vec<_>) =
+        due.into_iter().map(|(replica, group)| ((replica, Term(group.term)), group)).unzip();
+    let (peer, beat) = (shared.peers.get(node), v1::Beat { groups: listed, list });
+    let reply = match peer.call(Vec::new(), RequestBody::Beat(beat), RESPONSE_TIMEOUT).await {
+        Some(ResponseBody::Beat(reply)) => Some(reply),
+        _ => None,
     };
-    Sent { node, at, list, groups, reply: response.await }
+    Sent { node, at, list, groups, reply }
 }
 
 /// Processes a heartbeat response. Returns whether all listed Raft groups are quiesced on the peer.

@@ -35,17 +35,16 @@ use futures_util::future::join_all;
 use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
 use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, RaftGroupId, Timestamp};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::warn;
 
 use self::clock_skew::AgreedClock;
-use self::disk_monitor::DiskMonitor;
 use self::error::Error;
 use self::log_creator::LogCreator;
 use self::recovery::power_loss::CatchUpLogs;
-use self::recovery::scrub::{self, QuarantineRequest, ScrubReport};
+use self::recovery::scrub;
 use self::recovery::unsafe_recovery::Recovery;
 use self::replica_locks::ReplicaLocks;
 use self::settings::NodeConfig;
@@ -56,7 +55,7 @@ use crate::link::fence::Fence;
 use crate::link::heartbeat_tracker::HeartbeatTracker;
 use crate::link::peer::Probing;
 use crate::link::peers::{Peers, panic_among};
-use crate::link::server::{Host, Introduce, RaftServer};
+use crate::link::server::{Introduce, RaftServer};
 use crate::partition::Partition;
 use crate::partition::settings::{Configs, LatestConfigs};
 use crate::replica::Replica;
@@ -64,9 +63,6 @@ use crate::store::disk_space::DiskSpace;
 use crate::throttle::Throttle;
 use crate::throttle::background::BackgroundThrottle;
 use crate::throttle::learners::LearnerThrottle;
-
-/// How long a peer may take to accept a request to campaign.
-const CAMPAIGN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A handle to a broker's Raft node. Clones refer to the same node.
 #[derive(Clone, Debug)]
@@ -80,8 +76,6 @@ struct Shared {
     run: u64,
     ticker: Ticker,
     votes: Arc<VotesLog>,
-    /// The nodes that were declared permanently lost.
-    fence: Arc<Fence>,
     recovery: Recovery,
     cache: Arc<CacheBudget>,
     reads: Option<Arc<Throttle>>,
@@ -156,7 +150,7 @@ impl Node {
             connector,
             probing,
             LearnerThrottle::new(config.learn_rate_max),
-            Arc::clone(&fence),
+            fence,
         );
         let clocks = Arc::new(AgreedClock::new(env.clock, Arc::clone(&peers)));
         env.clock = Arc::clone(&clocks) as _;
@@ -180,7 +174,6 @@ impl Node {
             config,
             env,
             votes,
-            fence,
             recovery: Recovery::default(),
             peers,
             heartbeats: Arc::default(),
@@ -206,7 +199,7 @@ impl Node {
             tasks.spawn(maintenance::save_votes(Arc::clone(&shared)));
             tasks.spawn(failover::hand_over_when_full(Arc::clone(&shared)));
             tasks.spawn(scrub::scrub(Arc::clone(&shared), suspects));
-            tasks.spawn(disk_monitor::monitor_disk(shared.disk_monitor(), shared.space.clone()));
+            tasks.spawn(disk_monitor::monitor_disk(Arc::clone(&shared)));
         }
         let node = Self { shared };
         node.detect_power_loss().await?;
@@ -236,16 +229,9 @@ impl Node {
     /// The gRPC service for the internal listener.
     #[must_use]
     pub fn service(&self, introduce: Arc<dyn Introduce>) -> RaftServer {
-        let shared = &self.shared;
-        let groups: Arc<dyn Host> = Arc::clone(shared) as _;
-        RaftServer::new(
-            shared.config.node,
-            shared.config.cluster_id.clone(),
-            groups,
-            introduce,
-            shared.run,
-            shared.stopped.subscribe(),
-        )
+        let Shared { config, run, stopped, .. } = &*self.shared;
+        let (cluster_id, groups) = (config.cluster_id.clone(), Arc::clone(&self.shared));
+        RaftServer::new(config.node, cluster_id, groups, introduce, *run, stopped.subscribe())
     }
 
     /// Sets the source of the latest partition configurations. Without one, each partition uses the
@@ -260,27 +246,11 @@ impl Node {
         self.shared.peers.set_addresses(addresses);
     }
 
-    /// Takes the queue of corrupt replicas that the caller must quarantine. Only the first call
-    /// returns it.
-    #[must_use]
-    pub fn quarantine_requests(&self) -> Option<mpsc::Receiver<QuarantineRequest>> {
-        self.shared.scrubber.quarantines()
-    }
-
-    /// Scrubs a whole log now, at `rate` bytes per second, and repairs any corruption. Returns
-    /// `None` if the replica is not open.
-    pub async fn scrub(&self, group: RaftGroupId, rate: u64) -> Option<ScrubReport> {
-        self.shared.scrub_group(group, rate).await
-    }
-
     /// Completes with the reason when one of the node's tasks panics. The task is not restarted, so
     /// the caller should exit. Cancel safe.
     pub async fn panicked(&self) -> String {
         loop {
-            let of_node = {
-                let mut tasks = self.shared.tasks.locked();
-                panic_among(&mut tasks)
-            };
+            let of_node = panic_among(&mut self.shared.tasks.locked());
             if let Some(reason) = of_node.or_else(|| self.shared.peers.panicked()) {
                 return reason;
             }
@@ -316,7 +286,7 @@ impl Node {
         self.shared.stopped.send_replace(true);
         self.shared.tasks.locked().abort_all();
         self.shared.peers.close();
-        self.shared.groups_mut().clear();
+        self.shared.groups.write_locked().clear();
     }
 
     /// Stops without notifying the peers, as in a crash. For tests.
@@ -357,25 +327,8 @@ impl Node {
 const PANIC_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Shared {
-    fn disk_monitor(&self) -> DiskMonitor {
-        DiskMonitor {
-            disk: Arc::clone(&self.env.disk),
-            executor: Arc::clone(&self.env.executor),
-            dir: self.config.data_dir.clone(),
-            free_min: self.config.free_min,
-            votes: Arc::clone(&self.votes),
-            flusher: Arc::clone(&self.env.flusher),
-            free: self.free.clone(),
-            ticker: self.ticker,
-        }
-    }
-
     fn groups(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<RaftGroupId, Arc<Hosted>>> {
         self.groups.read_locked()
-    }
-
-    fn groups_mut(&self) -> std::sync::RwLockWriteGuard<'_, BTreeMap<RaftGroupId, Arc<Hosted>>> {
-        self.groups.write_locked()
     }
 
     /// Runs blocking work on the node's executor.

@@ -37,8 +37,7 @@ pub(super) struct ReplicaGuard<'a> {
 
 impl Drop for ReplicaGuard<'_> {
     fn drop(&mut self) {
-        let busy = &self.locks.busy;
-        busy.locked().remove(&self.group);
+        self.locks.busy.locked().remove(&self.group);
         self.locks.freed.notify_waiters();
     }
 }

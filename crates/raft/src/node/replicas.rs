@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use openraft::Raft;
 use tidelog_log::{self as log, Log, NewEntry, NewLog};
 use tidelog_state::group;
+use tidelog_types::sync::RwLockExt;
 use tidelog_types::{LogIndex, NodeId, RaftGroupId, Term};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -17,10 +18,11 @@ use super::bootstrap::{self, Bootstrap};
 use super::error::Error;
 use super::recovery::repair::RepairGuard;
 use super::recovery::scrub;
-use super::{CAMPAIGN_TIMEOUT, Hosted, Kind, Node};
+use super::{Hosted, Kind, Node};
 use crate::config::{TypeConfig, raft_settings};
 use crate::coordinator::Coordinator;
 use crate::link::network::Network;
+use crate::link::peers::CAMPAIGN_TIMEOUT;
 use crate::link::rejections::PreVoteRejections;
 use crate::metadata::Metadata;
 use crate::partition::sequencing::SequencerTask;
@@ -57,14 +59,9 @@ impl Node {
         let replica = self
             .open_group(group, config, machine, applied.clone(), bootstrap, initial_voters)
             .await?;
-        let metadata = Metadata {
-            replica,
-            machine: published,
-            progress: applied,
-            clock: Arc::clone(&self.shared.env.clock),
-        };
-        self.host(&metadata.replica, Kind::Metadata, bootstrap);
-        Ok(metadata)
+        self.host(&replica, Kind::Metadata, bootstrap);
+        let clock = Arc::clone(&self.shared.env.clock);
+        Ok(Metadata { replica, machine: published, progress: applied, clock })
     }
 
     /// Opens a partition's replica, and creates it if this node has none. If it is already open,
@@ -108,7 +105,7 @@ impl Node {
                 // Transfer leadership first, so that the followers don't have to wait for a
                 // timeout.
                 handle.hand_over(&shared.peers.live()).await;
-                ask_successor(group, handle.successors(), &*shared).await;
+                ask_successor(group, handle.successors(), &shared.peers).await;
                 drop(handle.raft.shutdown().await);
             }
         });
@@ -122,7 +119,7 @@ impl Node {
             executor: Arc::clone(&self.shared.env.executor),
             config: Arc::new(Mutex::new(config)),
             cleaned_at: Arc::default(),
-            suspects: self.shared.scrubber.suspects(),
+            suspects: self.shared.scrubber.suspects.clone(),
             space: self.shared.space.subscribe(),
             cache: Arc::clone(&self.shared.cache),
             reads: self.shared.reads.clone().map(ReadShare::of).map(Arc::new),
@@ -239,7 +236,7 @@ impl Node {
         drop(timeout(CAMPAIGN_TIMEOUT, replica.hand_over(&live)).await);
         // If the transfer timed out, ask a follower to campaign now instead of waiting for its
         // election timeout.
-        ask_successor(group, replica.successors(), &*self.shared).await;
+        ask_successor(group, replica.successors(), &self.shared.peers).await;
         self.close_group(group).await;
         // Without the marker, the next open could mistake the corruption for a torn write and
         // truncate it.
@@ -251,7 +248,7 @@ impl Node {
     }
 
     async fn close_group(&self, group: RaftGroupId) {
-        let hosted = self.shared.groups_mut().remove(&group);
+        let hosted = self.shared.groups.write_locked().remove(&group);
         let Some(hosted) = hosted else { return };
         hosted.replica.stop().await;
         // Wait for any compaction or repair to release the files before they can be reopened.
@@ -264,7 +261,7 @@ impl Node {
     /// Registers a replica so that peers can reach it, and starts an election if needed.
     fn host(&self, replica: &Replica, kind: Kind, bootstrap: Bootstrap) {
         let hosted = Hosted { replica: Arc::new(replica.clone()), kind };
-        let previous = self.shared.groups_mut().insert(replica.group, Arc::new(hosted));
+        let previous = self.shared.groups.write_locked().insert(replica.group, Arc::new(hosted));
         debug_assert!(previous.is_none(), "the replica of {} is open twice", replica.group);
         // Pause the timers during a bootstrap. A leader is usually elected long before any timeout.
         replica.quiescence.pause_timers(bootstrap != Bootstrap::Over);
@@ -291,78 +288,68 @@ impl Node {
         bootstrap: Bootstrap,
         voters: BTreeSet<NodeId>,
     ) -> BoxFuture<'_, Result<Replica, Error>> {
-        Box::pin(self.start_replica(group, config, machine, progress, bootstrap, voters))
-    }
-
-    async fn start_replica(
-        &self,
-        group: RaftGroupId,
-        config: log::Config,
-        machine: Box<dyn Machine>,
-        progress: watch::Receiver<Progress>,
-        bootstrap: Bootstrap,
-        voters: BTreeSet<NodeId>,
-    ) -> Result<Replica, Error> {
-        let shared = &self.shared;
-        // Never bootstrap a replica that this node has had before, even if stale metadata says to.
-        let was_here = shared.votes.get(group).is_some_and(|record| {
-            record.deleted || record.owed > LogIndex::ZERO || record.vote.is_some()
-        });
-        let bootstraps = bootstrap != Bootstrap::Over && !was_here;
-        let first = bootstraps.then(|| bootstrap::first_membership(voters)).transpose()?;
-        let (log, is_torn) = self.open_log(group, config, first.clone()).await?;
-        if let Some(first) = first {
-            bootstrap::write_if_missing(&log, first).await?;
-        }
-        let (close, closing) = watch::channel(false);
-        let store = LogStore::new(
-            group,
-            Arc::clone(&log),
-            Arc::clone(&shared.votes),
-            Arc::clone(&shared.env.executor),
-            shared.scrubber.suspects(),
-            Arc::clone(&shared.background),
-            closing,
-        );
-        let opening = store.clone();
-        let applier = move || Applier::open(opening, machine);
-        let applier = shared.blocking(applier).await??;
-        let rejections = Arc::<PreVoteRejections>::default();
-        let network = Network {
-            group,
-            peers: Arc::clone(&shared.peers),
-            rejections: Arc::clone(&rejections),
-        };
-        let me = shared.config.node;
-        let record = shared.votes.get(group).unwrap_or_default();
-        let torn_in = is_torn.then(|| record.vote.map_or(Term(0), |vote| vote.term));
-        let barrier = CatchUpBarrier::new(record.owed, torn_in);
-        let (config, elects) = (&shared.config, barrier.may_campaign(&log));
-        let election = config.election_min..config.election_max;
-        let settings = raft_settings(group.to_string(), config.heartbeat, election, elects);
-        let (damage, timers) = (store.damage(), Arc::clone(&store.timers));
-        let raft: Raft<TypeConfig, Applier> =
-            Raft::new(me, settings, network, store, applier).await.map_err(|err| {
-                // openraft reads entries that log recovery skipped, so it can be the first to find
-                // corruption.
-                match damage.get().cloned() {
-                    Some(reason) => self.count_corruption(group, reason),
-                    None => Error::Engine { group, reason: err.to_string() },
-                }
-            })?;
-        let others = PeerHandles {
-            heartbeats: Arc::clone(&shared.heartbeats),
-            peers: Arc::clone(&shared.peers),
-            node: Arc::clone(shared) as _,
-            rejections,
-        };
-        let replica = Replica::new(raft, log, barrier, progress, others, close);
-        let quiescence = Arc::clone(&replica.quiescence);
-        drop(timers.set(Box::new(move |waits| quiescence.wait_for_disk(waits))));
-        if let Some(term) = torn_in {
-            tokio::spawn(replica.clone().verify_torn_tail(term, Arc::clone(&shared.env.executor)));
-        }
-        Ok(replica)
+        Box::pin(async move {
+            let shared = &self.shared;
+            // Never bootstrap a replica that this node has had before, even if stale metadata says
+            // to.
+            let was_here = shared.votes.get(group).is_some_and(|record| {
+                record.deleted || record.owed > LogIndex::ZERO || record.vote.is_some()
+            });
+            let bootstraps = bootstrap != Bootstrap::Over && !was_here;
+            let first = bootstraps.then(|| bootstrap::first_membership(voters)).transpose()?;
+            let (log, is_torn) = self.open_log(group, config, first.clone()).await?;
+            if let Some(first) = first {
+                bootstrap::write_if_missing(&log, first).await?;
+            }
+            let (close, closing) = watch::channel(false);
+            let store = LogStore::new(
+                group,
+                Arc::clone(&log),
+                Arc::clone(&shared.votes),
+                Arc::clone(&shared.env.executor),
+                shared.scrubber.suspects.clone(),
+                Arc::clone(&shared.background),
+                closing,
+            );
+            let opening = store.clone();
+            let applier = move || Applier::open(opening, machine);
+            let applier = shared.blocking(applier).await??;
+            let (peers, rejections) =
+                (Arc::clone(&shared.peers), Arc::<PreVoteRejections>::default());
+            let network = Network { group, peers, rejections: Arc::clone(&rejections) };
+            let me = shared.config.node;
+            let record = shared.votes.get(group).unwrap_or_default();
+            let torn_in = is_torn.then(|| record.vote.map_or(Term(0), |vote| vote.term));
+            let barrier = CatchUpBarrier::new(record.owed, torn_in);
+            let (config, elects) = (&shared.config, barrier.may_campaign(&log));
+            let election = config.election_min..config.election_max;
+            let settings = raft_settings(group.to_string(), config.heartbeat, election, elects);
+            let (damage, timers) = (Arc::clone(&store.damage), Arc::clone(&store.timers));
+            let raft: Raft<TypeConfig, Applier> =
+                Raft::new(me, settings, network, store, applier).await.map_err(|err| {
+                    // openraft reads entries that log recovery skipped, so it can be the first to
+                    // find corruption.
+                    match damage.get().cloned() {
+                        Some(reason) => self.count_corruption(group, reason),
+                        None => Error::Engine { group, reason: err.to_string() },
+                    }
+                })?;
+            let others = PeerHandles {
+                heartbeats: Arc::clone(&shared.heartbeats),
+                peers: Arc::clone(&shared.peers),
+                space: shared.space.subscribe(),
+                rejections,
+            };
+            let replica = Replica::new(raft, log, barrier, progress, others, close);
+            let quiescence = Arc::clone(&replica.quiescence);
+            drop(timers.set(Box::new(move |waits| quiescence.wait_for_disk(waits))));
+            if let Some(term) = torn_in {
+                tokio::spawn(
+                    replica.clone().verify_torn_tail(term, Arc::clone(&shared.env.executor)),
+                );
+            }
+            Ok(replica)
+        })
     }
 
     /// Opens the Raft group's log, or creates it with its `first` entry if this node has no trace

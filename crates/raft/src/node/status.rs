@@ -113,6 +113,7 @@ impl Node {
         let scrubbed = &self.shared.scrubber.counters;
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let groups = self.shared.groups();
+        let quiesced = groups.values().filter(|hosted| !hosted.replica.quiescence.is_awake());
         Stats {
             scrubbed_bytes: of(&scrubbed.bytes),
             damage_found: of(&scrubbed.found),
@@ -122,10 +123,7 @@ impl Node {
             fdatasync_calls: flushed.syncs(),
             synced_bytes: flushed.synced_bytes(),
             groups: groups.len(),
-            groups_asleep: groups
-                .values()
-                .filter(|hosted| !hosted.replica.quiescence.is_awake())
-                .count(),
+            groups_asleep: quiesced.count(),
         }
     }
 }

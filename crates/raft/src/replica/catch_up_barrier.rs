@@ -6,10 +6,9 @@
 //! or if recovery discards a torn tail. With its shorter log, it could elect a leader that lacks
 //! committed entries.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use openraft::Raft;
 use tidelog_log::Log;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, LogPosition, Term, canary};
@@ -17,8 +16,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::{Replica, torn_tail};
-use crate::config::{TypeConfig, Vote, position};
-use crate::store::applier::Applier;
+use crate::config::{Vote, position};
 
 /// How often a replica checks whether it has caught up.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -148,30 +146,25 @@ impl Replica {
     /// Re-enables openraft's elections once the log has passed the barrier.
     pub(super) fn campaign_when_caught_up(&self) {
         let (raft, log) = (self.raft.clone(), Arc::downgrade(&self.log));
-        tokio::spawn(campaign_when_caught_up(raft, log, Arc::clone(&self.barrier)));
-    }
-}
-
-async fn campaign_when_caught_up(
-    raft: Raft<TypeConfig, Applier>,
-    log: Weak<Log>,
-    barrier: Arc<CatchUpBarrier>,
-) {
-    while let Some(log) = log.upgrade() {
-        {
-            // Hold the lock until elections are enabled, so that we don't override a newly raised
-            // barrier.
-            let mut missing = barrier.0.locked();
-            if missing.allows(&log, log.last()).is_ok() {
-                // Clear the barrier. If a later leader truncates these entries, they were never
-                // committed.
-                (missing.lost, missing.required) = (None, None);
-                info!(group = %log.group(), "replica has caught up and takes part in elections again");
-                raft.runtime_config().elect(true);
-                return;
+        let barrier = Arc::clone(&self.barrier);
+        tokio::spawn(async move {
+            while let Some(log) = log.upgrade() {
+                {
+                    // Hold the lock until elections are enabled, so that we don't override a newly
+                    // raised barrier.
+                    let mut missing = barrier.0.locked();
+                    if missing.allows(&log, log.last()).is_ok() {
+                        // Clear the barrier. If a later leader truncates these entries, they were
+                        // never committed.
+                        (missing.lost, missing.required) = (None, None);
+                        info!(group = %log.group(), "replica has caught up and takes part in elections again");
+                        raft.runtime_config().elect(true);
+                        return;
+                    }
+                }
+                drop(log);
+                sleep(CHECK_INTERVAL).await;
             }
-        }
-        drop(log);
-        sleep(CHECK_INTERVAL).await;
+        });
     }
 }

@@ -18,7 +18,7 @@ use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, Term};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
 use super::Replica;
@@ -136,14 +136,6 @@ impl Failover {
         Voting { failover: Arc::clone(self), began: Instant::now() }
     }
 
-    /// Whether an election that this replica voted in is still undecided.
-    fn is_electing(&self) -> bool {
-        let (heard, election) = (self.heard(), self.election.locked());
-        let is_open =
-            |(cast, until)| heard.is_none_or(|heard| heard < cast) && Instant::now() < until;
-        election.open > 0 || election.cast.is_some_and(is_open)
-    }
-
     /// Whether `leader` appears to have failed. `heartbeat` is the time of its last coalesced
     /// heartbeat.
     fn has_lost(&self, leader: NodeId, heartbeat: Option<Instant>) -> bool {
@@ -165,7 +157,10 @@ impl Replica {
 
     /// Whether an election that this replica voted in is still undecided.
     pub(crate) fn is_electing(&self) -> bool {
-        self.failover.is_electing()
+        let (heard, election) = (self.failover.heard(), self.failover.election.locked());
+        let is_open =
+            |(cast, until)| heard.is_none_or(|heard| heard < cast) && Instant::now() < until;
+        election.open > 0 || election.cast.is_some_and(is_open)
     }
 
     /// Whether the last pre-vote has failed, because too many voters rejected it or are down.
@@ -221,7 +216,7 @@ impl Replica {
                 return;
             }
             wait = pause;
-            if !self.failover.is_electing() {
+            if !self.is_electing() {
                 match self.campaign_if_supported().await {
                     // Stagger the retries, in case this election fails.
                     Ok(true) => wait = WINNER_TIMEOUT + step * rank,
@@ -261,16 +256,11 @@ impl Replica {
         let next = Vote::new(vote.leader_id.term + 1, self.me);
         let mut request = VoteRequest::new(next, self.log.last().map(log_id));
         request.leadership_transfer = true;
-        self.quorum_agrees(|voter| self.is_supported_by(voter, &request)).await
-    }
-
-    /// Returns `voter` if it grants the pre-vote.
-    async fn is_supported_by(
-        &self,
-        voter: NodeId,
-        asked: &VoteRequest<TypeConfig>,
-    ) -> Option<NodeId> {
-        self.request_pre_vote(voter, asked).await?.granted.then_some(voter)
+        let request = &request;
+        let grants = |voter: NodeId| async move {
+            self.request_pre_vote(voter, request).await?.granted.then_some(voter)
+        };
+        self.quorum_agrees(grants).await
     }
 
     /// Sends a pre-vote to `voter`. Returns `None` if it does not respond in time.
@@ -279,11 +269,10 @@ impl Replica {
         voter: NodeId,
         request: &VoteRequest<TypeConfig>,
     ) -> Option<VoteReply> {
-        let connection = self.failover.peers.get(voter).connection()?;
+        let peer = self.failover.peers.get(voter);
         let ask = RequestBody::PreVote(wire::vote_request_out(request));
-        let call = connection.control.call(self.group.to_bytes().to_vec(), ask);
-        match timeout(PRE_VOTE_TIMEOUT, call).await.ok()?.ok()?.body {
-            Some(ResponseBody::Vote(reply)) => Some(reply),
+        match peer.call(self.group.to_bytes().to_vec(), ask, PRE_VOTE_TIMEOUT).await? {
+            ResponseBody::Vote(reply) => Some(reply),
             _ => None,
         }
     }
@@ -295,7 +284,7 @@ impl Replica {
         self.may_vote_for(asked_last).is_ok()
             && asked_last >= self.log.last()
             && self.lacks_leader(asked.vote.leader_id.voted_for)
-            && !self.failover.is_electing()
+            && !self.is_electing()
     }
 
     /// Returns openraft's current vote. The vote in its metrics may be stale.

@@ -110,15 +110,12 @@ pub(crate) async fn track_leadership(
             () = sleep(if now.ready || since.elapsed() > QUORUM_SILENCE_MAX { QUORUM_CHECK } else { READY_CHECK }),
                 if leads && quiescence.is_awake() => {}
             () = sleep(check_every), if quiescence.timers_paused() => quiescence.check_leader_contact(),
-            () = quiescence_changes.next() => {}
+            // This task holds the sender, so the channel never closes.
+            _ = quiescence_changes.changed() => {}
         }
     }
     let was_leader = sender.borrow().role == Role::Leader;
-    sender.send_modify(|now| {
-        now.role = Role::Follower;
-        now.ready = false;
-        now.leader = None;
-    });
+    sender.send_modify(|now| *now = Leadership { term: now.term, ..Leadership::default() });
     // A stopped replica must not send or confirm coalesced heartbeats.
     quiescence.wake();
     // openraft's final state is visible only after it has closed the channel.

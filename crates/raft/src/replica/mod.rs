@@ -33,7 +33,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use openraft::{Raft, RaftMetrics};
 use tidelog_log::Log;
-use tidelog_types::{NodeId, RaftGroupId, Term};
+use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::watch;
 use tracing::debug;
 
@@ -50,13 +50,14 @@ use crate::link::peers::Peers;
 use crate::link::rejections::PreVoteRejections;
 use crate::store::applier::Applier;
 use crate::store::completion;
+use crate::store::disk_space::DiskSpace;
 use crate::store::machines::Progress;
 
-/// The handles through which a replica reaches and observes its peers.
+/// The handles through which a replica reaches its peers and observes its node.
 pub(crate) struct PeerHandles {
     pub(crate) heartbeats: Arc<HeartbeatTracker>,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) node: Arc<dyn NodeContext>,
+    pub(crate) space: watch::Receiver<DiskSpace>,
     pub(crate) rejections: Arc<PreVoteRejections>,
 }
 
@@ -76,7 +77,8 @@ pub(crate) struct Replica {
     /// Whether the replica is quiesced.
     pub(crate) quiescence: Arc<Quiescence>,
     pub(crate) rejections: Arc<PreVoteRejections>,
-    node: Arc<dyn NodeContext>,
+    /// The state of the node's disk.
+    space: watch::Receiver<DiskSpace>,
     failover: Arc<Failover>,
     rounds: Arc<Rounds>,
     /// Set to true to abort whatever openraft is waiting for, so that it can stop.
@@ -108,7 +110,7 @@ impl Replica {
         others: PeerHandles,
         closing: watch::Sender<bool>,
     ) -> Self {
-        let PeerHandles { heartbeats, peers, node, rejections } = others;
+        let PeerHandles { heartbeats, peers, space, rejections } = others;
         let (me, group) = (*raft.node_id(), log.group());
         let (sender, leadership) = watch::channel(Leadership::default());
         let instance = raft.clone();
@@ -117,15 +119,13 @@ impl Replica {
         let tracked = Arc::clone(&quiescence);
         let following =
             track_leadership(Arc::downgrade(&log), group, raft.clone(), progress, tracked, sender);
-        let context = Arc::clone(&node);
+        let (failover, closing) = (Arc::new(Failover::new(Arc::clone(&peers))), Arc::new(closing));
         tokio::spawn(async move {
             // If openraft fails, the node stays alive, so the peers' probes won't trigger a
             // failover.
-            let successors = following.await;
-            ask_successor(group, successors, &*context).await;
+            ask_successor(group, following.await, &peers).await;
         });
         let (is_caught_up, barrier) = (barrier.may_campaign(&log), Arc::new(barrier));
-        let (failover, closing) = (Arc::new(Failover::new(peers)), Arc::new(closing));
         let replica = Self {
             group,
             me,
@@ -135,7 +135,7 @@ impl Replica {
             leadership,
             quiescence,
             rejections,
-            node,
+            space,
             failover,
             rounds: Arc::default(),
             closing,
@@ -153,7 +153,7 @@ impl Replica {
 
     /// Returns the error that stopped openraft, if any. The leadership channel closes when it
     /// stops.
-    fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         let has_ended = self.leadership.has_changed().is_err();
         has_ended.then(|| failure(&self.raft)).flatten()
     }
@@ -173,11 +173,6 @@ impl Replica {
         let metrics = self.metrics();
         let configs = metrics.membership_config.membership().get_joint_config();
         configs.iter().all(|voters| voters.difference(lost).count() * 2 > voters.len())
-    }
-
-    /// Whether openraft has stopped with an error.
-    pub(crate) fn has_failed(&self) -> bool {
-        self.failure().is_some()
     }
 
     /// Resets the replication backoff for `node`, which is reachable again.
@@ -227,19 +222,4 @@ impl Replica {
             drop(flushed.await);
         })
     }
-}
-
-/// The services that a replica needs from its node to change leaders and members.
-pub(crate) trait NodeContext: Send + Sync + fmt::Debug {
-    /// Asks `voter` to start an election. Returns whether it was reachable and agreed.
-    fn campaign(&self, group: RaftGroupId, voter: NodeId) -> BoxFuture<'_, bool>;
-
-    /// Whether this node's disk has stopped responding.
-    fn hangs(&self) -> bool;
-
-    /// Whether `node` responds to probes.
-    fn is_live(&self, node: NodeId) -> bool;
-
-    /// Sets the learners whose replication is throttled, in a Raft group that this node leads.
-    fn set_learners(&self, group: RaftGroupId, term: Term, nodes: BTreeSet<NodeId>);
 }

@@ -113,8 +113,7 @@ impl Replica {
         let response = async {
             let control = self.failover.peers.get(voter).connected().await?.control;
             let mut stream = control.stream(self.group.to_bytes().to_vec());
-            let permit = stream.reserve(0).await.ok()?;
-            stream.send(RequestBody::Append(heartbeat), 0, permit).ok()?;
+            stream.send(RequestBody::Append(heartbeat), 0).await.ok()?;
             stream.next_response().await.ok()
         };
         let response = timeout(TIMEOUT, response).await.ok()??;

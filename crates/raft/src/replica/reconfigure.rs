@@ -121,10 +121,10 @@ impl Replica {
         // deleted replica on the same node had acked, so its vote is safe to count.
         let has_membership =
             |node: &NodeId| matched(node).is_some_and(|matched| matched >= at.index);
-        let live = |node: &NodeId| self.node.is_live(*node);
+        let live = |node: &NodeId| self.failover.peers.live().contains(node);
         let next = next(stored.membership(), target, self.me, lag, has_membership, live);
         // Throttle new learners before replication to them starts.
-        self.node.set_learners(self.group, term, next.learners(target));
+        self.failover.peers.learner_throttle.set_learners(self.group, term, next.learners(target));
         let change = match next {
             Next::Nothing => {
                 let voters = stored.membership().voter_ids().collect();

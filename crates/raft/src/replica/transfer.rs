@@ -1,6 +1,7 @@
 //! Leadership transfer (Raft thesis, section 3.10).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -10,8 +11,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use super::leadership::{Role, successors};
-use super::{NodeContext, Rejected, Replica};
+use super::{Rejected, Replica};
 use crate::config::TypeConfig;
+use crate::link::peers::Peers;
+use crate::store::disk_space::DiskSpace;
 
 /// How long a leadership transfer may take before another voter is asked to campaign.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -47,19 +50,19 @@ impl Replica {
         if to == self.me {
             return Ok(());
         }
-        let status = self.status();
+        let (status, peers) = (self.status(), &self.failover.peers);
         if !status.voters.contains(&to) {
             return Err(Rejected::Other(format!(
                 "cannot transfer leadership: node {to} is not a voter of {}",
                 self.group
             )));
         }
-        if !self.node.is_live(to) {
+        if !peers.live().contains(&to) {
             return Err(Rejected::Other(format!(
                 "cannot transfer leadership: node {to} is not alive"
             )));
         }
-        let can_lead = |node| self.failover.peers.reachability.reaches_quorum(node, &status.voters);
+        let can_lead = |node| peers.reachability.reaches_quorum(node, &status.voters);
         if !can_lead(to) {
             return Err(Rejected::Other(format!(
                 "broker {} cannot connect to a majority of the replicas, so it cannot lead",
@@ -81,15 +84,16 @@ impl Replica {
         // With a hanging disk we cannot save our vote for the new leader, so we would never see it
         // take over. If the target doesn't campaign, the followers will miss our heartbeats and
         // elect another.
-        if self.node.hangs() {
+        if *self.space.borrow() == DiskSpace::Hangs {
             return Ok(());
         }
         // openraft never times out a transfer, and rejects writes until it completes. Ask any other
         // voter to take over.
-        for voter in
-            status.voters.iter().copied().filter(|voter| *voter != self.me && can_lead(*voter))
-        {
-            if self.node.campaign(self.group, voter).await && self.led_by_another(before.term).await
+        for &voter in &status.voters {
+            if voter != self.me
+                && can_lead(voter)
+                && peers.ask_to_campaign(self.group, voter).await
+                && self.led_by_another(before.term).await
             {
                 return Ok(());
             }
@@ -142,24 +146,18 @@ impl Replica {
         if self.leadership.borrow().role != Role::Leader {
             return Vec::new();
         }
-        let (mut successors, voters) =
-            (successors(&self.metrics(), self.me), Vec::from_iter(self.voters()));
-        successors.retain(|successor| {
-            self.failover.peers.reachability.reaches_quorum(*successor, &voters)
-        });
+        let (peers, voters) = (&self.failover.peers, Vec::from_iter(self.voters()));
+        let mut successors = successors(&self.metrics(), self.me);
+        successors.retain(|successor| peers.reachability.reaches_quorum(*successor, &voters));
         successors
     }
 }
 
 /// Asks the first reachable node in `successors` to campaign, because the local leader is stopping
 /// or has stopped.
-pub(crate) async fn ask_successor(
-    group: RaftGroupId,
-    successors: Vec<NodeId>,
-    node: &dyn NodeContext,
-) {
+pub(crate) async fn ask_successor(group: RaftGroupId, successors: Vec<NodeId>, peers: &Arc<Peers>) {
     for successor in successors {
-        if node.is_live(successor) && node.campaign(group, successor).await {
+        if peers.live().contains(&successor) && peers.ask_to_campaign(group, successor).await {
             return;
         }
     }

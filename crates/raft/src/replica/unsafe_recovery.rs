@@ -21,11 +21,10 @@ impl Replica {
     /// Returns the current term and the last entry, from which an unsafe recovery would continue.
     pub(crate) fn recovery_base(
         &self,
-    ) -> BoxFuture<'static, Result<(Term, Option<LogPosition>), String>> {
-        let replica = self.clone();
+    ) -> BoxFuture<'_, Result<(Term, Option<LogPosition>), String>> {
         Box::pin(async move {
-            replica.barrier.check_recreated(&replica.log)?;
-            let seen = replica.raft.with_raft_state(|state| {
+            self.barrier.check_recreated(&self.log)?;
+            let seen = self.raft.with_raft_state(|state| {
                 let last = state.log_ids.last().map(position);
                 (Term(state.vote_ref().leader_id().term), last)
             });
@@ -40,44 +39,37 @@ impl Replica {
         leader: NodeId,
         last: Option<LogPosition>,
         at: LogPosition,
-    ) -> BoxFuture<'static, Result<(), String>> {
-        let replica = self.clone();
-        Box::pin(async move { replica.become_only_member(leader, last, at).await })
-    }
-
-    async fn become_only_member(
-        &self,
-        leader: NodeId,
-        last: Option<LogPosition>,
-        at: LogPosition,
-    ) -> Result<(), String> {
-        let members = Members::new_with_defaults(vec![BTreeSet::from([self.me])], []);
-        let request = AppendEntriesRequest {
-            vote: Vote::new_committed(at.term.0, leader),
-            prev_log_id: last.map(log_id),
-            leader_commit: Some(log_id(at)),
-            entries: vec![Entry::at(at, Payload::Membership(members))],
-        };
-        let response = self.raft.append_entries(request).await.map_err(|err| err.to_string())?;
-        if !response.is_success() {
-            return Err(format!(
-                "the replica's log or term changed during the recovery: {response}"
-            ));
-        }
-        self.barrier.clear();
-        let mut leadership = self.leadership.clone();
-        for _ in 0..ELECTION_TRIES {
-            // This fails if openraft has just started an election by itself, which it will win
-            // anyway.
-            if let Err(err) = self.campaign_now().await {
-                debug!(group = %self.group, err, "cannot start the election after an unsafe recovery");
+    ) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let members = Members::new_with_defaults(vec![BTreeSet::from([self.me])], []);
+            let request = AppendEntriesRequest {
+                vote: Vote::new_committed(at.term.0, leader),
+                prev_log_id: last.map(log_id),
+                leader_commit: Some(log_id(at)),
+                entries: vec![Entry::at(at, Payload::Membership(members))],
+            };
+            let response =
+                self.raft.append_entries(request).await.map_err(|err| err.to_string())?;
+            if !response.is_success() {
+                return Err(format!(
+                    "the replica's log or term changed during the recovery: {response}"
+                ));
             }
-            let leads = leadership
-                .wait_for(|now| now.term > at.term && now.role == Role::Leader && now.ready);
-            if matches!(timeout(ELECTION_TIMEOUT, leads).await, Ok(Ok(_))) {
-                return Ok(());
+            self.barrier.clear();
+            let mut leadership = self.leadership.clone();
+            for _ in 0..ELECTION_TRIES {
+                // This fails if openraft has just started an election by itself, which it will
+                // win anyway.
+                if let Err(err) = self.campaign_now().await {
+                    debug!(group = %self.group, err, "cannot start the election after an unsafe recovery");
+                }
+                let leads = leadership
+                    .wait_for(|now| now.term > at.term && now.role == Role::Leader && now.ready);
+                if matches!(timeout(ELECTION_TIMEOUT, leads).await, Ok(Ok(_))) {
+                    return Ok(());
+                }
             }
-        }
-        Err("the replica is now the only member of its Raft group, but has not become the leader yet".to_owned())
+            Err("the replica is now the only member of its Raft group, but has not become the leader yet".to_owned())
+        })
     }
 }

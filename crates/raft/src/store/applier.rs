@@ -1,14 +1,14 @@
 //! Implements openraft's state machine trait for our state machines.
 //!
 //! The state lives in memory. Whenever the log starts a new segment, the applier saves a checkpoint
-//! (`StartPoint`) of the state at that point. A restart loads the newest checkpoint and reapplies
-//! the entries after it. Checkpoints also serve as Raft snapshots (Raft paper, section 7).
+//! of the state at that point. A restart loads the newest checkpoint and reapplies the entries
+//! after it. Checkpoints also serve as Raft snapshots (Raft paper, section 7).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -24,7 +24,6 @@ use super::{completion, disk_space, membership_codec};
 use crate::config::{
     Entry, LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, log_id, position,
 };
-use crate::environment::executor::Executor;
 
 /// How long to wait for the scrubber to deal with a corrupt checkpoint. The wait is bounded because
 /// that may never happen for the metadata or for a sole replica.
@@ -42,7 +41,9 @@ pub(crate) trait Machine: Send + Sync + 'static {
     fn publish(&mut self);
     /// The first offset that must be retained. With `None`, everything before the newest checkpoint
     /// may be purged.
-    fn retained_from(&self) -> Option<Offset>;
+    fn retained_from(&self) -> Option<Offset> {
+        None
+    }
     /// The partition state, if this is the machine of a partition.
     fn partition(&self) -> Option<&partition::Machine> {
         None
@@ -55,7 +56,6 @@ pub(crate) trait Machine: Send + Sync + 'static {
 /// all of openraft once for each kind of machine.
 pub(crate) struct Applier {
     log: Arc<Log>,
-    executor: Arc<dyn Executor>,
     /// Reads checkpoints.
     store: LogStore,
     pub(crate) machine: Box<dyn Machine>,
@@ -78,12 +78,6 @@ enum Current {
     Installed(Checkpoint),
 }
 
-impl Current {
-    fn set(current: &Mutex<Option<Self>>, new: Self) {
-        *current.locked() = Some(new);
-    }
-}
-
 impl fmt::Debug for Applier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Applier").field("applied", &self.applied).finish_non_exhaustive()
@@ -94,11 +88,10 @@ impl Applier {
     /// Restores the state machine from the log's newest checkpoint. openraft then applies the later
     /// entries.
     pub(crate) fn open(store: LogStore, machine: Box<dyn Machine>) -> io::Result<Self> {
-        let (log, executor) = store.parts();
+        let log = Arc::clone(&store.log);
         let start = log.newest_checkpoint().map_err(io::Error::other)?;
         let mut applier = Self {
             log,
-            executor,
             store,
             machine,
             applied: None,
@@ -125,19 +118,14 @@ impl Applier {
     /// Serializes the membership and the state machine for a checkpoint.
     pub(crate) fn encode(&self) -> Bytes {
         let membership = membership_codec::encode_stored(&self.membership);
-        let machine = self.machine.encode();
-        let mut bytes = BytesMut::with_capacity(membership.len() + machine.len());
-        bytes.put_slice(&membership);
-        bytes.put_slice(&machine);
-        bytes.freeze()
+        [&membership[..], &self.machine.encode()[..]].concat().into()
     }
 
     fn apply_entry(&mut self, entry: &Entry) -> io::Result<Outcome> {
         let at = entry.position();
         if self.log.needs_checkpoint_at(at.index) {
-            let machine = self.encode();
-            let frontier = self.frontier;
-            let start = Checkpoint { index: at.index, frontier, machine };
+            let start =
+                Checkpoint { index: at.index, frontier: self.frontier, machine: self.encode() };
             self.log.put_checkpoint(start).map_err(io::Error::other)?;
         }
         if let EntryPayload::Membership(members) = &entry.payload {
@@ -268,15 +256,16 @@ impl RaftStateMachine<TypeConfig> for Applier {
             Err(err) if !matches!(err, Error::Gone { .. }) => Err(err),
             _ => log.reset(installed.clone()).map(|()| false),
         };
-        let held = disk_space::retry_while_full(&*self.executor, self.log.group(), install).await?;
+        let held =
+            disk_space::retry_while_full(&*self.store.executor, self.log.group(), install).await?;
         if held {
             // openraft treats the snapshot's position as durable once this returns.
             let (done, flushed) = completion::channel();
             self.log.after_flush(done);
             flushed.await?;
-            Current::set(&self.snapshot, Current::Installed(start.clone()));
+            *self.snapshot.locked() = Some(Current::Installed(start.clone()));
         } else {
-            Current::set(&self.snapshot, Current::Segment(start.index));
+            *self.snapshot.locked() = Some(Current::Segment(start.index));
         }
         self.restore(&start)?;
         failpoint!("replica", "install", After);
@@ -337,7 +326,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let missing = || io::Error::other("the log has no checkpoint yet");
         failpoint!("replica", "snapshot", Before);
         let start = self.start.take().ok_or_else(missing)??.ok_or_else(missing)?;
-        Current::set(&self.snapshot, Current::Segment(start.index));
+        *self.snapshot.locked() = Some(Current::Segment(start.index));
         failpoint!("replica", "snapshot", After);
         as_snapshot(start)?.ok_or_else(missing)
     }

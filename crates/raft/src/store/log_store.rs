@@ -35,12 +35,13 @@ type DiskWaitHook = Box<dyn Fn(bool) + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     group: RaftGroupId,
-    log: Arc<Log>,
+    pub(super) log: Arc<Log>,
     votes: Arc<VotesLog>,
-    executor: Arc<dyn Executor>,
+    pub(super) executor: Arc<dyn Executor>,
     suspects: mpsc::Sender<Suspect>,
     background: Arc<BackgroundThrottle>,
-    damage: Arc<OnceLock<String>>,
+    /// The first corruption that openraft ran into.
+    pub(crate) damage: Arc<OnceLock<String>>,
     /// Becomes true when the replica is closing, which aborts any wait.
     closing: watch::Receiver<bool>,
     /// Used to stop the replica's timers while openraft waits for the disk.
@@ -65,11 +66,6 @@ impl LogStore {
     ) -> Self {
         let (damage, timers) = (Arc::default(), Arc::default());
         Self { group, log, votes, executor, suspects, background, damage, closing, timers }
-    }
-
-    /// Returns the log and the executor that reads it.
-    pub(super) fn parts(&self) -> (Arc<Log>, Arc<dyn Executor>) {
-        (Arc::clone(&self.log), Arc::clone(&self.executor))
     }
 
     /// Waits for a write, which a full disk can delay indefinitely. Fails if the replica closes
@@ -135,26 +131,17 @@ impl LogStore {
         io::Error::other(err)
     }
 
-    /// Returns the cell that holds the first corruption that openraft ran into.
-    pub(crate) fn damage(&self) -> Arc<OnceLock<String>> {
-        Arc::clone(&self.damage)
-    }
-
     /// Reads the entries in `range` for replication, including their record batches.
     async fn read_whole(&self, range: Range<LogIndex>) -> io::Result<Vec<Entry>> {
         if let Some(entries) = self.log.in_memory(range.clone(), REPLICATION_BYTES_MAX) {
             return entries.into_iter().map(entry::from_log).collect();
         }
-        let entries = self.load(range).await?;
-        entries.into_iter().map(entry::from_log).collect()
-    }
-
-    /// Reads entries from disk, and waits for a repair if they are corrupt. That stalls only one
-    /// follower, whereas an error would stop the leader, which may be the only replica with the
-    /// whole log.
-    async fn load(&self, range: Range<LogIndex>) -> io::Result<Vec<log::Entry>> {
+        // Wait for a repair if the entries are corrupt. That stalls only one follower, whereas an
+        // error would stop the leader, which may be the only replica with the whole log.
         let load = move |log: &Log| log.load(range.clone(), REPLICATION_BYTES_MAX);
-        self.read(Duration::MAX, load).await?.map_err(|err| self.storage_error(err))
+        let entries =
+            self.read(Duration::MAX, load).await?.map_err(|err| self.storage_error(err))?;
+        entries.into_iter().map(entry::from_log).collect()
     }
 
     /// Runs a disk read. On corruption, notifies the scrubber and retries until the data is
@@ -210,11 +197,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self
-            .votes
-            .get(self.group)
-            .and_then(|record| record.vote)
-            .and_then(|vote| raft_vote(&vote)))
+        Ok(self.votes.get(self.group).and_then(|record| raft_vote(&record.vote?)))
     }
 }
 

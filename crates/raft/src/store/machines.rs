@@ -150,10 +150,6 @@ impl Machine for MetadataMachine {
         self.progress
             .send_replace(Progress { applied: self.state.applied(), ..Progress::default() });
     }
-
-    fn retained_from(&self) -> Option<Offset> {
-        None
-    }
 }
 
 /// A coordinator's state machine. Readers share it under a lock instead of getting a copy, because
@@ -206,10 +202,6 @@ impl Machine for CoordinatorMachine {
         }
         let applied = self.state.read_locked().applied();
         self.progress.send_replace(Progress { applied, ..Progress::default() });
-    }
-
-    fn retained_from(&self) -> Option<Offset> {
-        None
     }
 }
 

@@ -8,7 +8,7 @@
 //! Integers are big-endian. `nodes` lists both voters and learners. Only a checkpoint stores the
 //! term and index: a membership entry already has its own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
@@ -68,12 +68,8 @@ pub(crate) fn decode_stored(bytes: &mut &[u8]) -> Result<StoredMembership, Malfo
     let at = LogPosition { term: Term(head.get_u64()), index: LogIndex(head.get_u64()) };
     let configs = take(bytes, 2)?.get_u16();
     let configs = (0..configs).map(|_| nodes(bytes)).collect::<Result<Vec<_>, _>>()?;
-    let all = nodes(bytes)?;
-    let members = Members::new(
-        configs,
-        all.into_iter().map(|node| (node, ())).collect::<std::collections::BTreeMap<_, _>>(),
-    )
-    .map_err(|_| Malformed)?;
+    let all: BTreeMap<NodeId, ()> = nodes(bytes)?.into_iter().map(|node| (node, ())).collect();
+    let members = Members::new(configs, all).map_err(|_| Malformed)?;
     Ok(StoredMembership::new(present.then(|| log_id(at)), members))
 }
 
@@ -84,9 +80,7 @@ fn nodes(bytes: &mut &[u8]) -> Result<BTreeSet<NodeId>, Malformed> {
 }
 
 fn take<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [u8], Malformed> {
-    let (head, rest) = bytes.split_at_checked(count).ok_or(Malformed)?;
-    *bytes = rest;
-    Ok(head)
+    bytes.split_off(..count).ok_or(Malformed)
 }
 
 #[cfg(test)]

@@ -44,14 +44,6 @@ impl CatchUpLogs {
     pub(in crate::node) fn find(&self, group: RaftGroupId) -> Option<Arc<Log>> {
         self.0.locked().get(&group).cloned()
     }
-
-    /// Closes the log if it is open. Blocks until its I/O has finished.
-    fn close(&self, group: RaftGroupId) {
-        let log = self.0.locked().remove(&group);
-        if let Some(log) = log {
-            log.retire();
-        }
-    }
 }
 
 impl Node {
@@ -173,11 +165,10 @@ impl Node {
             while next < end {
                 for entry in log.load(next..end, SEARCH_BYTES).map_err(io::Error::other)? {
                     next = entry.header.position.index.next();
-                    if entry.header.kind == log::Kind::Membership {
-                        let entry = from_log(entry)?;
-                        if let EntryPayload::Membership(found) = entry.payload {
-                            members = Some(found);
-                        }
+                    if entry.header.kind == log::Kind::Membership
+                        && let EntryPayload::Membership(found) = from_log(entry)?.payload
+                    {
+                        members = Some(found);
                     }
                 }
             }
@@ -207,13 +198,19 @@ impl Node {
         Ok(log)
     }
 
-    /// Closes a log that was opened to catch up, if it is open.
+    /// Closes a log that was opened to catch up, if it is open, and waits for its I/O to finish.
     pub(in crate::node) async fn close_catch_up_log(&self, group: RaftGroupId) -> io::Result<()> {
         if self.shared.behind.find(group).is_none() {
             return Ok(());
         }
         let shared = Arc::clone(&self.shared);
-        self.shared.blocking(move || shared.behind.close(group)).await
+        let close = move || {
+            let log = shared.behind.0.locked().remove(&group);
+            if let Some(log) = log {
+                log.retire();
+            }
+        };
+        self.shared.blocking(close).await
     }
 
     /// Appends another replica's entries after our last one, up to `until`, and marks the log as
@@ -288,10 +285,7 @@ impl Node {
         let lost = self.lost();
         let mut serving = BTreeSet::new();
         let mut best = None;
-        for voter in others {
-            if lost.contains(voter) {
-                continue;
-            }
+        for voter in others.difference(&lost) {
             let statuses = self.survey(*voter, &BTreeSet::new(), None, &[group]).await;
             let statuses = statuses.map_err(|err| RepairError::NoHelp(err.to_string()))?;
             let status = statuses.get(&group).ok_or_else(|| {

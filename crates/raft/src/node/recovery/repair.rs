@@ -82,23 +82,16 @@ impl Node {
     ) -> Result<RepairStats, RepairError> {
         let shared = &self.shared;
         let _guard = RepairGuard::take(shared, group)?;
-        let (env, config) = (self.log_env(), self.commands_log_config());
-        let is_behind = {
-            let env = env.clone();
-            move || Log::is_behind(&env, group)
-        };
-        if shared.blocking(is_behind).await?? {
+        let env = self.log_env();
+        if shared.blocking(move || Log::is_behind(&env, group)).await?? {
             return self.catch_up(group, voters).await;
         }
         if voters.iter().all(|voter| *voter == self.id()) {
             // This is the only copy, so leave it untouched. The read error may be temporary.
             return Err(RepairError::NoHelp("the Raft group has no other voter".to_owned()));
         }
-        let salvage = {
-            let (env, config) = (env.clone(), config.clone());
-            move || Log::salvage(&env, group, &config)
-        };
-        let salvaged = shared.blocking(salvage).await??;
+        let (env, config) = (self.log_env(), self.commands_log_config());
+        let salvaged = shared.blocking(move || Log::salvage(&env, group, &config)).await??;
         let mut problem = String::new();
         for voter in voters.iter().filter(|voter| **voter != self.id()) {
             let from = match &salvaged {
@@ -121,7 +114,7 @@ impl Node {
                 (None, Salvaged::Nothing) => None,
                 (None, Salvaged::Prefix(log)) => return self.fill(&log, reading, voters).await,
             };
-            let (env, config) = (env.clone(), config.clone());
+            let (env, config) = (self.log_env(), self.commands_log_config());
             let begin = move || Log::begin_again(&env, group, &config, start.as_ref());
             let log = shared.blocking(begin).await??;
             return self.fill(&log, reading, voters).await;
@@ -206,10 +199,11 @@ impl Node {
         let mut copied = RepairStats::default();
         let mut next = Some(first);
         while let Some(entries) = next {
-            copied.count(&entries);
+            copied.entries += entries.len() as u64;
+            copied.bytes +=
+                entries.iter().flat_map(|it| &it.body).map(|part| part.len() as u64).sum::<u64>();
             let (done, flushed) = completion::channel();
-            let appended = log.append(entries, done);
-            if let Err(err) = appended {
+            if let Err(err) = log.append(entries, done) {
                 // The local log diverges from the leader's, so its conflicting entries were never
                 // committed.
                 debug!(group = %log.group(), %err, "the local log diverges from the leader's: discarding it");
@@ -301,8 +295,7 @@ impl<'a> RepairGuard<'a> {
         if shared.groups().contains_key(&group) {
             return Err(RepairError::NoHelp("the replica is still open".to_owned()));
         }
-        let mut all = shared.repairing.locked();
-        if !all.insert(group) {
+        if !shared.repairing.locked().insert(group) {
             return Err(RepairError::NoHelp("the replica is already being repaired".to_owned()));
         }
         Ok(Self { shared, group })
@@ -311,16 +304,7 @@ impl<'a> RepairGuard<'a> {
 
 impl Drop for RepairGuard<'_> {
     fn drop(&mut self) {
-        let all = &self.shared.repairing;
-        all.locked().remove(&self.group);
-    }
-}
-
-impl RepairStats {
-    fn count(&mut self, entries: &[NewEntry]) {
-        self.entries += entries.len() as u64;
-        let bodies = entries.iter().flat_map(|entry| &entry.body);
-        self.bytes += bodies.map(|part| part.len() as u64).sum::<u64>();
+        self.shared.repairing.locked().remove(&self.group);
     }
 }
 
@@ -335,11 +319,8 @@ impl Shared {
     ) -> Result<PathBuf, RepairError> {
         let mut problem = None;
         for voter in voters.iter().filter(|voter| **voter != self.config.node) {
-            let begin = {
-                let log = Arc::clone(log);
-                move || log.repair_segment(segment)
-            };
-            let mending = self.blocking(begin).await??;
+            let damaged = Arc::clone(log);
+            let mending = self.blocking(move || damaged.repair_segment(segment)).await??;
             match self.repair_segment_from(mending, log.group(), *voter).await {
                 Ok(aside) => return Ok(aside),
                 // Report "deleted" only if every voter says so. Another voter may still have the

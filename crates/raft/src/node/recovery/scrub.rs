@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
 
-use crate::node::Shared;
+use crate::node::{Node, Shared};
 use crate::sources::with_sources;
 use crate::store::suspect::Suspect;
 use crate::throttle::Throttle;
@@ -84,7 +84,8 @@ pub struct QuarantineRequest {
 /// The scrubber's state, shared with the task that drives it.
 #[derive(Debug)]
 pub(crate) struct Scrubber {
-    suspects: mpsc::Sender<Suspect>,
+    /// The channel on which readers report corruption.
+    pub(in crate::node) suspects: mpsc::Sender<Suspect>,
     quarantines: mpsc::Sender<QuarantineRequest>,
     /// The receiving end of `quarantines`, until the first caller takes it.
     quarantine_queue: std::sync::Mutex<Option<mpsc::Receiver<QuarantineRequest>>>,
@@ -124,30 +125,10 @@ impl Scrubber {
     /// Returns the scrubber and the queue of suspect segments for its task.
     pub(in crate::node) fn new() -> (Self, mpsc::Receiver<Suspect>) {
         let (suspects, suspected) = mpsc::channel(SUSPECTS_MAX);
-        let (quarantines, told) = mpsc::channel(QUARANTINES_MAX);
-        let (repair_lock, counters) = (Mutex::default(), Counters::default());
-        let quarantine_queue = std::sync::Mutex::new(Some(told));
-        (
-            Self {
-                suspects,
-                quarantines,
-                quarantine_queue,
-                repair_lock,
-                left: std::sync::Mutex::default(),
-                counters,
-            },
-            suspected,
-        )
-    }
-
-    /// Takes the queue of replicas to quarantine. Only the first call returns it.
-    pub(in crate::node) fn quarantines(&self) -> Option<mpsc::Receiver<QuarantineRequest>> {
-        self.quarantine_queue.locked().take()
-    }
-
-    /// Returns the channel on which readers report corruption.
-    pub(crate) fn suspects(&self) -> mpsc::Sender<Suspect> {
-        self.suspects.clone()
+        let (quarantines, requests) = mpsc::channel(QUARANTINES_MAX);
+        let (repair_lock, left, counters) = Default::default();
+        let quarantine_queue = std::sync::Mutex::new(Some(requests));
+        (Self { suspects, quarantines, quarantine_queue, repair_lock, left, counters }, suspected)
     }
 }
 
@@ -192,10 +173,8 @@ async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
     let mut read: HashMap<RaftGroupId, Instant> = HashMap::new();
     loop {
         sleep(IDLE.min(every)).await;
-        let logs: BTreeMap<RaftGroupId, u64> = {
-            let groups = shared.groups();
-            groups.iter().map(|(group, hosted)| (*group, hosted.log().bytes())).collect()
-        };
+        let logs: BTreeMap<RaftGroupId, u64> =
+            shared.groups().iter().map(|(group, hosted)| (*group, hosted.log().bytes())).collect();
         // Read at twice the required rate, to also cover what is appended meanwhile.
         let needed = logs.values().sum::<u64>().saturating_mul(2) / every.as_secs().max(1);
         let rate = needed.max(RATE_MIN).min(rate_max);
@@ -219,21 +198,26 @@ async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
     }
 }
 
-impl Shared {
-    /// Scrubs the vote journal and one Raft group's whole log, at `rate` bytes per second. Returns
-    /// `None` if the replica is not open.
-    pub(in crate::node) async fn scrub_group(
-        &self,
-        group: RaftGroupId,
-        rate: u64,
-    ) -> Option<ScrubReport> {
-        let log = self.log_of(group)?;
-        let mut report = ScrubReport::default();
-        self.scrub_votes(&mut report).await;
-        self.scrub_log(&log, rate, &mut report).await;
-        Some(report)
+impl Node {
+    /// Takes the queue of corrupt replicas that the caller must quarantine. Only the first call
+    /// returns it.
+    #[must_use]
+    pub fn quarantine_requests(&self) -> Option<mpsc::Receiver<QuarantineRequest>> {
+        self.shared.scrubber.quarantine_queue.locked().take()
     }
 
+    /// Scrubs the vote journal and a whole log now, at `rate` bytes per second, and repairs any
+    /// corruption. Returns `None` if the replica is not open.
+    pub async fn scrub(&self, group: RaftGroupId, rate: u64) -> Option<ScrubReport> {
+        let log = self.shared.log_of(group)?;
+        let mut report = ScrubReport::default();
+        self.shared.scrub_votes(&mut report).await;
+        self.shared.scrub_log(&log, rate, &mut report).await;
+        Some(report)
+    }
+}
+
+impl Shared {
     /// Verifies the vote journal, and rewrites it from memory if it is corrupt.
     async fn scrub_votes(&self, report: &mut ScrubReport) {
         let votes = Arc::clone(&self.votes);
@@ -328,18 +312,12 @@ impl Shared {
             Ok(stepped) => stepped.map_err(|err| with_sources(&err)),
             Err(err) => Err(err.to_string()),
         };
-        match stepped {
-            Ok((pass, scrubbed)) => {
-                if let Scrubbed::Clean(bytes) = scrubbed {
-                    self.scrubber.counters.bytes.fetch_add(bytes, Ordering::Relaxed);
-                }
-                Some((pass, scrubbed))
-            }
-            Err(err) => {
-                warn!(%group, err, "cannot finish scrubbing the log");
-                None
-            }
+        let (pass, scrubbed) =
+            stepped.map_err(|err| warn!(%group, err, "cannot finish scrubbing the log")).ok()?;
+        if let Scrubbed::Clean(bytes) = scrubbed {
+            self.scrubber.counters.bytes.fetch_add(bytes, Ordering::Relaxed);
         }
+        Some((pass, scrubbed))
     }
 
     fn count_repaired_padding(&self, what: String, report: &mut ScrubReport) {
@@ -378,12 +356,12 @@ impl Shared {
             }
             DamagedFile::Entries if !is_last => {
                 let voters = self.voters_of(group);
-                let mended = self.repair_segment(log, segment, &voters).await;
-                mended
-                    .map(|aside| {
-                        format!("{reason}; the damaged file is kept as {}", aside.display())
-                    })
-                    .map_err(|err| format!("{reason}; {}", with_sources(&err)))
+                match self.repair_segment(log, segment, &voters).await {
+                    Ok(aside) => {
+                        Ok(format!("{reason}; the damaged file is kept as {}", aside.display()))
+                    }
+                    Err(err) => Err(format!("{reason}; {}", with_sources(&err))),
+                }
             }
             DamagedFile::Entries | DamagedFile::FirstStart if self.is_alone(group) => {
                 Err(format!("{reason}; there is no other replica to repair it from"))
@@ -394,15 +372,14 @@ impl Shared {
             DamagedFile::Entries | DamagedFile::FirstStart if group == RaftGroupId::METADATA => {
                 if is_last {
                     log.close_last();
-                    self.request_quarantine(QuarantineRequest { group, reason: reason.clone() })
-                        .await;
+                    self.request_quarantine(group, reason.clone()).await;
                 }
                 Err(format!("{reason}; it will be repaired after the next metadata change"))
             }
             DamagedFile::Entries | DamagedFile::FirstStart => {
                 self.scrubber.left.locked().remove(&(group, segment));
                 report.stepped_out.push(reason.clone());
-                self.request_quarantine(QuarantineRequest { group, reason }).await;
+                self.request_quarantine(group, reason).await;
                 return true;
             }
         };
@@ -424,9 +401,8 @@ impl Shared {
         false
     }
 
-    async fn request_quarantine(&self, out: QuarantineRequest) {
-        let group = out.group;
-        if self.scrubber.quarantines.send(out).await.is_err() {
+    async fn request_quarantine(&self, group: RaftGroupId, reason: String) {
+        if self.scrubber.quarantines.send(QuarantineRequest { group, reason }).await.is_err() {
             warn!(%group, "damaged replica is not being repaired");
         }
     }

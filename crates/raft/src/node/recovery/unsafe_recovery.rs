@@ -15,7 +15,6 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use tidelog_log::LogTail;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
@@ -26,7 +25,6 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tracing::warn;
 
-use crate::config::{log_id, position};
 use crate::link::wire;
 use crate::node::{Node, Shared};
 
@@ -112,7 +110,7 @@ impl Node {
         let read = |standing: v1::GroupStanding| {
             let group =
                 wire::group(&standing.group).map_err(|err| RecoverError(err.to_string()))?;
-            let last = standing.last.map(wire::log_id_in).as_ref().map(position);
+            let last = standing.last.map(wire::position_in);
             let (term, is_out, is_behind) = (Term(standing.term), standing.out, standing.behind);
             Ok((group, LogStatus { last, term, is_out, is_behind, ..LogStatus::default() }))
         };
@@ -133,13 +131,9 @@ impl Node {
     /// # Errors
     /// Another recovery holds the lock.
     pub fn lock_recovery(&self, within: Duration) -> Result<RecoveryLock, RecoverError> {
-        let busy = || {
-            RecoverError(
-                "an unsafe recovery is already running on this broker; wait for it to finish"
-                    .to_owned(),
-            )
-        };
-        let guard = Arc::clone(&self.shared.recovery.here).try_lock_owned().map_err(|_| busy())?;
+        let busy = "an unsafe recovery is already running on this broker; wait for it to finish";
+        let guard = Arc::clone(&self.shared.recovery.here).try_lock_owned();
+        let guard = guard.map_err(|_| RecoverError(busy.to_owned()))?;
         self.shared.lock_recovery(self.id(), within)?;
         Ok(RecoveryLock { shared: Arc::clone(&self.shared), _guard: guard })
     }
@@ -147,7 +141,7 @@ impl Node {
     /// Returns the fenced nodes.
     #[must_use]
     pub fn lost(&self) -> BTreeSet<NodeId> {
-        self.shared.fence.nodes()
+        self.shared.peers.fence.nodes()
     }
 
     /// Watches for another broker to report that it has fenced this node, and gives the reason.
@@ -191,7 +185,7 @@ impl Node {
         let lost_leader = lost_leader.ok_or_else(|| {
             RecoverError("no member of the Raft group was declared lost".to_owned())
         })?;
-        shared.fence.record_recovery(group, at, shared.env.clock.now()).await?;
+        shared.peers.fence.record_recovery(group, at, shared.env.clock.now()).await?;
         warn!(%group, ?last, %term, ?lost, "unsafe recovery: continuing from the local replica");
         replica.recover_alone(lost_leader, last, at).await.map_err(RecoverError)?;
         Ok(at)
@@ -256,15 +250,12 @@ impl Shared {
     }
 
     fn unlock_recovery(&self, by: NodeId) {
-        let mut holder = self.recovery.holder.locked();
-        if holder.is_some_and(|(node, _)| node == by) {
-            *holder = None;
-        }
+        self.recovery.holder.locked().take_if(|(node, _)| *node == by);
     }
 
     async fn fence_nodes(&self, lost: &BTreeSet<NodeId>) -> Result<(), RecoverError> {
         self.reject_live_nodes(lost)?;
-        self.fence.add(lost, self.env.clock.now()).await?;
+        self.peers.fence.add(lost, self.env.clock.now()).await?;
         self.peers.disconnect_fenced();
         Ok(())
     }
@@ -280,37 +271,35 @@ impl Shared {
         }
     }
 
-    pub(in crate::node) fn serve_survey(
+    pub(in crate::node) async fn serve_survey(
         &self,
         asked: v1::SurveyRequest,
-    ) -> BoxFuture<'_, Result<v1::SurveyResponse, Status>> {
-        Box::pin(async move {
-            let lost = asked.lost.iter().map(|node| NodeId::from_u64(*node)).collect();
-            let rejected = |err: RecoverError| Status::failed_precondition(err.to_string());
-            let by = NodeId::from_u64(asked.hello.map_or(0, |hello| hello.from));
-            if asked.fence && asked.hold_ms == 0 {
-                self.unlock_recovery(by);
-            } else if asked.fence {
-                self.lock_recovery(by, Duration::from_millis(asked.hold_ms.into()))
-                    .map_err(rejected)?;
-                self.fence_nodes(&lost).await.map_err(rejected)?;
-            } else {
-                self.reject_live_nodes(&lost).map_err(rejected)?;
-            }
-            let mut standings = Vec::new();
-            for group in &asked.groups {
-                let id = wire::group(group);
-                let id = id.map_err(|err| Status::invalid_argument(err.to_string()))?;
-                let Some(standing) = self.log_status(id) else { continue };
-                standings.push(v1::GroupStanding {
-                    group: group.clone(),
-                    last: standing.last.map(log_id).as_ref().map(wire::log_id_out),
-                    term: standing.term.0,
-                    out: standing.is_out,
-                    behind: standing.is_behind,
-                });
-            }
-            Ok(v1::SurveyResponse { standings })
-        })
+    ) -> Result<v1::SurveyResponse, Status> {
+        let lost = asked.lost.iter().map(|node| NodeId::from_u64(*node)).collect();
+        let rejected = |err: RecoverError| Status::failed_precondition(err.to_string());
+        let by = NodeId::from_u64(asked.hello.map_or(0, |hello| hello.from));
+        if asked.fence && asked.hold_ms == 0 {
+            self.unlock_recovery(by);
+        } else if asked.fence {
+            self.lock_recovery(by, Duration::from_millis(asked.hold_ms.into()))
+                .map_err(rejected)?;
+            self.fence_nodes(&lost).await.map_err(rejected)?;
+        } else {
+            self.reject_live_nodes(&lost).map_err(rejected)?;
+        }
+        let mut standings = Vec::new();
+        for group in &asked.groups {
+            let id = wire::group(group);
+            let id = id.map_err(|err| Status::invalid_argument(err.to_string()))?;
+            let Some(standing) = self.log_status(id) else { continue };
+            standings.push(v1::GroupStanding {
+                group: group.clone(),
+                last: standing.last.map(wire::position_out),
+                term: standing.term.0,
+                out: standing.is_out,
+                behind: standing.is_behind,
+            });
+        }
+        Ok(v1::SurveyResponse { standings })
     }
 }

@@ -45,7 +45,7 @@ const CONFIRMED_MAX: Duration = Duration::from_millis(1_500);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Phase {
+pub(crate) enum Phase {
     /// The replica is awake. Its timers run unless they are paused.
     Awake {
         /// Whether the timers are paused because the leader was heard recently.
@@ -127,8 +127,8 @@ impl Quiescence {
     }
 
     /// Subscribes to changes: quiescing, waking, and pausing or resuming the timers.
-    pub(crate) fn changes(&self) -> Changes {
-        Changes(self.phase.subscribe())
+    pub(crate) fn changes(&self) -> watch::Receiver<Phase> {
+        self.phase.subscribe()
     }
 
     /// Records activity, which resets the idle time.
@@ -218,19 +218,6 @@ impl Quiescence {
             Phase::Following { leader, list, heard, .. } => {
                 self.heard(*leader, *list, *heard).elapsed() < CONFIRMED_MAX
             }
-        }
-    }
-}
-
-/// A subscription to a replica's quiescence changes.
-#[derive(Debug)]
-pub(crate) struct Changes(watch::Receiver<Phase>);
-
-impl Changes {
-    /// Waits for the next change. Never completes once the replica is dropped. Cancel safe.
-    pub(crate) async fn next(&mut self) {
-        if self.0.changed().await.is_err() {
-            std::future::pending::<()>().await;
         }
     }
 }
