@@ -173,8 +173,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn record(&mut self) -> Result<Item, Damage> {
-        let record = parse_consumed(&self.buffer);
-        let record = record.map_err(|error| self.malformed(error.to_string()))?;
+        let record = parse_consumed(&self.buffer).map_err(|reason| self.malformed(reason))?;
         if record.topic != self.topic {
             return Err(self
                 .malformed(format!("the record belongs to a different topic, {}", record.topic)));

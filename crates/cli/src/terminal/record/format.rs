@@ -80,31 +80,17 @@ impl FromStr for Template {
         let mut text = Vec::new();
         let mut chars = template.chars();
         while let Some(char) = chars.next() {
-            let part = match char {
-                '\\' => {
-                    text.push(escape(&mut chars)?);
-                    continue;
-                }
+            match char {
+                '\\' => text.push(escape(&mut chars)?),
                 '%' => match part(chars.next())? {
-                    Some(part) => part,
-                    None => {
-                        text.push(b'%');
-                        continue;
-                    }
+                    Some(part) => parts.extend([Part::Text(std::mem::take(&mut text)), part]),
+                    None => text.push(b'%'),
                 },
-                char => {
-                    text.extend_from_slice(char.encode_utf8(&mut [0; 4]).as_bytes());
-                    continue;
-                }
-            };
-            if !text.is_empty() {
-                parts.push(Part::Text(std::mem::take(&mut text)));
+                char => text.extend_from_slice(char.encode_utf8(&mut [0; 4]).as_bytes()),
             }
-            parts.push(part);
         }
-        if !text.is_empty() {
-            parts.push(Part::Text(text));
-        }
+        parts.push(Part::Text(text));
+        parts.retain(|part| !matches!(part, Part::Text(text) if text.is_empty()));
         Ok(Self { parts })
     }
 }

@@ -17,7 +17,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::de::{self, MapAccess, Visitor};
-use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
@@ -47,8 +46,10 @@ pub(crate) fn write(out: &mut impl io::Write, record: &Consumed, zone: Zone) -> 
 ///
 /// # Errors
 /// If the line is not such a JSON object. The error has the column and the cause.
-pub(crate) fn parse_consumed(line: &[u8]) -> Result<Consumed, InvalidLine> {
-    let line: ParsedRecord = serde_json::from_slice(line).map_err(|error| InvalidLine { error })?;
+pub(crate) fn parse_consumed(line: &[u8]) -> Result<Consumed, String> {
+    // Drop serde's line number, which is always 1 because it parses one line at a time.
+    let line: ParsedRecord = serde_json::from_slice(line)
+        .map_err(|error| format!("{} (column {})", reason(&error), error.column()))?;
     let headers = line.headers.into_iter().map(|header| (header.name, header.value.0));
     Ok(Consumed {
         topic: line.topic.0,
@@ -58,21 +59,6 @@ pub(crate) fn parse_consumed(line: &[u8]) -> Result<Consumed, InvalidLine> {
         content: Content { key: line.key.0, value: line.value.0, headers: headers.collect() },
     })
 }
-
-/// A line that is not a valid record.
-#[derive(Debug)]
-pub(crate) struct InvalidLine {
-    error: serde_json::Error,
-}
-
-impl fmt::Display for InvalidLine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Drop serde's line number, which is always 1 because it parses one line at a time.
-        write!(f, "{} (column {})", reason(&self.error), self.error.column())
-    }
-}
-
-impl std::error::Error for InvalidLine {}
 
 #[derive(Serialize)]
 struct JsonRecord<'a> {
@@ -92,11 +78,7 @@ impl Serialize for Data<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match std::str::from_utf8(self.0) {
             Ok(text) => serializer.serialize_str(text),
-            Err(_) => {
-                let mut map = serializer.serialize_map(Some(1))?;
-                map.serialize_entry("base64", &STANDARD.encode(self.0))?;
-                map.end()
-            }
+            Err(_) => serializer.collect_map([("base64", STANDARD.encode(self.0))]),
         }
     }
 }
@@ -183,10 +165,6 @@ impl<'de> Visitor<'de> for BytesVisitor {
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<ParsedBytes, E> {
         Ok(ParsedBytes(Some(Bytes::copy_from_slice(text.as_bytes()))))
-    }
-
-    fn visit_string<E: de::Error>(self, text: String) -> Result<ParsedBytes, E> {
-        Ok(ParsedBytes(Some(text.into())))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<ParsedBytes, A::Error> {
