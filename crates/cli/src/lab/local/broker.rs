@@ -221,22 +221,17 @@ impl Broker {
     /// # Panics
     /// Panics if the broker was never started or its exit was already observed.
     pub async fn exited(&mut self, within: Duration) -> Result<ExitStatus, Error> {
+        assert!(self.was_started(), "only a started broker exits");
         let poll = async {
             loop {
-                let process = self.process.as_mut().expect("only a started broker exits");
-                match process.try_wait() {
-                    Ok(None) => sleep(POLL_INTERVAL).await,
-                    Ok(Some(status)) => return Ok(status),
-                    Err(source) => return Err(source),
+                match self.ended().transpose() {
+                    Some(ended) => return ended,
+                    None => sleep(POLL_INTERVAL).await,
                 }
             }
         };
-        let status = match timeout(within, poll).await {
-            Ok(status) => status.map_err(|source| Error::Signal { broker: self.id, source })?,
-            Err(_) => return Err(self.timed_out("did not exit", within)),
-        };
-        self.process = None;
-        Ok(status)
+        let ended = timeout(within, poll).await;
+        ended.unwrap_or_else(|_| Err(self.timed_out("did not exit", within)))
     }
 
     /// Returns the exit status if the process has exited. The broker can then be started again.

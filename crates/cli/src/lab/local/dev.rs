@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::ports::listen_once;
-use super::{Broker, BrokerPorts, Error, LocalCluster, Setup};
+use super::{Broker, BrokerPorts, Error, LocalCluster, Setup, WorkDir};
 use crate::terminal::{Failure, runtime};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -56,20 +56,15 @@ async fn run(args: DevArgs) -> Result<(), Error> {
         signal(SignalKind::interrupt()).map_err(Error::at("watch", Path::new("signals")))?;
     let mut terminations =
         signal(SignalKind::terminate()).map_err(Error::at("watch", Path::new("signals")))?;
-    let temporary = match &args.dir {
-        Some(_) => None,
-        None => Some(tempfile::Builder::new().prefix("tidelog-dev-").tempdir())
-            .transpose()
-            .map_err(Error::at("create", &std::env::temp_dir()))?,
+    // Unlike in `WorkDir::new`, a given directory may hold the data of an earlier run.
+    let work_dir = match &args.dir {
+        Some(dir) => WorkDir::Given(std::path::absolute(dir).map_err(Error::at("find", dir))?),
+        None => WorkDir::new(None, "tidelog-dev-")?,
     };
-    let dir = match (&args.dir, &temporary) {
-        (Some(dir), _) => std::path::absolute(dir).map_err(Error::at("find", dir))?,
-        (None, Some(temporary)) => temporary.path().to_owned(),
-        (None, None) => unreachable!("without a directory a temporary one was made"),
-    };
-    reject_other_size(&dir, args.nodes)?;
+    let dir = work_dir.path();
+    reject_other_size(dir, args.nodes)?;
 
-    let mut setup = Setup::new(&dir, args.nodes)?;
+    let mut setup = Setup::new(dir, args.nodes)?;
     if !args.free_ports {
         setup.ports = default_ports(args.nodes);
     }
@@ -81,20 +76,15 @@ async fn run(args: DevArgs) -> Result<(), Error> {
         _ = terminations.recv() => return cluster.stop_all(STOP_TIMEOUT).await,
         ready = cluster.ready(READY_TIMEOUT) => ready?,
     }
-    println!("{}", welcome(&cluster, &dir));
-    let ended = tokio::select! {
+    println!("{}", welcome(&cluster, dir));
+    tokio::select! {
         biased;
-        _ = interrupts.recv() => None,
-        _ = terminations.recv() => None,
-        last = watch(&mut cluster) => Some(last),
-    };
-    match ended {
-        Some(error) => Err(error),
-        None => {
-            eprintln!("stopping");
-            cluster.stop_all(STOP_TIMEOUT).await
-        }
+        _ = interrupts.recv() => {}
+        _ = terminations.recv() => {}
+        last = watch(&mut cluster) => return Err(last),
     }
+    eprintln!("stopping");
+    cluster.stop_all(STOP_TIMEOUT).await
 }
 
 /// Reports brokers that crash or are killed, and returns when none is left.
@@ -153,14 +143,12 @@ fn reject_other_size(dir: &Path, nodes: u32) -> Result<(), Error> {
 }
 
 fn welcome(cluster: &LocalCluster, dir: &Path) -> String {
-    use std::fmt::Write;
     let mut text = format!("a cluster of {} brokers is up\n\n", cluster.brokers().len());
     for broker in cluster.brokers() {
         let (id, ports) = (broker.id(), broker.ports());
         let pid = broker.pid().unwrap_or_default();
         let (client, http) = (ports.client_address(), ports.http_address());
-        writeln!(text, "  broker {id}  clients {client}  http {http}  pid {pid}")
-            .expect("writing to a String cannot fail");
+        text += &format!("  broker {id}  clients {client}  http {http}  pid {pid}\n");
     }
     // Commands connect to the default ports automatically, so `-b` is only needed for other ports.
     let first = cluster.broker(1).ports();
@@ -168,16 +156,13 @@ fn welcome(cluster: &LocalCluster, dir: &Path) -> String {
         true => String::new(),
         false => format!(" -b {}", first.client_address()),
     };
-    write!(
-        text,
+    text + &format!(
         "\ndata and logs are in {}\n\ntry in another terminal:\n\n  \
          tidelog topic create orders --partitions 3{at}\n  \
          echo 'hello tide' | tidelog produce orders{at}\n  \
          tidelog consume orders --until end{at}\n\nCtrl-C stops it",
         dir.display()
     )
-    .expect("writing to a String cannot fail");
-    text
 }
 
 #[cfg(test)]

@@ -55,16 +55,7 @@ impl Setup {
     pub fn new(dir: &Path, nodes: u32) -> Result<Self, Error> {
         let binary =
             std::env::current_exe().map_err(Error::at("find", Path::new("this binary")))?;
-        let free = free_ports(3 * nodes as usize)?;
-        let ports = free
-            .chunks_exact(3)
-            .map(|p| BrokerPorts {
-                host: Ipv4Addr::LOCALHOST,
-                client: p[0],
-                internal: p[1],
-                http: p[2],
-            })
-            .collect();
+        let ports = free_broker_ports(nodes)?;
         Ok(Self {
             binary,
             dir: dir.to_owned(),
@@ -99,14 +90,8 @@ impl LocalCluster {
     /// # Errors
     /// Fails if there are too few free ports or a file cannot be written.
     pub fn join(&mut self) -> Result<u32, Error> {
-        let free = free_ports(3)?;
         let seeds = self.setup.ports.clone();
-        self.setup.ports.push(BrokerPorts {
-            host: Ipv4Addr::LOCALHOST,
-            client: free[0],
-            internal: free[1],
-            http: free[2],
-        });
+        self.setup.ports.extend(free_broker_ports(1)?);
         let id = self.setup.ports.len() as u32;
         self.brokers.push(Broker::join(id, &self.setup, &seeds)?);
         Ok(id)
@@ -199,6 +184,13 @@ impl LocalCluster {
     pub fn bootstrap(&self) -> Vec<String> {
         self.brokers.iter().map(|b| b.ports().client_address()).collect()
     }
+}
+
+/// Finds three free ports for each of `brokers` brokers.
+fn free_broker_ports(brokers: u32) -> Result<Vec<BrokerPorts>, Error> {
+    let host = Ipv4Addr::LOCALHOST;
+    let of_broker = |p: &[u16]| BrokerPorts { host, client: p[0], internal: p[1], http: p[2] };
+    Ok(free_ports(3 * brokers as usize)?.chunks_exact(3).map(of_broker).collect())
 }
 
 fn index(id: u32) -> usize {
