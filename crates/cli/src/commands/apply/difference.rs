@@ -55,20 +55,16 @@ pub(super) const COLUMNS: &[Column] = &[
 impl Pair {
     /// Returns all settings that differ.
     pub(super) fn differences(&self) -> Vec<Difference> {
-        let mut all = self.creation();
-        if self.existing.is_some() {
-            all.extend(
-                self.more_partitions().map(|(from, to)| self.partitions_difference(from, to)),
-            );
-            all.extend(
-                self.fewer_partitions().map(|(from, to)| self.partitions_difference(from, to)),
-            );
-            all.extend(
-                self.other_replication_factor()
-                    .map(|(from, to)| self.difference("replication_factor", Some(from), Some(to))),
-            );
-            all.extend(self.config_differences());
+        if self.existing.is_none() {
+            return self.creation();
         }
+        let partitions = self.partitions().filter(|(current, wanted)| current != wanted);
+        let mut all =
+            Vec::from_iter(partitions.map(|(from, to)| self.partitions_difference(from, to)));
+        if let Some((from, to)) = self.other_replication_factor() {
+            all.push(self.difference("replication_factor", Some(from), Some(to)));
+        }
+        all.extend(self.config_differences());
         all
     }
 

@@ -6,21 +6,17 @@ use serde::Serialize;
 use tidelog_client::admin::{ConfigEntry, ConfigSource};
 
 /// The value that a topic inherits when it doesn't set a config. In JSON it is just the value.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(transparent)]
 pub(super) struct Inherited {
     pub(super) value: String,
+    #[serde(skip)]
     pub(super) source: ConfigSource,
 }
 
 impl From<&ConfigEntry> for Inherited {
     fn from(config: &ConfigEntry) -> Self {
         Self { value: config.value.clone(), source: config.source }
-    }
-}
-
-impl Serialize for Inherited {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.value)
     }
 }
 

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tidelog_broker::Config;
 use tidelog_broker::config::HostPort;
 use tokio::net::{TcpStream, lookup_host};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::finding::Finding;
@@ -23,17 +23,10 @@ pub(super) fn addresses(config: &Config) -> Vec<HostPort> {
 
 /// Connects to all peers concurrently.
 pub(super) async fn inspect(config: &Config) -> Finding {
-    let mut tries = JoinSet::new();
-    for address in addresses(config) {
-        tries.spawn(
-            async move { reach(&address).await.map_err(|why| format!("{address} ({why})")) },
-        );
-    }
-    let mut tried = Vec::new();
-    while let Some(ended) = tries.join_next().await {
-        tried.push(ended.expect("a connection task neither panics nor is aborted"));
-    }
-    judge(tried, !config.seeds.is_empty())
+    let tries = addresses(config).into_iter().map(|address| async move {
+        reach(&address).await.map_err(|why| format!("{address} ({why})"))
+    });
+    judge(join_all(tries).await, !config.seeds.is_empty())
 }
 
 async fn reach(address: &HostPort) -> Result<(), String> {

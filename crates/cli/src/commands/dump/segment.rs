@@ -99,7 +99,9 @@ pub(super) fn run(globals: &Globals, file: &Path, verify: bool) -> Result<ExitCo
                     entries.push(EntryView::new(&entry));
                 }
             }
-            Err(damage) => view.damage.push(DamageView::new(damage)),
+            Err(Damage { position, reason, resumes_at }) => {
+                view.damage.push(DamageView { position, reason, resumes_at });
+            }
         }
     }
     view.whole = view.damage.is_empty();
@@ -164,11 +166,6 @@ impl SegmentView {
 }
 
 impl DamageView {
-    fn new(damage: Damage) -> Self {
-        let Damage { position, reason, resumes_at } = damage;
-        Self { position, reason, resumes_at }
-    }
-
     fn sentence(&self) -> String {
         let behind = match self.resumes_at {
             Some(position) => format!("valid entries resume at byte {position}"),

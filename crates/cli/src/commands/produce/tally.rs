@@ -10,14 +10,7 @@ use crate::terminal::{Column, Page};
 /// Counts acks.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    partitions: BTreeMap<PartitionId, Range>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Range {
-    records: u64,
-    first: Offset,
-    last: Offset,
+    partitions: BTreeMap<PartitionId, PartitionSummary>,
 }
 
 /// The result of the command.
@@ -29,7 +22,7 @@ pub(super) struct Summary {
 }
 
 /// The records written to one partition. The offset range may include other producers' records.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize)]
 struct PartitionSummary {
     partition: u32,
     records: u64,
@@ -47,11 +40,13 @@ const COLUMNS: &[Column] = &[
 impl Tally {
     /// Counts one ack.
     pub(super) fn ack(&mut self, partition: PartitionId, offset: Offset) {
-        let range = Range { records: 0, first: offset, last: offset };
-        let range = self.partitions.entry(partition).or_insert(range);
+        let (first_offset, last_offset) = (offset.0, offset.0);
+        let new =
+            PartitionSummary { partition: partition.0, records: 0, first_offset, last_offset };
+        let range = self.partitions.entry(partition).or_insert(new);
         range.records += 1;
-        range.first = range.first.min(offset);
-        range.last = range.last.max(offset);
+        range.first_offset = range.first_offset.min(offset.0);
+        range.last_offset = range.last_offset.max(offset.0);
     }
 
     /// Returns the total number of acknowledged records.
@@ -61,17 +56,8 @@ impl Tally {
 
     /// Builds the result to print.
     pub(super) fn summary(&self, topic: &TopicName) -> Summary {
-        let share = |(partition, range): (&PartitionId, &Range)| PartitionSummary {
-            partition: partition.0,
-            records: range.records,
-            first_offset: range.first.0,
-            last_offset: range.last.0,
-        };
-        Summary {
-            topic: topic.to_string(),
-            acked: self.acked(),
-            partitions: self.partitions.iter().map(share).collect(),
-        }
+        let partitions = self.partitions.values().copied().collect();
+        Summary { topic: topic.to_string(), acked: self.acked(), partitions }
     }
 }
 
