@@ -62,7 +62,7 @@ use commands::{
     tail, topic, version,
 };
 use lab::bench;
-use terminal::{ignored_variables, report, warn};
+use terminal::{block_on, ignored_variables, report, warn};
 
 /// Parses this process's arguments, runs the command, and returns its exit code.
 #[must_use]
@@ -90,19 +90,19 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Dev(args) => local::dev(args),
         Command::Demo(args) => demo::run(globals, args),
         Command::Bench(command) => bench::run(globals, command),
-        Command::Topic(TopicSubcommand::Admin(command)) => topic::run(globals, command),
+        Command::Topic(TopicSubcommand::Admin(command)) => block_on(topic::run(globals, command)),
         Command::Apply(args) => apply::apply(globals, &args),
         Command::Diff(args) => apply::diff(globals, &args),
         Command::Produce(args) | Command::Topic(TopicSubcommand::Produce(args)) => {
-            produce::run(globals, args)
+            block_on(produce::run(globals, &args))
         }
         Command::Consume(args) | Command::Topic(TopicSubcommand::Consume(args)) => {
-            consume::run(globals, args)
+            block_on(consume::run(globals, &args))
         }
-        Command::Tail(args) => tail::run(globals, args),
-        Command::Group(command) => group::run(globals, command),
-        Command::Cluster(command) => cluster::run(globals, command),
-        Command::Partition(command) => partition::run(globals, command),
+        Command::Tail(args) => block_on(tail::run(globals, &args)),
+        Command::Group(command) => block_on(group::run(globals, command)),
+        Command::Cluster(command) => block_on(cluster::run(globals, command)),
+        Command::Partition(command) => block_on(partition::run(globals, command)),
         Command::Context(command) => context::run(globals, command),
         Command::Debug(command) => debug::run(globals, command),
         Command::Dump(command) => dump::run(globals, command),

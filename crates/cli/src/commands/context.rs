@@ -144,9 +144,7 @@ impl Store {
 
     fn list(self, globals: &Globals) -> Result<ExitCode, Failure> {
         let views: Vec<View> = self.contexts.by_name.keys().map(|name| self.view(name)).collect();
-        globals.output().items("context.list", &views, |_| {
-            Page::new().table(COLUMNS, views.iter().map(View::cells))
-        })?;
+        globals.output().table("context.list", &views, COLUMNS, View::cells)?;
         self.warn_if_overridden(globals);
         Ok(ExitCode::SUCCESS)
     }

@@ -149,22 +149,16 @@ async fn serve(
     environment.log_filter = Some(filter);
     environment.software = tidelog_broker::software(COMMIT);
     // A broker without a configured ID blocks here until the cluster assigns one.
-    let broker = tokio::select! {
-        biased;
-        () = interrupt.requested() => return Ok(ExitCode::SUCCESS),
-        started = Broker::start(config, environment) => started.map_err(|error| start_failure(&error))?,
-    };
-    tokio::select! {
-        biased;
-        () = interrupt.requested() => {}
-        ended = broker.wait() => {
-            let failure = match ended {
-                Ok(()) => Failure::new("the broker stopped unexpectedly"),
-                Err(error) => Failure::because("the broker failed", &error),
-            };
-            error!(err = %failure, "broker terminated");
-            return Err(failure);
-        }
+    let started = interrupt.race(Broker::start(config, environment)).await;
+    let Some(started) = started else { return Ok(ExitCode::SUCCESS) };
+    let broker = started.map_err(|error| start_failure(&error))?;
+    if let Some(ended) = interrupt.race(broker.wait()).await {
+        let failure = match ended {
+            Ok(()) => Failure::new("the broker stopped unexpectedly"),
+            Err(error) => Failure::because("the broker failed", &error),
+        };
+        error!(err = %failure, "broker terminated");
+        return Err(failure);
     }
     broker.stop(stop_timeout).await;
     Ok(ExitCode::SUCCESS)

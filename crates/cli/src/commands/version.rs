@@ -1,6 +1,5 @@
 //! `tidelog version`: prints the build's version, feature levels and file format versions.
 
-use std::io;
 use std::process::ExitCode;
 
 use serde::Serialize;
@@ -8,7 +7,7 @@ use tidelog_broker::{Format, formats};
 use tidelog_types::{FEATURES, Feature, FeatureLevels};
 
 use crate::commands::backup;
-use crate::terminal::output::json_item;
+use crate::terminal::output;
 use crate::terminal::{Column, Failure, Globals, Page};
 
 /// The commit that this binary was built from, or `unknown`.
@@ -49,8 +48,8 @@ pub(crate) fn run(globals: &Globals) -> Result<ExitCode, Failure> {
 }
 
 /// Returns the output of `tidelog version -o json`.
-pub(crate) fn json() -> io::Result<Vec<u8>> {
-    json_item(KIND, &Version::of_this_build())
+pub(crate) fn json() -> Result<Vec<u8>, Failure> {
+    output::json(KIND, &Version::of_this_build())
 }
 
 impl Version {

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use tidelog_client::{Client, Error};
 
-pub(crate) use topics::{limits, partition_count, replicas, select_partitions, unknown_partition};
+pub(crate) use topics::{
+    broker_addresses, limits, partition_count, replicas, select_partitions, unknown_partition,
+};
 
 use crate::terminal::{Exit, Failure, Globals, Target};
 

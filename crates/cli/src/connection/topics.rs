@@ -1,5 +1,7 @@
 //! Looks up a topic's partitions, replicas and limits.
 
+use std::collections::BTreeMap;
+
 use tidelog_client::{Admin, BrokerId, Client, Error};
 use tidelog_types::{PartitionId, TopicName, TopicPartition};
 
@@ -46,6 +48,12 @@ pub(crate) async fn limits(client: &Client, topic: &TopicName) -> Result<Limits,
 pub(crate) fn unknown_partition(name: &TopicPartition, partitions: u32) -> Failure {
     let TopicPartition { topic, partition } = name.clone();
     Error::UnknownPartition { topic, partition, partitions }.into()
+}
+
+/// Returns the client address of each broker.
+pub(crate) async fn broker_addresses(admin: &Admin) -> Result<BTreeMap<BrokerId, String>, Failure> {
+    let brokers = admin.cluster().await?.brokers;
+    Ok(brokers.into_iter().map(|broker| (broker.id, broker.address)).collect())
 }
 
 /// Returns the brokers that host a partition, sorted by ID.

@@ -80,6 +80,11 @@ impl Failure {
         self
     }
 
+    /// Sets the suggested next step if a broker returned `code`.
+    pub(crate) fn next_step_for(self, code: ErrorCode, next_step: &str) -> Self {
+        if self.is(code) { self.next_step(next_step) } else { self }
+    }
+
     /// Sets the error code that a broker returned.
     #[must_use]
     pub(crate) fn code(mut self, code: Option<ErrorCode>) -> Self {

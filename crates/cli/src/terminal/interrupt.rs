@@ -63,6 +63,15 @@ impl Interrupt {
         let _ = self.requested.wait_for(|requested| *requested).await;
     }
 
+    /// Runs `work`, or drops it and returns `None` as soon as a stop is requested.
+    pub(crate) async fn race<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.requested() => None,
+            done = work => Some(done),
+        }
+    }
+
     /// Returns whether a stop has been requested.
     pub(crate) fn is_requested(&self) -> bool {
         *self.requested.borrow()

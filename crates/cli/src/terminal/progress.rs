@@ -22,7 +22,7 @@ pub(crate) fn bar(what: &'static str, total: u64) -> ProgressBar {
     bar.with_style(style.progress_chars("=> ")).with_prefix(what)
 }
 
-/// A progress bar that also shows the current throughput.
+/// A progress bar that also shows the current throughput. It is cleared on drop.
 #[derive(Debug)]
 pub(crate) struct ThroughputBar {
     bar: ProgressBar,
@@ -57,35 +57,6 @@ impl ThroughputBar {
     }
 }
 
-impl Drop for ThroughputBar {
-    fn drop(&mut self) {
-        self.bar.finish_and_clear();
-    }
-}
-
-/// Reports the progress of a command's steps.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Reporter {
-    terminal: bool,
-}
-
-impl Reporter {
-    pub(crate) fn new() -> Self {
-        Self { terminal: stderr().is_terminal() }
-    }
-
-    /// Prints a status line.
-    pub(crate) fn say(self, line: &str) {
-        eprintln!("{line}");
-    }
-
-    /// Starts a step of `total` items. Nothing is shown before the first [`Step::reach`].
-    pub(crate) fn step(self, what: &'static str, total: u64) -> Step {
-        let bar = bar(what, total);
-        Step { bar, plain: !self.terminal, what, total, reported: 0, began: Instant::now() }
-    }
-}
-
 /// A step in progress.
 #[derive(Debug)]
 pub(crate) struct Step {
@@ -99,6 +70,12 @@ pub(crate) struct Step {
 }
 
 impl Step {
+    /// Starts a step of `total` items. Nothing is shown before the first [`Step::reach`].
+    pub(crate) fn new(what: &'static str, total: u64) -> Self {
+        let plain = !stderr().is_terminal();
+        Self { bar: bar(what, total), plain, what, total, reported: 0, began: Instant::now() }
+    }
+
     /// Reports that `done` items are complete.
     pub(crate) fn reach(&mut self, done: u64) {
         self.bar.set_position(done);

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use tidelog_client::admin::{NewTopic, OffsetAt};
-use tidelog_client::{Client, Error, ErrorCode};
+use tidelog_client::{Error, ErrorCode};
 use tidelog_types::TopicName;
 
-use super::args::ImportArgs;
-use super::contents::Contents;
+use super::import::Import;
 use super::stored;
 use crate::connection::offsets;
 use crate::terminal::Failure;
@@ -23,30 +22,18 @@ const IMPORT_OVERRIDES: [(&str, &str); 4] = [
     ("max.message.bytes", "16777216"),
 ];
 
-/// The state of the destination topic before the import.
-#[derive(Debug)]
-pub(super) enum Destination {
-    /// The topic does not exist.
-    Missing,
-    /// The topic exists, with this many records in each partition, starting at offset 0.
-    Partial(Vec<u64>),
-}
-
-/// Inspects the destination topic and checks that the import can proceed.
+/// Checks that the import can proceed. Returns the number of records that an interrupted import left
+/// in each partition, or `None` if the topic does not exist.
 ///
 /// # Errors
 /// Fails if the topic exists and `--resume` was not given or the topic does not match the file.
-pub(super) async fn find(
-    client: &Client,
-    args: &ImportArgs,
-    contents: &Contents,
-    name: &TopicName,
-) -> Result<Destination, Failure> {
+pub(super) async fn find(import: &Import<'_>) -> Result<Option<Vec<u64>>, Failure> {
+    let Import { client, args, topic: name, .. } = *import;
     let described = client.admin().describe_topics([name.clone()]).await?;
     let info = match described.into_iter().next() {
         Some((_, Err(Error::UnknownTopic { .. }))) | None => {
-            check(client, args, contents, name).await?;
-            return Ok(Destination::Missing);
+            check(import).await?;
+            return Ok(None);
         }
         Some((_, info)) => info?,
     };
@@ -56,18 +43,13 @@ pub(super) async fn find(
              an interrupted import of this file",
         ));
     }
-    count_imported(client, contents, name, info.partitions.len()).await.map(Destination::Partial)
+    count_imported(import, info.partitions.len()).await.map(Some)
 }
 
 /// Asks the cluster to validate the topic with its final configs, without creating it.
-async fn check(
-    client: &Client,
-    args: &ImportArgs,
-    contents: &Contents,
-    name: &TopicName,
-) -> Result<(), Failure> {
-    let topics = [new_topic(args, contents, name)];
-    for (_, checked) in client.admin().check_topics(topics).await? {
+async fn check(import: &Import<'_>) -> Result<(), Failure> {
+    let name = import.topic;
+    for (_, checked) in import.client.admin().check_topics([new_topic(import)]).await? {
         let refused = |error| {
             let failure = Failure::from(error).at(|why| format!("topic {name}: {why}"));
             let replicas = failure.is(ErrorCode::InvalidReplicationFactor);
@@ -82,12 +64,8 @@ async fn check(
 }
 
 /// Returns each partition's record count, if the topic could be a partial import of the file.
-async fn count_imported(
-    client: &Client,
-    contents: &Contents,
-    name: &TopicName,
-    count: usize,
-) -> Result<Vec<u64>, Failure> {
+async fn count_imported(import: &Import<'_>, count: usize) -> Result<Vec<u64>, Failure> {
+    let Import { client, contents, topic: name, .. } = *import;
     let wanted = contents.end.partitions.len();
     if count != wanted {
         return Err(not_resumable(
@@ -123,13 +101,9 @@ pub(super) fn not_resumable(name: &TopicName, why: &str) -> Failure {
 }
 
 /// Creates the topic with the temporary config overrides.
-pub(super) async fn create(
-    client: &Client,
-    args: &ImportArgs,
-    contents: &Contents,
-    name: &TopicName,
-) -> Result<(), Failure> {
-    let new = new_topic(args, contents, name);
+pub(super) async fn create(import: &Import<'_>) -> Result<(), Failure> {
+    let Import { client, topic: name, .. } = *import;
+    let new = new_topic(import);
     let new = IMPORT_OVERRIDES.iter().fold(new, |new, (key, value)| new.config(*key, *value));
     for (_, created) in client.admin().create_topics([new]).await? {
         let advice = format!(
@@ -141,20 +115,17 @@ pub(super) async fn create(
 }
 
 /// Replaces the temporary overrides with the configs from the file.
-pub(super) async fn complete(
-    client: &Client,
-    contents: &Contents,
-    name: &TopicName,
-) -> Result<(), Failure> {
+pub(super) async fn complete(import: &Import<'_>) -> Result<(), Failure> {
+    let Import { client, contents, topic: name, .. } = *import;
     let configs = accepted(&contents.head.configs);
     let own = |key: &str| configs.get(key).cloned();
     let changes = IMPORT_OVERRIDES.map(|(key, _)| (key.to_owned(), own(key)));
     Ok(client.admin().alter_configs(name, changes).await?)
 }
 
-fn new_topic(args: &ImportArgs, contents: &Contents, name: &TopicName) -> NewTopic {
-    let head = &contents.head;
-    let new = NewTopic::new(name.clone())
+fn new_topic(import: &Import<'_>) -> NewTopic {
+    let (args, head) = (import.args, &import.contents.head);
+    let new = NewTopic::new(import.topic.clone())
         .partitions(head.partitions)
         .replication_factor(args.replication_factor.unwrap_or(head.replication_factor));
     accepted(&head.configs).iter().fold(new, |new, (key, value)| new.config(key, value))

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use tidelog_client::admin::{ConfigSource, OffsetAt, TopicDescription};
-use tidelog_client::{Client, ErrorCode, Position};
+use tidelog_client::{Client, ErrorCode, Position, ReadError};
 use tidelog_types::{Offset, TopicName, TopicPartition};
 
 use super::args::ExportArgs;
@@ -18,7 +18,7 @@ use super::{groups, stored};
 use crate::commands::consume::consumed;
 use crate::connection::{connect, offsets};
 use crate::terminal::moment::now;
-use crate::terminal::{Column, Failure, Globals, Interrupt, Outcomes, Page, Zone};
+use crate::terminal::{Column, Failure, Globals, Interrupt, Outcomes, Zone};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -55,24 +55,15 @@ pub(crate) async fn run(globals: &Globals, args: &ExportArgs) -> Result<ExitCode
     let mut all = Vec::new();
     for (topic, file) in topics.iter().zip(files) {
         let export = Export { client: &client, topic, groups: args.groups, file: &file };
-        match export.run(&mut interrupt).await {
-            Ok(exported) => {
-                all.push(exported);
-                outcomes.succeed();
-            }
-            Err(failure) => {
-                let named = |why: &str| format!("export of {topic}: {why}");
-                outcomes.fail(failure.at(named));
-            }
-        }
+        let named = |failure: Failure| failure.at(|why| format!("export of {topic}: {why}"));
+        all.extend(outcomes.record(export.run(&mut interrupt).await.map_err(named)));
         if interrupt.is_requested() {
             break;
         }
     }
     // With `--to -`, stdout holds the backup and nothing else.
     if !all.is_empty() && !is_stdio(&args.to) {
-        let page = |_| Page::new().table(COLUMNS, all.iter().map(Exported::cells));
-        globals.output().items("topic.export", &all, page)?;
+        globals.output().table("topic.export", &all, COLUMNS, Exported::cells)?;
     }
     outcomes.finish()
 }
@@ -96,15 +87,14 @@ impl Export<'_> {
             Some(_) => "interrupted, no file was created",
             None => "interrupted, the output is incomplete",
         };
-        let (end, bytes) = tokio::select! {
-            biased;
-            () = interrupt.requested() => return Err(Failure::new(interrupted)),
-            written = self.write(BufWriter::with_capacity(BUFFER_BYTES, out)) => written?,
-        };
+        let written = interrupt.race(self.write(BufWriter::with_capacity(BUFFER_BYTES, out))).await;
+        let (end, bytes) = written.ok_or_else(|| Failure::new(interrupted))??;
         if let Some(draft) = draft {
             draft.publish(&end)?;
         }
-        Ok(Exported::new(self, end, bytes))
+        let End { records, groups, partitions } = end;
+        let (topic, file) = (self.topic.to_string(), self.file.to_owned());
+        Ok(Exported { topic, file, bytes, records, groups, partitions })
     }
 
     /// Writes the whole backup, and returns its end marker and its size in bytes.
@@ -138,9 +128,7 @@ impl Export<'_> {
             let ranges =
                 passes.iter().map(|pass| (partitions[pass.index].clone(), pass.from, pass.end));
             let mut reader = stored::reader(self.client, ranges).await?;
-            while let Some(record) =
-                reader.recv().await.map_err(|error| explain_read_error(error.into()))?
-            {
+            while let Some(record) = reader.recv().await.map_err(explain_read_error)? {
                 counts[record.partition.0 as usize] += 1;
                 writer.record(&consumed(record)).map_err(&write_error)?;
                 if progress.step() {
@@ -190,13 +178,10 @@ struct Pass {
 }
 
 /// Adds advice to the error if records were deleted before the export could read them.
-fn explain_read_error(failure: Failure) -> Failure {
-    match failure.is(ErrorCode::OffsetOutOfRange) {
-        true => failure.next_step(
-            "records were deleted during the export: try again, or raise retention.ms temporarily",
-        ),
-        false => failure,
-    }
+fn explain_read_error(error: ReadError) -> Failure {
+    let advice =
+        "records were deleted during the export: try again, or raise retention.ms temporarily";
+    Failure::from(error).next_step_for(ErrorCode::OffsetOutOfRange, advice)
 }
 
 fn head(info: &TopicDescription, cluster: &str) -> Head {
@@ -214,12 +199,6 @@ fn head(info: &TopicDescription, cluster: &str) -> Head {
 }
 
 impl Exported {
-    fn new(export: &Export<'_>, end: End, bytes: u64) -> Self {
-        let End { records, groups, partitions } = end;
-        let (topic, file) = (export.topic.to_string(), export.file.to_owned());
-        Self { topic, file, bytes, records, groups, partitions }
-    }
-
     fn cells(&self) -> Vec<String> {
         vec![
             self.topic.clone(),

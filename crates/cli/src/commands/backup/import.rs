@@ -10,7 +10,7 @@ use tidelog_types::{PartitionId, TopicName};
 
 use super::args::ImportArgs;
 use super::contents::Contents;
-use super::destination::{self, Destination};
+use super::destination;
 use super::groups::{self, Moved};
 use super::imported::Imported;
 use super::reader::{Damage, Item, Reader};
@@ -43,32 +43,31 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
         true => BTreeMap::new(),
         false => groups::moved(&contents.commits, &contents.positions),
     };
-    let destination = destination::find(&client, args, &contents, &topic).await?;
-    groups::check(&client, &topic, &groups, args.overwrite_groups).await?;
     let import = Import { client: &client, args, file: &file, contents: &contents, topic: &topic };
+    let held = destination::find(&import).await?;
+    groups::check(&client, &topic, &groups, args.overwrite_groups).await?;
+
     let mut interrupt = Interrupt::listen()?;
-    let held = match destination {
-        Destination::Missing => {
-            // A failure here is not a partial import: another client may have created the topic.
-            destination::create(&client, args, &contents, &topic).await?;
-            None
+    match &held {
+        // A failure here is not a partial import: another client may have created the topic.
+        None => destination::create(&import).await?,
+        Some(held) => {
+            let compared = interrupt.race(import.compare_beginning(held)).await;
+            compared.ok_or_else(|| Failure::new("interrupted, nothing was written"))??;
         }
-        Destination::Partial(held) => {
-            tokio::select! {
-                biased;
-                () = interrupt.requested() => return Err(Failure::new("interrupted, nothing was written")),
-                compared = import.compare_beginning(&held) => compared?,
-            }
-            Some(held)
-        }
-    };
-    let filled = tokio::select! {
-        biased;
-        () = interrupt.requested() => Err(Failure::new("interrupted")),
-        filled = import.fill(held.as_deref(), &groups) => filled,
-    };
+    }
+    let filled = interrupt.race(import.fill(held.as_deref(), &groups)).await;
+    let filled = filled.unwrap_or_else(|| Err(Failure::new("interrupted")));
     filled.map_err(|failure| partial_import(globals, args, &topic, &failure))?;
-    let imported = Imported::new(&topic, args, &contents, held, groups);
+
+    let imported = Imported {
+        topic: topic.to_string(),
+        file: args.file.clone(),
+        records: contents.end.records,
+        resumed: held.into_iter().flatten().sum(),
+        partitions: contents.end.partitions.clone(),
+        groups: groups.into_values().flatten().collect(),
+    };
     globals.output().item("topic.import", &imported, |_| imported.page())?;
     Ok(ExitCode::SUCCESS)
 }
@@ -102,13 +101,13 @@ fn partial_import(
     ))
 }
 
-/// An import that has passed validation.
-struct Import<'a> {
-    client: &'a Client,
-    args: &'a ImportArgs,
+/// The import of a verified file into a topic.
+pub(super) struct Import<'a> {
+    pub(super) client: &'a Client,
+    pub(super) args: &'a ImportArgs,
     file: &'a Source,
-    contents: &'a Contents,
-    topic: &'a TopicName,
+    pub(super) contents: &'a Contents,
+    pub(super) topic: &'a TopicName,
 }
 
 impl Import<'_> {
@@ -136,7 +135,7 @@ impl Import<'_> {
         restore.run(self.file.lines().map_err(|error| failed("read", &args.file, &error))?).await?;
         self.compare().await?;
         groups::commit(client, topic, groups, args.overwrite_groups).await?;
-        destination::complete(client, contents, topic).await
+        destination::complete(self).await
     }
 
     /// Reads the topic back and compares its record counts and checksums with the file.

@@ -1,13 +1,9 @@
 //! The report of a completed import.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::Serialize;
-use tidelog_types::TopicName;
 
-use super::args::ImportArgs;
-use super::contents::Contents;
 use super::format::PartitionEnd;
 use super::groups::Moved;
 use crate::terminal::{Column, Page, plural};
@@ -15,14 +11,14 @@ use crate::terminal::{Column, Page, plural};
 /// A topic that was imported and verified against its file.
 #[derive(Debug, Serialize)]
 pub(super) struct Imported {
-    topic: String,
-    file: PathBuf,
-    records: u64,
+    pub(super) topic: String,
+    pub(super) file: PathBuf,
+    pub(super) records: u64,
     /// The number of records that an earlier, interrupted import had already written.
-    resumed: u64,
+    pub(super) resumed: u64,
     /// The partitions' offset ranges in the file. In the new topic, each starts at 0.
-    partitions: Vec<PartitionEnd>,
-    groups: Vec<Moved>,
+    pub(super) partitions: Vec<PartitionEnd>,
+    pub(super) groups: Vec<Moved>,
 }
 
 const PARTITION_COLUMNS: &[Column] = &[
@@ -40,23 +36,6 @@ const GROUP_COLUMNS: &[Column] = &[
 ];
 
 impl Imported {
-    pub(super) fn new(
-        topic: &TopicName,
-        args: &ImportArgs,
-        contents: &Contents,
-        held: Option<Vec<u64>>,
-        groups: BTreeMap<String, Vec<Moved>>,
-    ) -> Self {
-        Self {
-            topic: topic.to_string(),
-            file: args.file.clone(),
-            records: contents.end.records,
-            resumed: held.into_iter().flatten().sum(),
-            partitions: contents.end.partitions.clone(),
-            groups: groups.into_values().flatten().collect(),
-        }
-    }
-
     /// Lists each partition's first offset in the file and in the topic, then the group offsets.
     pub(super) fn page(&self) -> Page {
         let row = |at: &PartitionEnd| {
@@ -69,13 +48,11 @@ impl Imported {
                 at.crc.to_string(),
             ]
         };
-        let page = Page::new().table(PARTITION_COLUMNS, self.partitions.iter().map(row));
-        let page = match self.groups.is_empty() {
-            true => page,
-            false => {
-                page.heading("Groups").table(GROUP_COLUMNS, self.groups.iter().map(Moved::cells))
-            }
-        };
+        let mut page = Page::new().table(PARTITION_COLUMNS, self.partitions.iter().map(row));
+        if !self.groups.is_empty() {
+            page =
+                page.heading("Groups").table(GROUP_COLUMNS, self.groups.iter().map(Moved::cells));
+        }
         let records = plural(self.records, "record");
         page.verdict(true, format!("{} holds {records}, verified against the backup", self.topic))
     }

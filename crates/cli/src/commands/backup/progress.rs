@@ -30,9 +30,3 @@ impl Progress {
         moves
     }
 }
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        self.bar.finish_and_clear();
-    }
-}

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io::BufRead;
 
-use tidelog_client::{Delivery, ProduceError, Producer, RecordMetadata};
+use tidelog_client::{Delivery, Producer};
 use tidelog_types::{Offset, TopicName};
 use tokio::task::yield_now;
 
@@ -100,15 +100,7 @@ impl<'a> Restore<'a> {
 }
 
 async fn wait((line, offset, delivery): (u64, Offset, Delivery)) -> Result<(), Failure> {
-    check(line, offset, delivery.await)
-}
-
-fn check(
-    line: u64,
-    offset: Offset,
-    outcome: Result<RecordMetadata, ProduceError>,
-) -> Result<(), Failure> {
-    let written = outcome.map_err(|error| failure(line, &error))?;
+    let written = delivery.await.map_err(|error| failure(line, &error))?;
     if written.offset == offset {
         return Ok(());
     }

@@ -9,7 +9,7 @@ use tidelog_types::{FeatureLevel, FeatureLevels};
 
 use crate::commands::topic::{TopicView, describe};
 use crate::connection::connect;
-use crate::terminal::{Column, Failure, Globals, Page, or_dash};
+use crate::terminal::{Column, Failure, Globals, or_dash};
 
 /// A broker with its replica and leader counts.
 #[derive(Debug, Serialize)]
@@ -59,9 +59,7 @@ const COLUMNS: &[Column] = &[
 
 pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
     let brokers = fetch(&connect(globals).await?).await?;
-    globals.output().items("cluster.brokers", &brokers, |_| {
-        Page::new().table(COLUMNS, brokers.iter().map(BrokerView::cells))
-    })?;
+    globals.output().table("cluster.brokers", &brokers, COLUMNS, BrokerView::cells)?;
     Ok(ExitCode::SUCCESS)
 }
 

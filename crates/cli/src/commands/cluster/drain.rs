@@ -10,7 +10,7 @@ use tidelog_types::BrokerId;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::connect;
-use crate::terminal::progress::Reporter;
+use crate::terminal::progress::Step;
 use crate::terminal::{Failure, Globals, Interrupt, Page, parse_duration, plural};
 
 /// How often to poll the drain's progress.
@@ -82,7 +82,7 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
     let id = args.broker;
     let mut interrupt = Interrupt::listen()?;
     let deadline = args.wait.map(|wait| Instant::now() + wait);
-    let mut step = Reporter::new().step("draining", replicas.into());
+    let mut step = Step::new("draining", replicas.into());
     let mut left = replicas;
     // The responding broker may have stale metadata, so only treat a missing drain as cancelled
     // after seeing it once.
@@ -112,12 +112,8 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
         if deadline.is_some_and(|deadline| Instant::now() + POLL_INTERVAL >= deadline) {
             return Err(with_resume_hint(Failure::new(format!("timed out with {rest}")), id));
         }
-        tokio::select! {
-            biased;
-            () = interrupt.requested() => {
-                return Err(with_resume_hint(Failure::new(format!("interrupted with {rest}")), id));
-            }
-            () = sleep(POLL_INTERVAL) => {}
+        if interrupt.race(sleep(POLL_INTERVAL)).await.is_none() {
+            return Err(with_resume_hint(Failure::new(format!("interrupted with {rest}")), id));
         }
     }
 }

@@ -81,10 +81,8 @@ async fn watch(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure
     let mut shown = None;
     let mut client = None;
     loop {
-        let health = match refresh(globals, &mut client).await {
-            Ok(health) => health,
-            Err(failure) => HealthView::unreachable(&failure),
-        };
+        let health = refresh(globals, &mut client).await;
+        let health = health.unwrap_or_else(|failure| HealthView::unreachable(&failure));
         let exit = health.exit();
         let healthy = health.healthy;
         if shown.as_ref().is_none_or(|shown| !health.is_equivalent(shown)) {
@@ -94,10 +92,8 @@ async fn watch(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure
         if healthy && args.exit_when_healthy {
             return Ok(ExitCode::SUCCESS);
         }
-        tokio::select! {
-            biased;
-            () = interrupt.requested() => return Ok(exit),
-            () = sleep(POLL_INTERVAL) => {}
+        if interrupt.race(sleep(POLL_INTERVAL)).await.is_none() {
+            return Ok(exit);
         }
     }
 }

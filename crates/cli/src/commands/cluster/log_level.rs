@@ -9,7 +9,7 @@ use tidelog_client::Client;
 use tidelog_client::admin::BrokerDescription;
 
 use crate::connection::connect;
-use crate::terminal::{Column, Failure, Globals, Outcomes, Page};
+use crate::terminal::{Column, Failure, Globals, Outcomes};
 
 /// Arguments of `cluster log-level`.
 #[derive(Args, Debug)]
@@ -61,9 +61,7 @@ pub(super) async fn run(globals: &Globals, args: &LogLevelArgs) -> Result<ExitCo
     let row = |changed: &Changed| {
         vec![changed.broker.to_string(), changed.filter.clone(), changed.previous.clone()]
     };
-    globals.output().items("cluster.log-level", &changed, |_| {
-        Page::new().table(COLUMNS, changed.iter().map(row))
-    })?;
+    globals.output().table("cluster.log-level", &changed, COLUMNS, row)?;
     outcomes.finish()
 }
 

@@ -19,7 +19,7 @@ pub(crate) use brokers::fetch as brokers;
 pub(crate) use health::fetch as health;
 pub(crate) use info::fetch as info;
 
-use crate::terminal::{Failure, Globals, block_on};
+use crate::terminal::{Failure, Globals};
 
 /// Inspect the cluster and manage its brokers.
 #[derive(Debug, Subcommand)]
@@ -47,18 +47,16 @@ pub(crate) enum ClusterCommand {
 }
 
 /// Runs a `cluster` subcommand.
-pub(crate) fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode, Failure> {
-    block_on(async {
-        match command {
-            ClusterCommand::Info => info::run(globals).await,
-            ClusterCommand::Health(args) => health::run(globals, &args).await,
-            ClusterCommand::CanStop(args) => can_stop::run(globals, &args).await,
-            ClusterCommand::Brokers => brokers::run(globals).await,
-            ClusterCommand::Drain(args) => drain::run(globals, &args).await,
-            ClusterCommand::Remove(args) => remove::run(globals, &args).await,
-            ClusterCommand::Rebalance(args) => rebalance::run(globals, &args).await,
-            ClusterCommand::FinalizeUpgrade(args) => finalize_upgrade::run(globals, &args).await,
-            ClusterCommand::LogLevel(args) => log_level::run(globals, &args).await,
-        }
-    })
+pub(crate) async fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode, Failure> {
+    match command {
+        ClusterCommand::Info => info::run(globals).await,
+        ClusterCommand::Health(args) => health::run(globals, &args).await,
+        ClusterCommand::CanStop(args) => can_stop::run(globals, &args).await,
+        ClusterCommand::Brokers => brokers::run(globals).await,
+        ClusterCommand::Drain(args) => drain::run(globals, &args).await,
+        ClusterCommand::Remove(args) => remove::run(globals, &args).await,
+        ClusterCommand::Rebalance(args) => rebalance::run(globals, &args).await,
+        ClusterCommand::FinalizeUpgrade(args) => finalize_upgrade::run(globals, &args).await,
+        ClusterCommand::LogLevel(args) => log_level::run(globals, &args).await,
+    }
 }

@@ -37,10 +37,9 @@ pub(super) async fn run(
     let partitions = begin::partitions(client, args).await?;
     let goal = Goal::of(client, args, partitions, zone).await?;
     let consumer = membership.consumer(client, args).build().await?;
-    let group = membership.group;
     let left = args.number.unwrap_or(u64::MAX);
     let mut printer = Printer { consumer, sink, goal, left };
-    let printed = printer.print(interrupt).await.map_err(|stop| stop.failure(&group));
+    let printed = printer.print(&membership.group, interrupt).await;
     // Close even after an error, to commit the printed records and release the partitions.
     let closed = printer.consumer.close().await.map_err(Failure::from);
     printed.and(closed)
@@ -55,14 +54,8 @@ struct Printer {
     left: u64,
 }
 
-/// Why printing ended too early.
-enum Stop {
-    Consumer(ConsumeError),
-    Other(Failure),
-}
-
 impl Printer {
-    async fn print(&mut self, interrupt: &mut Interrupt) -> Result<(), Stop> {
+    async fn print(&mut self, group: &GroupName, interrupt: &mut Interrupt) -> Result<(), Failure> {
         let mut polls = interval(POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while self.left > 0 && !interrupt.is_requested() {
@@ -73,7 +66,7 @@ impl Printer {
                 _ = polls.tick(), if self.goal.is_some() => None,
                 received = self.consumer.recv_batch(max, RECORDS_WAIT) => Some(received),
             };
-            match received.transpose().map_err(Stop::Consumer)? {
+            match received.transpose().map_err(|error| consume_failure(error, group))? {
                 Some(Some(batch)) => {
                     self.write(&batch)?;
                     self.goal.iter_mut().for_each(|goal| goal.observe(&self.consumer));
@@ -81,7 +74,7 @@ impl Printer {
                 Some(None) => return Ok(()),
                 None => {
                     if let Some(goal) = &mut self.goal {
-                        goal.refresh(&self.consumer).await.map_err(Stop::Other)?;
+                        goal.refresh(&self.consumer).await?;
                     }
                 }
             }
@@ -90,13 +83,13 @@ impl Printer {
             }
         }
         if self.left > 0 && self.goal.is_some() {
-            return Err(Stop::Other(Failure::new("interrupted before reaching --until")));
+            return Err(Failure::new("interrupted before reaching --until"));
         }
         Ok(())
     }
 
     /// Prints one partition's records up to its end offset, if any, and marks them for commit.
-    fn write(&mut self, batch: &[ConsumerRecord]) -> Result<(), Stop> {
+    fn write(&mut self, batch: &[ConsumerRecord]) -> Result<(), Failure> {
         let Some(first) = batch.first() else { return Ok(()) };
         let name = TopicPartition { topic: first.topic.clone(), partition: first.partition };
         let taken = |record: &&ConsumerRecord| {
@@ -104,7 +97,10 @@ impl Printer {
         };
         let count = batch.iter().take_while(taken).count();
         let (before, after) = batch.split_at(count);
-        self.print_all(before).map_err(|error| Stop::Other(error.into()))?;
+        for record in before {
+            self.sink.write(&consumed(record.clone().into_record()))?;
+        }
+        self.sink.flush()?;
         before.iter().for_each(ConsumerRecord::mark);
         self.left = self.left.saturating_sub(before.len() as u64);
         if !after.is_empty() {
@@ -113,36 +109,23 @@ impl Printer {
         }
         Ok(())
     }
-
-    fn print_all(&mut self, records: &[ConsumerRecord]) -> std::io::Result<()> {
-        for record in records {
-            self.sink.write(&consumed(record.clone().into_record()))?;
-        }
-        self.sink.flush()
-    }
 }
 
-impl Stop {
-    fn failure(self, group: &GroupName) -> Failure {
-        let error = match self {
-            Self::Other(failure) => return failure,
-            Self::Consumer(error) => error,
-        };
-        let outer = error.to_string();
-        match error {
-            ConsumeError::Partition(error @ ReadError::OffsetOutOfRange { .. }) => {
-                let group = shell_word(group.as_str());
-                let seek =
-                    format!("tidelog group seek {group} --to start --topic {}", error.partition());
-                Failure::from(error)
-                    .next_step(format!("reset the group to the earliest offset: {seek}"))
-            }
-            ConsumeError::Partition(error) => error.into(),
-            ConsumeError::Start { source, .. } | ConsumeError::Group { source, .. } => {
-                Failure::from(*source).at(|message| format!("{outer}: {message}"))
-            }
-            error => Failure::new(chain(&error)),
+fn consume_failure(error: ConsumeError, group: &GroupName) -> Failure {
+    let outer = error.to_string();
+    match error {
+        ConsumeError::Partition(error @ ReadError::OffsetOutOfRange { .. }) => {
+            let group = shell_word(group.as_str());
+            let seek =
+                format!("tidelog group seek {group} --to start --topic {}", error.partition());
+            Failure::from(error)
+                .next_step(format!("reset the group to the earliest offset: {seek}"))
         }
+        ConsumeError::Partition(error) => error.into(),
+        ConsumeError::Start { source, .. } | ConsumeError::Group { source, .. } => {
+            Failure::from(*source).at(|message| format!("{outer}: {message}"))
+        }
+        error => Failure::new(chain(&error)),
     }
 }
 

@@ -19,14 +19,10 @@ pub(crate) use stream::{consumed, print_records};
 use membership::Membership;
 
 use crate::connection::connect;
-use crate::terminal::{Failure, Globals, Interrupt, block_on};
+use crate::terminal::{Failure, Globals, Interrupt};
 
 /// Prints the records of topics.
-pub(crate) fn run(globals: &Globals, args: ConsumeArgs) -> Result<ExitCode, Failure> {
-    block_on(consume(globals, &args))
-}
-
-async fn consume(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Failure> {
+pub(crate) async fn run(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Failure> {
     let membership = Membership::of(args, globals.zone())?;
     let client = connect(globals).await?;
     // With `--until`, a closed stdout must not count as an interrupt: the caller has to learn

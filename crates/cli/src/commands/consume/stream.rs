@@ -1,6 +1,6 @@
 //! Copies records from a reader to stdout.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::task::Poll;
@@ -40,11 +40,8 @@ pub(crate) async fn print_records(
                 Poll::Ready(received) => received,
                 Poll::Pending => {
                     sink.flush()?;
-                    tokio::select! {
-                        biased;
-                        () = interrupt.requested() => continue,
-                        received = receive => received,
-                    }
+                    let Some(received) = interrupt.race(receive).await else { continue };
+                    received
                 }
             }
         };

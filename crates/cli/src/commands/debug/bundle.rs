@@ -14,8 +14,6 @@ use tokio::time::timeout;
 use super::archive::Archive;
 use super::{cluster, data};
 use crate::commands::version;
-use crate::terminal::output::{json_item, json_items};
-use crate::terminal::progress::Reporter;
 use crate::terminal::{Exit, Failure, Globals, Page, plural};
 
 /// The timeout for each part, so that one unresponsive broker cannot block the bundle.
@@ -75,10 +73,9 @@ pub(super) async fn run(globals: &Globals, args: &BundleArgs) -> Result<ExitCode
         ))
     });
     let archive = Archive::create(&path).map_err(|error| not_written(&path, &error))?;
-    let mut bundle =
-        Bundle { archive, path, parts: 0, missing: Vec::new(), reporter: Reporter::new() };
+    let mut bundle = Bundle { archive, path, parts: 0, missing: Vec::new() };
     bundle.put("README.txt".to_owned(), Ok(README.into()))?;
-    bundle.put("version.json".to_owned(), version::json().map_err(Failure::from))?;
+    bundle.put("version.json".to_owned(), version::json())?;
     cluster::gather(globals, &mut bundle).await?;
     if let Some(dir) = &args.data {
         data::gather(dir, &mut bundle)?;
@@ -92,7 +89,6 @@ pub(super) struct Bundle {
     path: PathBuf,
     parts: u64,
     missing: Vec<Missing>,
-    reporter: Reporter,
 }
 
 impl Bundle {
@@ -118,7 +114,7 @@ impl Bundle {
         match part {
             Ok(bytes) => {
                 self.archive.add(&name, &bytes).map_err(not_written)?;
-                self.reporter.say(&format!("{name}: {}", HumanBytes(bytes.len() as u64)));
+                eprintln!("{name}: {}", HumanBytes(bytes.len() as u64));
                 self.parts += 1;
             }
             Err(failure) => {
@@ -127,7 +123,7 @@ impl Bundle {
                 self.archive
                     .add(&format!("{name}.error.txt"), line.as_bytes())
                     .map_err(not_written)?;
-                self.reporter.say(&format!("{name}: missing: {reason}"));
+                eprintln!("{name}: missing: {reason}");
                 self.missing.push(Missing { part: name, reason });
             }
         }
@@ -160,16 +156,6 @@ impl Bundled {
             ),
         }
     }
-}
-
-/// Serializes a part in the same JSON format as the corresponding command.
-pub(super) fn json<T: Serialize>(kind: &'static str, item: &T) -> Result<Vec<u8>, Failure> {
-    json_item(kind, item).map_err(Failure::from)
-}
-
-/// Like [`json`], for a list.
-pub(super) fn json_list<T: Serialize>(kind: &'static str, items: &[T]) -> Result<Vec<u8>, Failure> {
-    json_items(kind, items).map_err(Failure::from)
 }
 
 fn not_written(path: &Path, error: &io::Error) -> Failure {

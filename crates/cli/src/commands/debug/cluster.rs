@@ -9,12 +9,13 @@ use tidelog_client::Client;
 use tidelog_client::admin::{BrokerDescription, Listener};
 use tokio::net::lookup_host;
 
-use super::bundle::{Bundle, json, json_list};
+use super::bundle::Bundle;
 use crate::commands::group::{GroupView, PartitionLag};
 use crate::commands::topic::{TopicView, describe_with_offsets};
 use crate::commands::{cluster, group, partition};
 use crate::connection::connect;
 use crate::lab::local::http_get;
+use crate::terminal::output::{json, json_list};
 use crate::terminal::{Failure, Globals};
 
 /// The timeout for fetching a broker's metrics.

@@ -8,7 +8,8 @@ use serde::Serialize;
 use tidelog_log::disk::OsDisk;
 use tidelog_log::dump;
 
-use super::bundle::{Bundle, json, json_list};
+use super::bundle::Bundle;
+use crate::terminal::output::{json, json_list};
 use crate::terminal::{Failure, chain};
 
 /// The broker's identity file, which contains no secrets.

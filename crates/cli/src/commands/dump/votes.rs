@@ -8,7 +8,7 @@ use tidelog_log::disk::OsDisk;
 use tidelog_log::{VoteRecord, dump};
 use tidelog_types::RaftGroupId;
 
-use crate::terminal::{Column, Failure, Globals, Page, or_dash};
+use crate::terminal::{Column, Failure, Globals, or_dash};
 
 /// A broker's persistent state for one Raft group.
 #[derive(Debug, Serialize)]
@@ -34,9 +34,7 @@ const COLUMNS: &[Column] = &[
 pub(super) fn run(globals: &Globals, file: &Path) -> Result<ExitCode, Failure> {
     let groups = dump::votes(&OsDisk, file).map_err(|error| super::not_opened(&error))?;
     let votes = views(&groups);
-    globals.output().items("dump.votes", &votes, |_| {
-        Page::new().table(COLUMNS, votes.iter().map(VoteView::cells))
-    })?;
+    globals.output().table("dump.votes", &votes, COLUMNS, VoteView::cells)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -9,7 +9,7 @@ use tidelog_types::{GroupName, Offset, TopicPartition};
 use super::args::{DeleteOffsetsArgs, Selector};
 use super::name::group_name;
 use crate::connection::{connect, select_partitions};
-use crate::terminal::{Column, Failure, Globals, Outcomes, Page, confirm, plural, shell_word};
+use crate::terminal::{Column, Failure, Globals, Outcomes, confirm, plural, shell_word};
 
 /// A committed offset that was deleted.
 #[derive(Debug, Serialize)]
@@ -44,9 +44,7 @@ pub(super) async fn run(globals: &Globals, args: &DeleteOffsetsArgs) -> Result<E
         }
     }
     if !deleted.is_empty() {
-        globals.output().items("group.delete-offsets", &deleted, |_| {
-            Page::new().table(COLUMNS, deleted.iter().map(Deleted::cells))
-        })?;
+        globals.output().table("group.delete-offsets", &deleted, COLUMNS, Deleted::cells)?;
     }
     outcomes.finish()
 }

@@ -57,16 +57,13 @@ async fn watch(
             ticks.tick().await;
             admin.describe_group(&args.group).await
         };
-        tokio::select! {
-            biased;
-            () = interrupt.requested() => return Ok(ExitCode::SUCCESS),
-            described = refresh => match described {
-                Ok(info) => next = Some(info),
-                Err(error) if error.is_retriable() => {
-                    writeln!(io::stderr(), "{}", Failure::from(error))?;
-                }
-                Err(error) => return Err(error.into()),
-            },
+        match interrupt.race(refresh).await {
+            None => return Ok(ExitCode::SUCCESS),
+            Some(Ok(info)) => next = Some(info),
+            Some(Err(error)) if error.is_retriable() => {
+                writeln!(io::stderr(), "{}", Failure::from(error))?;
+            }
+            Some(Err(error)) => return Err(error.into()),
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::view::state;
 use crate::connection::connect;
-use crate::terminal::{Column, Failure, Globals, Page, or_dash};
+use crate::terminal::{Column, Failure, Globals, or_dash};
 
 /// How long measuring the lag of all groups may take. An offline partition must not hold up the list.
 const LAG_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,9 +42,7 @@ pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
     let groups = stream::iter(groups).map(|group| Listed::measure(&admin, group, deadline));
     let mut groups: Vec<Listed> = groups.buffer_unordered(CONCURRENCY).collect().await;
     groups.sort_by(|a, b| a.group.cmp(&b.group));
-    globals.output().items("group.list", &groups, |_| {
-        Page::new().table(COLUMNS, groups.iter().map(Listed::cells))
-    })?;
+    globals.output().table("group.list", &groups, COLUMNS, Listed::cells)?;
     Ok(ExitCode::SUCCESS)
 }
 

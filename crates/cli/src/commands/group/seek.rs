@@ -12,7 +12,7 @@ use super::args::{SeekArgs, Selector};
 use super::name::group_name;
 use crate::connection::{connect, select_partitions};
 use crate::terminal::position::To;
-use crate::terminal::{Column, Failure, Globals, Outcomes, Page, Zone, confirm, or_dash, plural};
+use crate::terminal::{Column, Failure, Globals, Outcomes, Zone, confirm, or_dash, plural};
 
 /// Tells the user that a validation error left all offsets unchanged.
 const UNCHANGED: &str = "no offsets were changed";
@@ -72,8 +72,7 @@ pub(super) async fn run(globals: &Globals, args: &SeekArgs) -> Result<ExitCode, 
 }
 
 fn print(globals: &Globals, resets: &[OffsetReset]) -> Result<(), Failure> {
-    let page = |_| Page::new().table(COLUMNS, resets.iter().map(OffsetReset::cells));
-    Ok(globals.output().items("group.seek", resets, page)?)
+    Ok(globals.output().table("group.seek", resets, COLUMNS, OffsetReset::cells)?)
 }
 
 /// Converts `--to` to a position, rejecting negative offsets.
@@ -118,17 +117,15 @@ async fn partitions(
 fn plan(
     reset: PerItem<TopicPartition, OffsetChange>,
 ) -> Result<Vec<(TopicPartition, OffsetChange)>, Failure> {
-    let (mut plan, mut first, mut failed) = (Vec::new(), None, 0);
+    let (mut plan, mut errors) = (Vec::new(), Vec::new());
     for (at, reset) in reset {
         match reset {
             Ok(reset) => plan.push((at, reset)),
-            Err(error) => {
-                failed += 1;
-                first.get_or_insert(error);
-            }
+            Err(error) => errors.push(error),
         }
     }
-    let Some(error) = first else { return Ok(plan) };
+    let failed = errors.len() as u64;
+    let Some(error) = errors.into_iter().next() else { return Ok(plan) };
     let out_of_range = error.code() == Some(ErrorCode::OffsetOutOfRange);
     let failure = Failure::from(error).at(|message| match failed {
         1 => message.to_owned(),

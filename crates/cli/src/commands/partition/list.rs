@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::args::ListArgs;
 use crate::commands::topic::{PartitionView, describe_with_offsets};
 use crate::connection::connect;
-use crate::terminal::{Column, Failure, Globals, Page, ids, or_dash};
+use crate::terminal::{Column, Failure, Globals, ids, or_dash};
 
 /// A partition and its topic.
 #[derive(Debug, Serialize)]
@@ -36,9 +36,7 @@ pub(super) async fn run(globals: &Globals, args: &ListArgs) -> Result<ExitCode, 
         let topic = name.to_string();
         listed.extend(partitions.map(|partition| Listed { topic: topic.clone(), partition }));
     }
-    globals.output().items("partition.list", &listed, |_| {
-        Page::new().table(COLUMNS, listed.iter().map(Listed::cells))
-    })?;
+    globals.output().table("partition.list", &listed, COLUMNS, Listed::cells)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -12,7 +12,7 @@ use tidelog_types::{LogIndex, TopicPartition};
 use tokio::time::timeout;
 
 use super::args::RaftArgs;
-use crate::connection::{connect, replicas};
+use crate::connection::{broker_addresses, connect, replicas};
 use crate::terminal::{Column, Failure, Globals, Page, chain, or_dash};
 
 /// The timeout per replica, so that a dead broker does not block the output.
@@ -66,13 +66,10 @@ pub(super) async fn run(globals: &Globals, args: &RaftArgs) -> Result<ExitCode, 
     let admin = client.admin();
     let name = &args.partition;
     let replicas = replicas(&admin, name).await?;
-    let brokers = admin.cluster().await?.brokers;
-    let address = |id: &BrokerId| {
-        brokers.iter().find(|broker| broker.id == *id).map(|broker| broker.address.clone())
-    };
+    let addresses = broker_addresses(&admin).await?;
     let partitions = std::slice::from_ref(name);
     let requests =
-        replicas.iter().map(|id| describe_on_broker(&admin, *id, address(id), partitions));
+        replicas.iter().map(|id| describe_on_broker(&admin, *id, addresses.get(id), partitions));
     let responses: Vec<_> =
         join_all(requests).await.into_iter().flatten().map(|(_, it)| it).collect();
     let group = RaftGroupView::new(name, &responses);
@@ -95,12 +92,10 @@ pub(crate) async fn describe_all(client: &Client) -> Result<Vec<RaftGroupView>, 
             }
         }
     }
-    let brokers = admin.cluster().await?.brokers;
-    let address = |id: BrokerId| {
-        brokers.iter().find(|broker| broker.id == id).map(|broker| broker.address.clone())
-    };
-    let requests =
-        on.iter().map(|(id, partitions)| describe_on_broker(&admin, *id, address(*id), partitions));
+    let addresses = broker_addresses(&admin).await?;
+    let requests = on
+        .iter()
+        .map(|(id, partitions)| describe_on_broker(&admin, *id, addresses.get(id), partitions));
     let mut responses: BTreeMap<TopicPartition, Vec<Response>> = BTreeMap::new();
     for (partition, response) in join_all(requests).await.into_iter().flatten() {
         responses.entry(partition).or_default().push(response);
@@ -111,12 +106,12 @@ pub(crate) async fn describe_all(client: &Client) -> Result<Vec<RaftGroupView>, 
 async fn describe_on_broker(
     admin: &Admin,
     id: BrokerId,
-    address: Option<String>,
+    address: Option<&String>,
     partitions: &[TopicPartition],
 ) -> Vec<(TopicPartition, Response)> {
     let mut reported = Vec::with_capacity(partitions.len());
     for some in partitions.chunks(PARTITIONS_PER_CALL) {
-        let problem = match &address {
+        let problem = match address {
             None => "the broker's address is unknown".to_owned(),
             Some(address) => {
                 let call = admin.describe_rafts_at(address, some.to_vec());

@@ -9,7 +9,7 @@ use tidelog_client::BrokerId;
 use tidelog_client::admin::{Admin, ScrubReport};
 
 use super::args::ScrubArgs;
-use crate::connection::{connect, replicas};
+use crate::connection::{broker_addresses, connect, replicas};
 use crate::terminal::{Column, Exit, Failure, Globals, Page, chain};
 
 /// Effectively no timeout: a replica may fill a whole disk, and the user can press Ctrl-C.
@@ -54,11 +54,8 @@ pub(super) async fn run(globals: &Globals, args: &ScrubArgs) -> Result<ExitCode,
         }
         None => replicas,
     };
-    let brokers = admin.cluster().await?.brokers;
-    let address = |id: BrokerId| {
-        brokers.iter().find(|broker| broker.id == id).map(|broker| broker.address.clone())
-    };
-    let requests = requests.into_iter().map(|id| scrub(&admin, id, address(id), args));
+    let addresses = broker_addresses(&admin).await?;
+    let requests = requests.into_iter().map(|id| scrub(&admin, id, addresses.get(&id), args));
     let report = Report {
         topic: name.topic.to_string(),
         partition: name.partition.0,
@@ -77,12 +74,12 @@ pub(super) async fn run(globals: &Globals, args: &ScrubArgs) -> Result<ExitCode,
 async fn scrub(
     admin: &Admin,
     id: BrokerId,
-    address: Option<String>,
+    address: Option<&String>,
     args: &ScrubArgs,
 ) -> ScrubResult {
     let rate = args.rate.map_or(0, |mb| u64::from(mb) * 1_000_000);
     let reported = match address {
-        Some(address) => admin.scrub_at(&address, &args.partition, rate, TIMEOUT).await,
+        Some(address) => admin.scrub_at(address, &args.partition, rate, TIMEOUT).await,
         None => return ScrubResult::new(id, Err("the broker's address is unknown".to_owned())),
     };
     ScrubResult::new(id, reported.map_err(|error| chain(&error)))

@@ -16,22 +16,14 @@ use line_format::LineFormat;
 use sender::RecordSender;
 
 use crate::connection::{connect, limits};
-use crate::terminal::{Failure, Globals, Interrupt, block_on};
+use crate::terminal::{Failure, Globals, Interrupt};
 
 /// The size of the buffer for unacknowledged records. It is raised if one record may be larger.
 const BUFFER_BYTES_MIN: usize = 32 << 20;
 
 /// Produces the records on stdin and prints their partitions and offsets.
-pub(crate) fn run(globals: &Globals, args: ProduceArgs) -> Result<ExitCode, Failure> {
+pub(crate) async fn run(globals: &Globals, args: &ProduceArgs) -> Result<ExitCode, Failure> {
     let line_format = args.line_format().map_err(Failure::usage)?;
-    block_on(produce(globals, &args, line_format))
-}
-
-async fn produce(
-    globals: &Globals,
-    args: &ProduceArgs,
-    line_format: LineFormat,
-) -> Result<ExitCode, Failure> {
     let output = globals.output();
     let client = connect(globals).await?;
     // Describe the topic before reading stdin, so that a mistyped name does not consume any input.
@@ -47,7 +39,7 @@ async fn produce(
     let mut interrupt = Interrupt::listen()?;
     let mut sender = RecordSender::new(producer, args.topic.clone(), limits.partitions, output);
     match (line_format, args.tombstone) {
-        (LineFormat::Value(input), true) => sender.tombstone(input).await?,
+        (LineFormat::Value(input), true) => sender.tombstone(input).await,
         (line_format, _) => {
             sender.send_all(stdin::read(line_format, args.encoding())?, &mut interrupt).await?
         }

@@ -57,9 +57,8 @@ impl RecordSender {
     }
 
     /// Sends one record without a value.
-    pub(super) async fn tombstone(&mut self, input: Input) -> Result<(), Failure> {
+    pub(super) async fn tombstone(&mut self, input: Input) {
         self.enqueue(Numbered { line: 0, input }).await;
-        Ok(())
     }
 
     /// Sends records until the input ends, a record fails, or the user interrupts.

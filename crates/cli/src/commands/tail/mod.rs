@@ -12,7 +12,7 @@ use crate::commands::consume::{BoundedReader, RecordFormat, Sink, consumed, prin
 use crate::connection::offsets::last_records;
 use crate::connection::{connect, select_partitions};
 use crate::terminal::record::Consumed;
-use crate::terminal::{Failure, Globals, Interrupt, block_on};
+use crate::terminal::{Failure, Globals, Interrupt};
 
 /// The maximum for `-n`. The records are kept in memory until all partitions have been read.
 const NUMBER_MAX: u64 = 10_000;
@@ -37,28 +37,18 @@ pub(crate) struct TailArgs {
 }
 
 /// Prints the last records of a topic and follows it.
-pub(crate) fn run(globals: &Globals, args: TailArgs) -> Result<ExitCode, Failure> {
-    block_on(tail(globals, &args))
-}
-
-async fn tail(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
+pub(crate) async fn run(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let mut interrupt = Interrupt::listen_with_stdout()?;
     let partitions = select_partitions(&client, &args.topic, &[]).await?;
-    let ranges = tokio::select! {
-        biased;
-        () = interrupt.requested() => return Ok(ExitCode::SUCCESS),
-        ranges = last_records(&client, &partitions, args.number) => ranges?,
-    };
+    let ranges = interrupt.race(last_records(&client, &partitions, args.number)).await;
+    let Some(ranges) = ranges.transpose()? else { return Ok(ExitCode::SUCCESS) };
 
     let number = usize::try_from(args.number).unwrap_or(usize::MAX);
     let mut last = Vec::new();
     for (partition, range) in partitions.iter().zip(&ranges) {
-        let read = tokio::select! {
-            biased;
-            () = interrupt.requested() => return Ok(ExitCode::SUCCESS),
-            read = read(&client, partition, range.start, range.end) => read?,
-        };
+        let read = interrupt.race(read(&client, partition, range.start, range.end)).await;
+        let Some(read) = read.transpose()? else { return Ok(ExitCode::SUCCESS) };
         // Merge after each partition to bound memory: a record dropped here cannot be among the
         // newest overall.
         last = newest::newest(vec![last, read], number);

@@ -10,7 +10,7 @@ use tidelog_types::TopicName;
 use super::args::CreateArgs;
 use super::config_value::warn_if_ignored;
 use crate::connection::connect;
-use crate::terminal::{Column, Failure, Globals, Outcomes, Page, or_dash};
+use crate::terminal::{Column, Failure, Globals, Outcomes, or_dash};
 
 /// A topic that was created or already existed.
 #[derive(Debug, Serialize)]
@@ -35,29 +35,21 @@ pub(super) async fn run(globals: &Globals, args: &CreateArgs) -> Result<ExitCode
     let mut outcomes = Outcomes::default();
     let mut created = Vec::new();
     for (name, result) in results {
-        match result {
+        let name = name.to_string();
+        created.extend(outcomes.record(match result {
             Ok(topic) => {
-                created.push(Created {
-                    name: name.to_string(),
-                    id: topic.id.map(|id| id.to_string()),
-                    partitions: Some(topic.partitions),
-                    created: true,
-                });
-                outcomes.succeed();
+                let id = topic.id.map(|id| id.to_string());
+                Ok(Created { name, id, partitions: Some(topic.partitions), created: true })
             }
             Err(error) if args.if_not_exists && exists(&error) => {
-                let name = name.to_string();
-                created.push(Created { name, id: None, partitions: None, created: false });
-                outcomes.succeed();
+                Ok(Created { name, id: None, partitions: None, created: false })
             }
-            Err(error) => outcomes.fail(error.into()),
-        }
+            Err(error) => Err(error),
+        }));
     }
     if !created.is_empty() {
         warn_if_ignored(globals.color(), args.configs.iter().map(|(key, _)| key));
-        globals.output().items("topic.create", &created, |_| {
-            Page::new().table(COLUMNS, created.iter().map(Created::cells))
-        })?;
+        globals.output().table("topic.create", &created, COLUMNS, Created::cells)?;
     }
     outcomes.finish()
 }

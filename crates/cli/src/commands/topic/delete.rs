@@ -8,7 +8,7 @@ use super::args::DeleteArgs;
 use super::load::describe_with_offsets;
 use super::view::TopicView;
 use crate::connection::connect;
-use crate::terminal::{Column, Failure, Globals, Outcomes, Page, confirm, plural};
+use crate::terminal::{Column, Failure, Globals, Outcomes, confirm, plural};
 
 /// A topic that was deleted.
 #[derive(Debug, Serialize)]
@@ -45,9 +45,7 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
     for (name, result) in client.admin().delete_topics(names).await? {
         deleted.extend(outcomes.record(result).map(|()| Deleted { name: name.to_string() }));
     }
-    globals.output().items("topic.delete", &deleted, |_| {
-        Page::new().table(COLUMNS, deleted.iter().map(|topic| vec![topic.name.clone()]))
-    })?;
+    globals.output().table("topic.delete", &deleted, COLUMNS, |topic| vec![topic.name.clone()])?;
     outcomes.finish()
 }
 

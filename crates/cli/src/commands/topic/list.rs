@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::load::describe_all;
 use super::view::TopicView;
 use crate::connection::connect;
-use crate::terminal::{Column, Failure, Globals, Page, or_dash};
+use crate::terminal::{Column, Failure, Globals, or_dash};
 
 /// How long a broker may take to report its replicas. A hung broker must not block the list.
 const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,9 +48,7 @@ pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
     let topics = describe_all(&client).await?;
     let sizes = replica_sizes(&client.admin()).await?;
     let rows: Vec<Row> = topics.into_iter().map(|topic| Row::new(topic, &sizes)).collect();
-    globals
-        .output()
-        .items("topic.list", &rows, |_| Page::new().table(COLUMNS, rows.iter().map(Row::cells)))?;
+    globals.output().table("topic.list", &rows, COLUMNS, Row::cells)?;
     Ok(ExitCode::SUCCESS)
 }
 

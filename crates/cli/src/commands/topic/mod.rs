@@ -26,25 +26,21 @@ pub(crate) use planned_move::{MOVES, Move};
 pub(crate) use view::{PartitionView, TopicView};
 
 use crate::commands::backup;
-use crate::terminal::{Failure, Globals, block_on};
+use crate::terminal::{Failure, Globals};
 
 /// Runs a `topic` subcommand.
-pub(crate) fn run(globals: &Globals, command: TopicCommand) -> Result<ExitCode, Failure> {
-    block_on(async {
-        match command {
-            TopicCommand::Create(args) => create::run(globals, &args).await,
-            TopicCommand::List => list::run(globals).await,
-            TopicCommand::Describe(args) => describe::run(globals, &args).await,
-            TopicCommand::Delete(args) => delete::run(globals, &args).await,
-            TopicCommand::AddPartitions(args) => add_partitions::run(globals, &args).await,
-            TopicCommand::SetReplicationFactor(args) => {
-                replication_factor::run(globals, &args).await
-            }
-            TopicCommand::Trim(args) => trim::run(globals, &args).await,
-            TopicCommand::Config(args) => config::run(globals, &args).await,
-            TopicCommand::Defaults(args) => defaults::run(globals, &args).await,
-            TopicCommand::Export(args) => backup::export(globals, &args).await,
-            TopicCommand::Import(args) => backup::import(globals, &args).await,
-        }
-    })
+pub(crate) async fn run(globals: &Globals, command: TopicCommand) -> Result<ExitCode, Failure> {
+    match command {
+        TopicCommand::Create(args) => create::run(globals, &args).await,
+        TopicCommand::List => list::run(globals).await,
+        TopicCommand::Describe(args) => describe::run(globals, &args).await,
+        TopicCommand::Delete(args) => delete::run(globals, &args).await,
+        TopicCommand::AddPartitions(args) => add_partitions::run(globals, &args).await,
+        TopicCommand::SetReplicationFactor(args) => replication_factor::run(globals, &args).await,
+        TopicCommand::Trim(args) => trim::run(globals, &args).await,
+        TopicCommand::Config(args) => config::run(globals, &args).await,
+        TopicCommand::Defaults(args) => defaults::run(globals, &args).await,
+        TopicCommand::Export(args) => backup::export(globals, &args).await,
+        TopicCommand::Import(args) => backup::import(globals, &args).await,
+    }
 }

@@ -10,7 +10,7 @@ use tidelog_types::{ErrorCode, Offset, TopicPartition};
 use super::args::TrimArgs;
 use crate::connection::{connect, offsets, select_partitions};
 use crate::terminal::position::To;
-use crate::terminal::{Column, Failure, Globals, Outcomes, Page, confirm, plural};
+use crate::terminal::{Column, Failure, Globals, Outcomes, confirm, plural};
 
 /// The planned trim of one partition.
 struct Plan {
@@ -69,8 +69,7 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
     for ((partition, result), before) in results.into_iter().zip(starts) {
         let result = result.map_err(|error| {
             let failure = Failure::from(error).at(|why| format!("{partition}: {why}"));
-            let is_past_end = failure.is(ErrorCode::OffsetOutOfRange);
-            if is_past_end { failure.next_step(TRIM_ALL_HINT) } else { failure }
+            failure.next_step_for(ErrorCode::OffsetOutOfRange, TRIM_ALL_HINT)
         });
         trimmed.extend(outcomes.record(result).map(|log_start| Trimmed {
             topic: partition.topic.to_string(),
@@ -83,8 +82,7 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
         let name = format!("{}/{}", done.topic, done.partition);
         vec![name, done.log_start.to_string(), done.deleted.to_string()]
     };
-    let page = |_| Page::new().table(COLUMNS, trimmed.iter().map(row));
-    globals.output().items("topic.trim", &trimmed, page)?;
+    globals.output().table("topic.trim", &trimmed, COLUMNS, row)?;
     outcomes.finish()
 }
 

@@ -6,10 +6,9 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use clap::Args;
 use tidelog_client::admin::OffsetAt;
-use tidelog_client::{Client, PartitionId, Position, Reader, RecordMetadata, Until};
+use tidelog_client::{Client, Position, Reader};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -18,9 +17,9 @@ use super::measured::{Measured, Rate};
 use super::options::LoadArgs;
 use super::payload::Payloads;
 use super::progress::{Counter, with_progress};
-use super::source::{Plan, Workload};
+use super::source::Plan;
 use super::topic::{Topic, with_topic};
-use super::verify::{bytes_of, next_batch};
+use super::verify::{bytes_of, next_batch, read_to_end};
 use crate::connection::connect;
 use crate::terminal::{Failure, Globals};
 
@@ -76,7 +75,8 @@ async fn read_existing_topic(
         return Err(Failure::new(format!("topic {} is empty", topic.name)));
     }
     let wanted = args.records.unwrap_or(u64::MAX);
-    measure(globals, topic, args, there.min(wanted), wanted).await
+    let measured = measure(globals, topic, args, there.min(wanted), wanted).await?;
+    Ok(Measured { value_bytes: None, ..measured })
 }
 
 async fn read_new_topic(
@@ -85,38 +85,18 @@ async fn read_new_topic(
     args: &ConsumeArgs,
 ) -> Result<Measured, Failure> {
     let records = args.records.unwrap_or(RECORDS);
-    fill(globals, topic, &args.load, records).await?;
+    let clients = args.load.connect(globals).await?;
+    let payloads = Payloads::random(args.load.size);
+    let plan = Plan { records: Some(records), ..Plan::new(topic) };
+    let sources = plan.start(&clients, |_| payloads.clone()).await?;
+    with_progress("filling", records, &plan.counter, sources.join()).await?;
+    drop(clients);
     let measured = measure(globals, topic, args, records, u64::MAX).await?;
     if measured.rate.records != records {
         let read = measured.rate.records;
         return Err(Failure::new(format!("read {read} records, but {records} were written")));
     }
-    Ok(Measured { value_bytes: Some(args.load.size), ..measured })
-}
-
-async fn fill(
-    globals: &Globals,
-    topic: &Topic,
-    load: &LoadArgs,
-    records: u64,
-) -> Result<(), Failure> {
-    let clients = load.connect(globals).await?;
-    let payloads = Payloads::random(load.size);
-    let plan = Plan { records: Some(records), ..Plan::new(topic) };
-    let sources = plan.start(&clients, |_, _| Prefill(payloads.clone())).await?;
-    with_progress("filling", records, &plan.counter, sources.join()).await?;
-    Ok(())
-}
-
-/// The workload that fills the topic before the measurement.
-struct Prefill(Payloads);
-
-impl Workload for Prefill {
-    fn value(&mut self, number: u64) -> Bytes {
-        self.0.of(number)
-    }
-
-    fn acked(&mut self, _: u64, _: Instant, _: &RecordMetadata) {}
+    Ok(measured)
 }
 
 /// Reads until the end, or until all clients together have `wanted` records.
@@ -132,7 +112,8 @@ async fn measure(
     let begun = Instant::now();
     let mut readers = JoinSet::new();
     for (number, client) in (0..).zip(&clients) {
-        let reader = reader(client, topic, number, args.load.clients).await?;
+        let own = (number..topic.partitions).step_by(args.load.clients as usize);
+        let reader = read_to_end(client, topic, own.map(|own| (own, Position::Earliest))).await?;
         readers.spawn(read(reader, Arc::clone(&counter), wanted));
     }
     let all = async {
@@ -144,24 +125,7 @@ async fn measure(
         Ok::<_, Failure>(waits)
     };
     let waits = with_progress("reading", total, &counter, all).await?;
-    Ok(Measured {
-        topic: topic.name.to_string(),
-        partitions: topic.partitions,
-        clients: args.load.clients,
-        value_bytes: None,
-        rate: Rate::new(counter.records(), counter.bytes(), begun.elapsed()),
-        latency: waits.percentiles(),
-        verified: None,
-    })
-}
-
-/// Creates a reader for the partitions `p` with `p % of == number`.
-async fn reader(client: &Client, topic: &Topic, number: u32, of: u32) -> Result<Reader, Failure> {
-    let own = (number..topic.partitions).step_by(of as usize).map(PartitionId);
-    let reader = own.fold(client.reader().until(Until::End), |reader, partition| {
-        reader.partition(topic.name.clone(), partition, Position::Earliest)
-    });
-    Ok(reader.build().await?)
+    Ok(Measured::new(topic, &args.load, Rate::new(&counter, begun.elapsed()), &waits))
 }
 
 async fn read(

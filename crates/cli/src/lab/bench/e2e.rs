@@ -12,7 +12,7 @@ use bytes::Bytes;
 use clap::Args;
 use rand::RngCore;
 use tidelog_client::admin::OffsetAt;
-use tidelog_client::{Client, Offset, PartitionId, Position, ReadRecord, Reader, RecordMetadata};
+use tidelog_client::{Client, Offset, PartitionId, Position, ReadRecord, Reader};
 use tokio::time::Instant;
 
 use super::latency::Latencies;
@@ -77,9 +77,9 @@ async fn measure(
         ..Plan::new(topic)
     };
     let sources =
-        plan.start(&clients, |client, _| Stamped { run, client, payloads: payloads.clone() });
+        plan.start(&clients, |client| Stamped { run, client, payloads: payloads.clone() });
     let sources = sources.await?;
-    let mut received = Received::new(run, args, sources.schedule());
+    let mut received = Received::new(run, args, sources.schedule);
     let sent = async {
         let (_, took) = sources.join().await?;
         Ok::<_, Failure>((topic.offsets(client, OffsetAt::Latest).await?, took))
@@ -97,15 +97,7 @@ async fn measure(
         received.note(next_batch(&mut reader).await?.as_deref())?;
     }
     received.all()?;
-    Ok(Measured {
-        topic: topic.name.to_string(),
-        partitions: topic.partitions,
-        clients: args.load.clients,
-        value_bytes: Some(args.load.size),
-        rate: Rate::new(plan.counter.records(), plan.counter.bytes(), took),
-        latency: received.latencies.percentiles(),
-        verified: None,
-    })
+    Ok(Measured::new(topic, &args.load, Rate::new(&plan.counter, took), &received.latencies))
 }
 
 /// Creates a reader that tails all partitions from the given offsets.
@@ -136,8 +128,6 @@ impl Workload for Stamped {
         let Self { run, client, ref payloads } = *self;
         Stamp { run, client, number }.on(payloads)
     }
-
-    fn acked(&mut self, _: u64, _: Instant, _: &RecordMetadata) {}
 }
 
 /// Tracks which records of each client have been received.

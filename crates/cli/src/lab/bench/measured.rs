@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::latency::Percentiles;
+use super::latency::{Latencies, Percentiles};
+use super::options::LoadArgs;
+use super::progress::Counter;
+use super::topic::Topic;
 use crate::terminal::Page;
 
 /// The throughput of a run.
@@ -20,7 +23,8 @@ pub(super) struct Rate {
 }
 
 impl Rate {
-    pub(super) fn new(records: u64, bytes: u64, took: Duration) -> Self {
+    pub(super) fn new(counter: &Counter, took: Duration) -> Self {
+        let (records, bytes) = (counter.records(), counter.bytes());
         let seconds = took.as_secs_f64();
         Self {
             records,
@@ -61,6 +65,19 @@ pub(super) struct Measured {
 }
 
 impl Measured {
+    /// The results of a run that wrote the records itself and did not verify them.
+    pub(super) fn new(topic: &Topic, load: &LoadArgs, rate: Rate, latencies: &Latencies) -> Self {
+        Self {
+            topic: topic.name.to_string(),
+            partitions: topic.partitions,
+            clients: load.clients,
+            value_bytes: Some(load.size),
+            rate,
+            latency: latencies.percentiles(),
+            verified: None,
+        }
+    }
+
     /// Formats the results as text.
     pub(super) fn page(&self) -> Page {
         let page = Page::new()

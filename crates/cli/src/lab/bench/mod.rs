@@ -70,3 +70,7 @@ pub(crate) fn run(globals: &Globals, command: BenchCommand) -> Result<ExitCode, 
         BenchCommand::DiskWriter(args) => disk::run_writer(&args),
     }
 }
+
+fn interrupted() -> Failure {
+    Failure::new("interrupted, nothing was measured")
+}

@@ -8,6 +8,7 @@ use tidelog_client::admin::{HealthStatus, OffsetAt, RaftDescription};
 use tidelog_client::{BrokerId, Client, TopicPartition};
 use tokio::time::{Instant, sleep};
 
+use super::interrupted;
 use super::topic::Topic;
 use crate::lab::local::{Broker, Error, LocalCluster, Setup, WorkDir};
 use crate::terminal::{Failure, Globals, Interrupt};
@@ -33,24 +34,15 @@ pub(super) async fn in_work_dir<T>(
 ) -> Result<T, Failure> {
     let work_dir = WorkDir::new(dir, prefix).map_err(local)?;
     let mut interrupt = Interrupt::listen()?;
-    let done = tokio::select! {
-        biased;
-        // Returning drops the cluster, which kills the brokers, and removes temporary data.
-        () = interrupt.requested() => return Err(Failure::new("interrupted, nothing was measured")),
-        done = work(work_dir.path()) => done,
-    };
+    // An interrupt drops the cluster, which kills the brokers, and removes temporary data.
+    let done = interrupt.race(work(work_dir.path())).await.ok_or_else(interrupted)?;
     done.map_err(|failure| {
         failure.next_step(format!("data and logs are kept in {}", work_dir.keep().display()))
     })
 }
 
-/// Starts `nodes` brokers under `dir` and waits until all are ready.
-pub(super) async fn start(dir: &Path, nodes: u32) -> Result<LocalCluster, Failure> {
-    start_with(dir, nodes, toml::Table::new()).await
-}
-
-/// Like [`start`], with extra broker configuration.
-pub(super) async fn start_with(
+/// Starts `nodes` brokers under `dir` with extra `settings`, and waits until all are ready.
+pub(super) async fn start(
     dir: &Path,
     nodes: u32,
     settings: toml::Table,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, RecordMetadata};
 use tokio::time::Instant;
 
@@ -18,7 +19,7 @@ use super::payload::Payloads;
 use super::progress::with_progress;
 use super::source::{Plan, Workload};
 use super::topic::{Topic, with_topic};
-use super::verify::{Start, Sums};
+use super::verify::{Sums, verify};
 use crate::connection::connect;
 use crate::terminal::{Codec, Failure, Globals, parse_duration};
 
@@ -66,7 +67,7 @@ async fn measure(
     args: &ProduceArgs,
 ) -> Result<(Measured, Option<String>), Failure> {
     let start = match args.verify {
-        true => Some(Start::of(client, topic).await?),
+        true => Some(topic.offsets(client, OffsetAt::Latest).await?),
         false => None,
     };
     let clients = args.load.connect(globals).await?;
@@ -81,30 +82,22 @@ async fn measure(
         compression: args.compression.into(),
         ..Plan::new(topic)
     };
-    let sources = plan.start(&clients, |_, _| Acks {
+    let sources = plan.start(&clients, |_| Acks {
         sums: args.verify.then(|| Sums::new(topic.partitions)),
         ..Acks::new(payloads.clone())
     });
     let sources = sources.await?;
     let sources = with_progress("producing", args.records, &plan.counter, sources.join());
     let (acks, took) = sources.await?;
-    let rate = Rate::new(plan.counter.records(), plan.counter.bytes(), took);
+    let rate = Rate::new(&plan.counter, took);
     let mut latencies = Latencies::new();
     acks.iter().for_each(|acks| latencies.add(&acks.latencies));
     let difference = match start {
-        Some(start) => start.verify(client, topic, &written(topic, &acks)).await?,
+        Some(start) => verify(client, topic, start, &written(topic, &acks)).await?,
         None => None,
     };
-    let measured = Measured {
-        topic: topic.name.to_string(),
-        partitions: topic.partitions,
-        clients: args.load.clients,
-        value_bytes: Some(args.load.size),
-        rate,
-        latency: latencies.percentiles(),
-        verified: args.verify.then_some(difference.is_none()),
-    };
-    Ok((measured, difference))
+    let verified = args.verify.then_some(difference.is_none());
+    Ok((Measured { verified, ..Measured::new(topic, &args.load, rate, &latencies) }, difference))
 }
 
 fn written(topic: &Topic, acks: &[Acks]) -> Sums {
@@ -116,7 +109,7 @@ fn written(topic: &Topic, acks: &[Acks]) -> Sums {
 /// A client's workload, which records the latency of each ack.
 pub(super) struct Acks {
     payloads: Payloads,
-    latencies: Latencies,
+    pub(super) latencies: Latencies,
     /// The checksums of the acked records, or `None` without `--verify`.
     sums: Option<Sums>,
 }
@@ -125,10 +118,6 @@ impl Acks {
     /// Creates a workload that computes no checksums.
     pub(super) fn new(payloads: Payloads) -> Self {
         Self { payloads, latencies: Latencies::new(), sums: None }
-    }
-
-    pub(super) fn latencies(&self) -> &Latencies {
-        &self.latencies
     }
 }
 
@@ -140,7 +129,7 @@ impl Workload for Acks {
     fn acked(&mut self, number: u64, from: Instant, at: &RecordMetadata) {
         self.latencies.record(from.elapsed());
         if let Some(sums) = &mut self.sums {
-            sums.acked(at, &self.payloads.of(number));
+            sums.note(at.partition, at.offset, &self.payloads.of(number));
         }
     }
 }

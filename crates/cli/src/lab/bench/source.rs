@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::options::share;
+use super::payload::Payloads;
 use super::progress::Counter;
 use super::ticker::{TICK, Ticker};
 use super::topic::Topic;
@@ -30,7 +31,13 @@ pub(super) trait Workload: Send + 'static {
 
     /// Called when a record is acked. `from` is its scheduled send time or, without a rate, its
     /// actual send time.
-    fn acked(&mut self, number: u64, from: Instant, at: &RecordMetadata);
+    fn acked(&mut self, _number: u64, _from: Instant, _at: &RecordMetadata) {}
+}
+
+impl Workload for Payloads {
+    fn value(&mut self, number: u64) -> Bytes {
+        self.of(number)
+    }
 }
 
 /// The send schedule of one client.
@@ -89,15 +96,14 @@ impl Plan {
     pub(super) async fn start<C: Workload>(
         &self,
         clients: &[Client],
-        mut workload: impl FnMut(u32, Schedule) -> C,
+        mut workload: impl FnMut(u32) -> C,
     ) -> Result<Sources<C>, Failure> {
         let mut producers = Vec::new();
         for client in clients {
-            let builder = client.producer().compression(self.compression);
-            let builder = match self.linger {
-                Some(linger) => builder.linger(linger),
-                None => builder,
-            };
+            let mut builder = client.producer().compression(self.compression);
+            if let Some(linger) = self.linger {
+                builder = builder.linger(linger);
+            }
             let producer = builder.build().await?;
             producer.warm_up(&self.topic.name).await.map_err(failed)?;
             producers.push(producer);
@@ -114,7 +120,7 @@ impl Plan {
                 records: self.records.map_or(u64::MAX, |records| share(records, of, number)),
                 schedule,
                 ticker: ticker.clone(),
-                workload: workload(number, schedule),
+                workload: workload(number),
             };
             sources.spawn(source.run());
         }
@@ -126,15 +132,11 @@ impl Plan {
 #[derive(Debug)]
 pub(super) struct Sources<C> {
     sources: JoinSet<Result<C, Failure>>,
-    schedule: Schedule,
+    /// The send schedule, which is the same for all clients.
+    pub(super) schedule: Schedule,
 }
 
 impl<C: Workload> Sources<C> {
-    /// The send schedule, which is the same for all clients.
-    pub(super) fn schedule(&self) -> Schedule {
-        self.schedule
-    }
-
     /// Waits until every record is acked, and returns the workloads and the elapsed time.
     pub(super) async fn join(mut self) -> Result<(Vec<C>, Duration), Failure> {
         let mut all = Vec::new();

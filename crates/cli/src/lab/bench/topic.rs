@@ -6,10 +6,13 @@ use rand::RngCore;
 use tidelog_client::admin::{NewTopic, OffsetAt};
 use tidelog_client::{Client, Error, Offset, PartitionId, TopicName, TopicPartition};
 
+use super::interrupted;
 use super::options::LoadArgs;
 use crate::connection::{offsets, partition_count};
 use crate::terminal::{Failure, Interrupt};
 
+/// The replication factor of topics in a benchmark's own cluster.
+pub(super) const REPLICAS: u32 = 3;
 /// How long to wait for a new topic to elect its leaders.
 pub(super) const LEADERS_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -21,6 +24,26 @@ pub(super) struct Topic {
 }
 
 impl Topic {
+    /// Names a topic of the benchmark's own cluster, without creating it.
+    pub(super) fn new(name: &str, partitions: u32) -> Self {
+        Self { name: TopicName::new(name).expect("it is a topic name"), partitions }
+    }
+
+    /// Creates a topic with [`REPLICAS`] replicas, and waits for its leaders.
+    pub(super) async fn create(
+        client: &Client,
+        name: &str,
+        partitions: u32,
+    ) -> Result<Self, Failure> {
+        let topic = Self::new(name, partitions);
+        Ok(Self { partitions: create(client, topic.request()).await?, ..topic })
+    }
+
+    /// The request that creates this topic with [`REPLICAS`] replicas.
+    pub(super) fn request(&self) -> NewTopic {
+        NewTopic::new(self.name.clone()).partitions(self.partitions).replication_factor(REPLICAS)
+    }
+
     /// All partitions, in order.
     pub(super) fn all(&self) -> Vec<TopicPartition> {
         let name = |partition| TopicPartition { topic: self.name.clone(), partition };
@@ -45,10 +68,7 @@ pub(super) async fn with_topic<T>(
     work: impl AsyncFnOnce(&Topic) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let mut interrupt = Interrupt::listen()?;
-    let (name, created) = match &args.topic {
-        Some(name) => (name.clone(), false),
-        None => (new_name(), true),
-    };
+    let (name, created) = (args.topic.clone().unwrap_or_else(new_name), args.topic.is_none());
     let whole = async {
         let partitions = match created {
             true => create(client, NewTopic::new(name.clone()).partitions(args.partitions)).await?,
@@ -56,11 +76,7 @@ pub(super) async fn with_topic<T>(
         };
         work(&Topic { name: name.clone(), partitions }).await
     };
-    let done = tokio::select! {
-        biased;
-        () = interrupt.requested() => Err(Failure::new("interrupted, nothing was measured")),
-        done = whole => done,
-    };
+    let done = interrupt.race(whole).await.unwrap_or_else(|| Err(interrupted()));
     if !created {
         return done;
     }
@@ -76,7 +92,7 @@ pub(super) async fn with_topic<T>(
 }
 
 /// Creates a topic, waits for its leaders, and returns its partition count.
-pub(super) async fn create(client: &Client, topic: NewTopic) -> Result<u32, Failure> {
+async fn create(client: &Client, topic: NewTopic) -> Result<u32, Failure> {
     let name = topic.name.clone();
     let mut partitions = 0;
     for (_, created) in client.admin().create_topics([topic]).await? {

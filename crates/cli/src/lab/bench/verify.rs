@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use crc32c::crc32c;
-use tidelog_client::admin::OffsetAt;
-use tidelog_client::{Client, Offset, PartitionId, Position, RecordMetadata, Until};
+use tidelog_client::{Client, Offset, PartitionId, Position, ReadRecord, Reader, Until};
 
 use super::progress::{Counter, with_progress};
 use super::topic::Topic;
@@ -31,11 +30,6 @@ impl Sums {
         Self(vec![Sum::default(); partitions as usize])
     }
 
-    /// Adds an acked record.
-    pub(super) fn acked(&mut self, at: &RecordMetadata, value: &[u8]) {
-        self.note(at.partition, at.offset, value);
-    }
-
     pub(super) fn add(&mut self, other: &Self) {
         for (sum, other) in self.0.iter_mut().zip(&other.0) {
             sum.records += other.records;
@@ -43,7 +37,8 @@ impl Sums {
         }
     }
 
-    fn note(&mut self, partition: PartitionId, offset: Offset, value: &[u8]) {
+    /// Adds a record.
+    pub(super) fn note(&mut self, partition: PartitionId, offset: Offset, value: &[u8]) {
         // The reader only reads partitions that were written to, so this should not happen.
         let Some(sum) = self.0.get_mut(partition.0 as usize) else { return };
         // Hash the offset with the value, so that swapping two values changes the sum.
@@ -69,41 +64,19 @@ impl Sums {
     }
 }
 
-/// The end offsets before a run. Earlier records are excluded from verification.
-#[derive(Clone, Debug)]
-pub(super) struct Start(Vec<Offset>);
-
-impl Start {
-    pub(super) async fn of(client: &Client, topic: &Topic) -> Result<Self, Failure> {
-        topic.offsets(client, OffsetAt::Latest).await.map(Self)
-    }
-
-    /// Reads the run's records and compares them with `written`. Returns a description of any
-    /// difference.
-    pub(super) async fn verify(
-        self,
-        client: &Client,
-        topic: &Topic,
-        written: &Sums,
-    ) -> Result<Option<String>, Failure> {
-        let counter = Counter::default();
-        let total = written.0.iter().map(|sum| sum.records).sum();
-        let read = self.read(client, topic, &counter);
-        let read = with_progress("verifying", total, &counter, read).await?;
-        Ok(written.difference(&read))
-    }
-
-    async fn read(
-        &self,
-        client: &Client,
-        topic: &Topic,
-        counter: &Counter,
-    ) -> Result<Sums, Failure> {
-        let mut reader = client.reader().until(Until::End);
-        for (partition, start) in (0..).map(PartitionId).zip(&self.0) {
-            reader = reader.partition(topic.name.clone(), partition, Position::Offset(*start));
-        }
-        let mut reader = reader.build().await?;
+/// Reads the records from the offsets `starts` on and compares them with `written`. Returns a
+/// description of any difference.
+pub(super) async fn verify(
+    client: &Client,
+    topic: &Topic,
+    starts: Vec<Offset>,
+    written: &Sums,
+) -> Result<Option<String>, Failure> {
+    let counter = Counter::default();
+    let total = written.0.iter().map(|sum| sum.records).sum();
+    let read = async {
+        let starts = (0..).zip(starts.into_iter().map(Position::Offset));
+        let mut reader = read_to_end(client, topic, starts).await?;
         let mut sums = Sums::new(topic.partitions);
         while let Some(records) = next_batch(&mut reader).await? {
             counter.add(records.len() as u64, bytes_of(&records));
@@ -112,14 +85,26 @@ impl Start {
                 sums.note(record.partition, record.offset, value);
             }
         }
-        Ok(sums)
-    }
+        Ok::<_, Failure>(sums)
+    };
+    let read = with_progress("verifying", total, &counter, read).await?;
+    Ok(written.difference(&read))
+}
+
+/// Creates a reader that reads the given partitions from their positions to their current ends.
+pub(super) async fn read_to_end(
+    client: &Client,
+    topic: &Topic,
+    starts: impl Iterator<Item = (u32, Position)>,
+) -> Result<Reader, Failure> {
+    let reader = starts.fold(client.reader().until(Until::End), |reader, (partition, start)| {
+        reader.partition(topic.name.clone(), PartitionId(partition), start)
+    });
+    Ok(reader.build().await?)
 }
 
 /// Returns the reader's next batch, or `None` at the end. Fails if no records arrive in time.
-pub(super) async fn next_batch(
-    reader: &mut tidelog_client::Reader,
-) -> Result<Option<Vec<tidelog_client::ReadRecord>>, Failure> {
+pub(super) async fn next_batch(reader: &mut Reader) -> Result<Option<Vec<ReadRecord>>, Failure> {
     let batch = reader.recv_batch(usize::MAX, READ_TIMEOUT).await;
     let batch = batch.map_err(|err| Failure::new(format!("cannot read: {}", chain(&err))))?;
     if batch.as_ref().is_some_and(Vec::is_empty) {
@@ -132,8 +117,8 @@ pub(super) async fn next_batch(
 }
 
 /// Returns the total size of the records' values.
-pub(super) fn bytes_of(records: &[tidelog_client::ReadRecord]) -> u64 {
-    let value = |record: &tidelog_client::ReadRecord| record.value.as_ref().map_or(0, |v| v.len());
+pub(super) fn bytes_of(records: &[ReadRecord]) -> u64 {
+    let value = |record: &ReadRecord| record.value.as_ref().map_or(0, |v| v.len());
     records.iter().map(value).sum::<usize>() as u64
 }
 

@@ -11,11 +11,11 @@ use tidelog_client::{Client, ErrorCode, TopicName};
 
 use super::load::{Load, LoadSetup, in_flight_max};
 use super::report::{Report, Shape};
-use super::verifier::{Verifier, run_verifier};
+use super::verifier::run_verifier;
 use super::{Args, Error, PARTITIONS, audit_failed, failed, kept, print};
 use crate::connection::connect;
 use crate::lab::local::WorkDir;
-use crate::terminal::progress::Reporter;
+use crate::terminal::progress::Step;
 use crate::terminal::{Failure, Globals, Interrupt, Target};
 
 /// How long to wait for the new topic to elect its leaders.
@@ -29,11 +29,8 @@ pub(super) async fn run(globals: &Globals, args: &Args) -> Result<ExitCode, Fail
     let bootstrap = Target::find(globals)?.bootstrap;
     let client = connect(globals).await?;
     let name = create(&client, args).await?;
-    let result = tokio::select! {
-        biased;
-        () = interrupt.requested() => None,
-        result = run_scenario(&client, bootstrap, &name, args, work_dir.path()) => Some(result.map_err(failed)),
-    };
+    let scenario = run_scenario(&client, bootstrap, &name, args, work_dir.path());
+    let result = interrupt.race(scenario).await.map(|result| result.map_err(failed));
     if let Some(Ok(report)) = &result {
         print(globals, report);
     }
@@ -68,15 +65,10 @@ async fn create(client: &Client, args: &Args) -> Result<TopicName, Failure> {
         new = new.replication_factor(replicas);
     }
     for (_, created) in client.admin().create_topics([new]).await? {
+        let advice =
+            "the demo creates and deletes its own topic: choose an unused name with --topic";
         created.map_err(|error| {
-            let failure = Failure::from(error);
-            match failure.is(ErrorCode::TopicAlreadyExists) {
-                true => failure.next_step(
-                    "the demo creates and deletes its own topic: choose an unused name with \
-                     --topic",
-                ),
-                false => failure,
-            }
+            Failure::from(error).next_step_for(ErrorCode::TopicAlreadyExists, advice)
         })?;
     }
     Ok(name)
@@ -95,10 +87,8 @@ async fn run_scenario(
     args: &Args,
     dir: &Path,
 ) -> Result<Report, Error> {
-    let reporter = Reporter::new();
     let seed = args.seed.unwrap_or_else(rand::random);
-    reporter
-        .say(&format!("recording the acks for topic {name} in {} (seed {seed})", dir.display()));
+    eprintln!("recording the acks for topic {name} in {} (seed {seed})", dir.display());
     client.admin().wait_for_leaders(name, LEADERS_TIMEOUT).await?;
     let partitions = client.admin().describe_topic(name).await?.partitions;
     let shape = Shape {
@@ -119,14 +109,13 @@ async fn run_scenario(
         seed,
         dir: dir.to_owned(),
     };
-    let step = reporter.step("producing", args.records);
+    let step = Step::new("producing", args.records);
     let mut load = Load::start(load).await?;
     let stats = Arc::clone(load.stats());
     (0..shape.partitions).for_each(|partition| stats.watch(partition));
     load.join_with_progress(step).await?;
     let binary = std::env::current_exe().map_err(Error::at("find", Path::new("this binary")))?;
-    let verifier = Verifier { binary, bootstrap, topic: name.to_string() };
-    let verdict = run_verifier(args, &verifier, dir).await?;
+    let verdict = run_verifier(args, &binary, &bootstrap, name.as_str(), dir).await?;
     let pauses = (0..shape.partitions).map(|partition| stats.longest_pause(partition));
     let pause = pauses.max().unwrap_or_default();
     Ok(Report::new(verdict, &stats, pause, seed, shape))

@@ -85,11 +85,7 @@ impl Load {
                 number,
                 producer,
                 acks,
-                orders: Orders::new(setup.seed),
-                topic: setup.topic.clone(),
-                records: setup.records_of(number),
-                in_flight_max: setup.in_flight_max,
-                pause: setup.pause,
+                setup: setup.clone(),
                 stats: Arc::clone(&stats),
                 stop: Arc::clone(&stop),
             };
@@ -176,11 +172,7 @@ struct Source {
     number: u32,
     producer: Producer,
     acks: AckWriter,
-    orders: Orders,
-    topic: String,
-    records: u64,
-    in_flight_max: usize,
-    pause: Duration,
+    setup: LoadSetup,
     stats: Arc<LoadStats>,
     stop: Arc<AtomicBool>,
 }
@@ -209,15 +201,15 @@ impl Source {
     /// partition does not delay the others.
     async fn produce(&mut self) -> Result<u64, Error> {
         let mut in_flight = FuturesUnordered::new();
-        let mut sequence = 0;
+        let (mut sequence, records) = (0, self.setup.records_of(self.number));
         loop {
             while let Some(Some(ended)) = in_flight.next().now_or_never() {
                 self.collect(ended)?;
             }
-            if sequence == self.records || self.stop.load(Ordering::Relaxed) {
+            if sequence == records || self.stop.load(Ordering::Relaxed) {
                 break;
             }
-            if in_flight.len() >= self.in_flight_max {
+            if in_flight.len() >= self.setup.in_flight_max {
                 let ended = in_flight.next().await.expect("something is in flight");
                 self.collect(ended)?;
                 continue;
@@ -231,8 +223,8 @@ impl Source {
                 Err(err) if !err.is_fatal() => self.stats.fail(sent.counted, &err),
                 Err(err) => return Err(err.into()),
             }
-            if !self.pause.is_zero() {
-                tokio::time::sleep(self.pause).await;
+            if !self.setup.pause.is_zero() {
+                tokio::time::sleep(self.setup.pause).await;
             }
         }
         while let Some(ended) = in_flight.next().await {
@@ -242,7 +234,7 @@ impl Source {
     }
 
     fn next(&self, id: RecordId) -> (Record, Sent) {
-        let order = self.orders.order(id);
+        let order = Orders::new(self.setup.seed).order(id);
         let sent = Sent {
             id,
             user: order.user,
@@ -251,7 +243,7 @@ impl Source {
             invoked_us: self.stats.now_us(),
             counted: self.stats.user_partition(order.user),
         };
-        (Record::to(self.topic.as_str()).key(order.key).value(order.value), sent)
+        (Record::to(self.setup.topic.as_str()).key(order.key).value(order.value), sent)
     }
 
     fn collect(

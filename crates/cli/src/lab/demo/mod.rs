@@ -125,15 +125,12 @@ async fn run_local(globals: &Globals, args: &Args) -> Result<ExitCode, Failure> 
     let work_dir = WorkDir::new(args.dir.as_deref(), "tidelog-demo-");
     let work_dir = work_dir.map_err(|err| failed(err.into()))?;
     let mut interrupt = Interrupt::listen()?;
-    let result = tokio::select! {
-        biased;
-        // Returning drops the cluster, which kills the brokers, and removes temporary data.
-        () = interrupt.requested() => return Err(Failure::new("interrupted before the audit")),
-        result = scenario::run_scenario(args, work_dir.path()) => result,
-    };
+    // An interrupt drops the cluster, which kills the brokers, and removes temporary data.
+    let result = interrupt.race(scenario::run_scenario(args, work_dir.path())).await;
     let report = match result {
-        Ok(report) => report,
-        Err(err) => return Err(failed(err).next_step(kept(work_dir))),
+        Some(Ok(report)) => report,
+        Some(Err(err)) => return Err(failed(err).next_step(kept(work_dir))),
+        None => return Err(Failure::new("interrupted before the audit")),
     };
     print(globals, &report);
     if report.holds { Ok(ExitCode::SUCCESS) } else { Err(audit_failed(work_dir, "")) }

@@ -11,10 +11,10 @@ use tokio::time::{Instant, sleep};
 use super::load::{Load, LoadSetup, REDRAW_INTERVAL, connect, in_flight_max};
 use super::report::{Kill, Report, Shape};
 use super::syncs::SyncWatch;
-use super::verifier::{Verifier, run_verifier};
+use super::verifier::run_verifier;
 use super::{Args, BROKERS, Error, PARTITIONS, TOPIC};
 use crate::lab::local::{LocalCluster, Setup};
-use crate::terminal::progress::{Reporter, Step};
+use crate::terminal::progress::Step;
 use crate::terminal::thousands;
 
 /// The partition whose leader is killed.
@@ -27,9 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs the whole demo below `dir`.
 pub(super) async fn run_scenario(args: &Args, dir: &Path) -> Result<Report, Error> {
-    let reporter = Reporter::new();
     let seed = args.seed.unwrap_or_else(rand::random);
-    reporter.say(&format!("starting {BROKERS} brokers in {} (seed {seed})", dir.display()));
+    eprintln!("starting {BROKERS} brokers in {} (seed {seed})", dir.display());
     let setup = Setup::new(dir, BROKERS)?;
     let mut cluster = LocalCluster::create(&setup)?;
     cluster.start_all()?;
@@ -49,7 +48,7 @@ pub(super) async fn run_scenario(args: &Args, dir: &Path) -> Result<Report, Erro
         seed,
         dir: dir.to_owned(),
     };
-    let mut step = reporter.step("producing", args.records);
+    let mut step = Step::new("producing", args.records);
     let mut load = Load::start(load).await?;
     let kill = kill_under_load(&mut cluster, &client, &load, &mut step, args.records).await?;
     let stats = Arc::clone(load.stats());
@@ -58,16 +57,11 @@ pub(super) async fn run_scenario(args: &Args, dir: &Path) -> Result<Report, Erro
     drop(client);
     let brokers = syncs.end().await;
 
-    reporter.say(&format!("killing and restarting all {BROKERS} brokers"));
+    eprintln!("killing and restarting all {BROKERS} brokers");
     cluster.kill_all()?;
     cluster.start_all()?;
     cluster.ready(READY_TIMEOUT).await?;
-    let verifier = Verifier {
-        binary: setup.binary.clone(),
-        bootstrap: cluster.bootstrap(),
-        topic: TOPIC.to_owned(),
-    };
-    let verdict = run_verifier(args, &verifier, dir).await?;
+    let verdict = run_verifier(args, &setup.binary, &cluster.bootstrap(), TOPIC, dir).await?;
 
     let shape = Shape {
         brokers: BROKERS,
@@ -90,7 +84,7 @@ async fn kill_under_load(
     records: u64,
 ) -> Result<Kill, Error> {
     let stats = load.stats();
-    let broker = leader(client, VICTIM).await?;
+    let broker = wait_for_leader(client, VICTIM, |_| true).await?;
     // A small run never has that many records in flight on one partition, so scale the threshold.
     let in_flight_min = IN_FLIGHT_AT_KILL.min(records / 40);
     let mut last_update = Instant::now();
@@ -112,7 +106,7 @@ async fn kill_under_load(
         "killed broker {broker}, leader of {TOPIC}/{VICTIM}, with {} records in flight",
         thousands(in_flight)
     ));
-    let new_leader = wait_for_new_leader(client, broker).await?;
+    let new_leader = wait_for_leader(client, VICTIM, |leader| leader != broker).await?;
     cluster.broker_mut(broker).start()?;
     step.say(&format!("broker {new_leader} now leads {TOPIC}/{VICTIM}; restarted broker {broker}"));
     Ok(Kill { partition: VICTIM, broker, new_leader: Some(new_leader), in_flight })
@@ -124,20 +118,12 @@ async fn create_topic(client: &Client) -> Result<(), Error> {
     let created = client.admin().create_topics([topic]).await?;
     created.into_iter().try_for_each(|(_, created)| created.map(drop))?;
     for partition in 0..PARTITIONS {
-        leader(client, partition).await?;
+        wait_for_leader(client, partition, |_| true).await?;
     }
     Ok(())
 }
 
-/// Waits until a partition has a leader.
-async fn leader(client: &Client, partition: u32) -> Result<u32, Error> {
-    wait_for_leader(client, partition, |_| true).await
-}
-
-async fn wait_for_new_leader(client: &Client, dead: u32) -> Result<u32, Error> {
-    wait_for_leader(client, VICTIM, |leader| leader != dead).await
-}
-
+/// Waits until the partition has a leader that satisfies `wanted`.
 async fn wait_for_leader(
     client: &Client,
     partition: u32,

@@ -1,44 +1,35 @@
 //! Runs the audit in a separate process, which shares no state with the producers.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::load::connect;
 use super::read_back::{ledger_of, read_all};
 use super::{Args, Error, TOPIC};
 use crate::lab::audit::Verdict;
-use crate::terminal::progress::Reporter;
-
-/// The parameters of the verification process, in addition to the demo's arguments.
-pub(super) struct Verifier {
-    /// The binary to run.
-    pub(super) binary: PathBuf,
-    /// The bootstrap addresses.
-    pub(super) bootstrap: Vec<String>,
-    /// The topic to read.
-    pub(super) topic: String,
-}
+use crate::terminal::progress::Step;
 
 /// Runs this binary again to read the topic and compare it with the acks in `dir`.
 pub(super) async fn run_verifier(
     args: &Args,
-    verifier: &Verifier,
+    binary: &Path,
+    bootstrap: &[String],
+    topic: &str,
     dir: &Path,
 ) -> Result<Verdict, Error> {
-    let mut command = Command::new(&verifier.binary);
+    let mut command = Command::new(binary);
     command
-        .args(["demo", "--bootstrap", &verifier.bootstrap.join(",")])
-        .args(["--topic", &verifier.topic])
+        .args(["demo", "--bootstrap", &bootstrap.join(",")])
+        .args(["--topic", topic])
         .args(["--records", &args.records.to_string()])
         .args(["--producers", &args.producers.to_string()])
         .arg("--read-back")
         .arg(dir)
         .stdin(Stdio::null())
         .stderr(Stdio::inherit());
-    let binary = verifier.binary.clone();
     let ended = tokio::task::spawn_blocking(move || command.output());
     let output = ended.await.expect("a wait for a process does not panic");
-    let output = output.map_err(Error::at("run", &binary))?;
+    let output = output.map_err(Error::at("run", binary))?;
     if !output.status.success() {
         return Err(Error::ReadBack(output.status));
     }
@@ -52,7 +43,7 @@ pub(super) async fn read_back(
     dir: &Path,
 ) -> Result<Verdict, Error> {
     let client = connect(bootstrap, "demo-read-back").await?;
-    let mut step = Reporter::new().step("reading", args.records);
+    let mut step = Step::new("reading", args.records);
     let seen = |count| step.reach(count);
     let (mut ledger, orders) = ledger_of(dir, args.producers)?;
     let topic = args.topic.as_ref().map_or(TOPIC, |topic| topic.as_str());

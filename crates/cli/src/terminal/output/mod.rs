@@ -17,7 +17,7 @@ use serde::Serialize;
 
 pub use page::{Column, Page};
 
-use crate::terminal::Zone;
+use crate::terminal::{Failure, Zone};
 
 /// The version of the JSON schema.
 const VERSION: u32 = 1;
@@ -117,6 +117,17 @@ impl Output {
         })
     }
 
+    /// Prints a list, which the text formats show as a table with one row of `cells` per item.
+    pub(crate) fn table<T: Serialize>(
+        &self,
+        kind: &'static str,
+        items: &[T],
+        columns: &'static [Column],
+        cells: impl Fn(&T) -> Vec<String>,
+    ) -> io::Result<()> {
+        self.items(kind, items, |_| Page::new().table(columns, items.iter().map(cells)))
+    }
+
     /// Prints a single item. `page` renders it for the text formats.
     ///
     /// # Errors
@@ -157,14 +168,14 @@ impl Output {
 }
 
 /// Serializes an item as [`Output::item`] does with `-o json`.
-pub(crate) fn json_item<T: Serialize>(kind: &'static str, item: &T) -> io::Result<Vec<u8>> {
+pub(crate) fn json<T: Serialize>(kind: &'static str, item: &T) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     object(&mut bytes, &Item { kind, version: VERSION, item })?;
     Ok(bytes)
 }
 
 /// Serializes a list as [`Output::items`] does with `-o json`.
-pub(crate) fn json_items<T: Serialize>(kind: &'static str, items: &[T]) -> io::Result<Vec<u8>> {
+pub(crate) fn json_list<T: Serialize>(kind: &'static str, items: &[T]) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     object(&mut bytes, &Items { kind, version: VERSION, items })?;
     Ok(bytes)

@@ -18,8 +18,9 @@ use serde::Serialize;
 use self::writer::Shape;
 pub(super) use self::writer::{WriterArgs, run as run_writer};
 use self::writers::Writers;
+use super::interrupted;
 use super::quantity::{self, Unit};
-use crate::terminal::progress::Reporter;
+use crate::terminal::progress::Step;
 use crate::terminal::{Column, Failure, Globals, Interrupt, Page};
 
 /// The number of concurrent writer processes, one per simulated replica.
@@ -71,16 +72,22 @@ pub(crate) async fn run(globals: &Globals, args: DiskArgs) -> Result<ExitCode, F
     let failed = |err: &std::io::Error| {
         Failure::because(format!("cannot use directory {}", dir.display()), err)
     };
-    check_free_space(&dir, args.mib).map_err(|err| failed(&err))??;
+    let stat = rustix::fs::statvfs(&dir).map_err(|err| failed(&err.into()))?;
+    let needed = u64::from(args.mib) * u64::from(WRITERS);
+    let free = stat.f_bavail * stat.f_frsize / MIB;
+    // Filling the disk would skew the results and affect other programs.
+    if free <= needed {
+        return Err(Failure::new(format!(
+            "{} has {free} MiB free, but the benchmark needs {needed} MiB; lower --mib",
+            dir.display()
+        )));
+    }
     let work_dir = tempfile::Builder::new().prefix("tidelog-disk-").tempdir_in(&dir);
     let work_dir = work_dir.map_err(|err| failed(&err))?;
     let mut interrupt = Interrupt::listen()?;
-    let rows = tokio::select! {
-        biased;
-        // Dropping the future kills the writers before their directory is removed.
-        () = interrupt.requested() => return Err(Failure::new("interrupted, nothing was measured")),
-        rows = measure(work_dir.path(), args.mib) => rows?,
-    };
+    // An interrupt kills the writers before their directory is removed.
+    let rows =
+        interrupt.race(measure(work_dir.path(), args.mib)).await.ok_or_else(interrupted)??;
     work_dir.close().map_err(|err| failed(&err))?;
     let best = rows.iter().max_by(|a, b| a.mb_per_s.total_cmp(&b.mb_per_s)).cloned();
     let best = best.expect("there are rows");
@@ -89,22 +96,8 @@ pub(crate) async fn run(globals: &Globals, args: DiskArgs) -> Result<ExitCode, F
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fails if there is too little free space. Filling the disk would skew the results and affect
-/// other programs.
-fn check_free_space(dir: &Path, mib: u32) -> std::io::Result<Result<(), Failure>> {
-    let stat = rustix::fs::statvfs(dir)?;
-    let (needed, free) = (u64::from(mib) * u64::from(WRITERS), stat.f_bavail * stat.f_frsize / MIB);
-    if free > needed {
-        return Ok(Ok(()));
-    }
-    let dir = dir.display();
-    Ok(Err(Failure::new(format!(
-        "{dir} has {free} MiB free, but the benchmark needs {needed} MiB; lower --mib"
-    ))))
-}
-
 async fn measure(dir: &Path, mib: u32) -> Result<Vec<Row>, Failure> {
-    let mut step = Reporter::new().step("measuring", (FILES.len() * WRITE_BYTES.len() * 2) as u64);
+    let mut step = Step::new("measuring", (FILES.len() * WRITE_BYTES.len() * 2) as u64);
     let mut rows = Vec::new();
     for files in FILES {
         for write_bytes in WRITE_BYTES {

@@ -19,8 +19,7 @@ use std::time::Duration;
 use clap::Args;
 use rand::RngCore;
 use serde::Serialize;
-use tidelog_client::admin::NewTopic;
-use tidelog_client::{Client, TopicName};
+use tidelog_client::Client;
 use tokio::time::Instant;
 
 use self::ack_times::AckTimes;
@@ -31,10 +30,9 @@ use super::nodes::{self, READY_TIMEOUT};
 use super::payload::Payloads;
 use super::quantity::{self, Unit};
 use super::source::Plan;
-use super::topic::{self, Topic};
+use super::topic::Topic;
 use crate::lab::audit::Verdict;
 use crate::lab::local::LocalCluster;
-use crate::terminal::progress::Reporter;
 use crate::terminal::{Column, Failure, Globals, Page};
 
 /// The number of producers, each with its own connections.
@@ -124,10 +122,10 @@ pub(crate) async fn run(globals: &Globals, args: FailoverArgs) -> Result<ExitCod
 }
 
 async fn measure(globals: &Globals, args: &FailoverArgs, dir: &Path) -> Result<Report, Failure> {
-    Reporter::new().say(&format!("starting {} brokers in {}", args.nodes, dir.display()));
-    let mut cluster = nodes::start(dir, args.nodes).await?;
+    eprintln!("starting {} brokers in {}", args.nodes, dir.display());
+    let mut cluster = nodes::start(dir, args.nodes, toml::Table::new()).await?;
     let client = nodes::connect(globals, &cluster).await?;
-    let topic = create(&client, args.partitions).await?;
+    let topic = Topic::create(&client, "failover", args.partitions).await?;
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
         clients.push(nodes::connect(globals, &cluster).await?);
@@ -136,13 +134,22 @@ async fn measure(globals: &Globals, args: &FailoverArgs, dir: &Path) -> Result<R
     let run = Run { id: rand::rng().next_u64(), payloads: Payloads::random(args.size) };
     let ack_times = Arc::new(AckTimes::new());
     let plan = Plan { rate: Some(args.rate), ..Plan::new(&topic) };
-    let sources = plan.start(&clients, |client, _| run.workload(client, &ack_times)).await?;
+    let sources = plan.start(&clients, |client| run.workload(client, &ack_times)).await?;
     let mut sources = pin!(sources.join());
+    let all_rounds = async {
+        let mut rounds = Vec::new();
+        for number in 1..=args.rounds {
+            let round = lose_leader(&mut cluster, &client, &topic, &ack_times, args.freeze).await?;
+            eprintln!("{}", round.line(number, args));
+            rounds.push(round);
+        }
+        Ok::<_, Failure>(rounds)
+    };
     let rounds = tokio::select! {
         biased;
         // The producers run until they are stopped, so finishing early is an error.
         ended = &mut sources => return Err(ended.err().unwrap_or_else(|| Failure::new("the producers stopped unexpectedly"))),
-        rounds = lose_leaders(&mut cluster, &client, &topic, &ack_times, args) => rounds?,
+        rounds = all_rounds => rounds?,
     };
     plan.stop.store(true, Ordering::Relaxed);
     let (workload, took) = sources.await?;
@@ -156,34 +163,10 @@ async fn measure(globals: &Globals, args: &FailoverArgs, dir: &Path) -> Result<R
         freeze: args.freeze,
         pauses: pauses.collect::<Latencies>().percentiles(),
         rounds,
-        rate: Rate::new(plan.counter.records(), plan.counter.bytes(), took),
+        rate: Rate::new(&plan.counter, took),
         holds: verdict.holds() && verdict.acked == plan.counter.records(),
         verdict,
     })
-}
-
-async fn create(client: &Client, partitions: u32) -> Result<Topic, Failure> {
-    let name = TopicName::new("failover").expect("it is a topic name");
-    let new = NewTopic::new(name.clone()).partitions(partitions).replication_factor(3);
-    let partitions = topic::create(client, new).await?;
-    Ok(Topic { name, partitions })
-}
-
-/// Runs all rounds.
-async fn lose_leaders(
-    cluster: &mut LocalCluster,
-    client: &Client,
-    topic: &Topic,
-    ack_times: &AckTimes,
-    args: &FailoverArgs,
-) -> Result<Vec<Round>, Failure> {
-    let mut rounds = Vec::new();
-    for number in 1..=args.rounds {
-        let round = lose_leader(cluster, client, topic, ack_times, args.freeze).await?;
-        Reporter::new().say(&round.line(number, args));
-        rounds.push(round);
-    }
-    Ok(rounds)
 }
 
 /// Runs one round. All replicas are in sync before and after it.
@@ -198,22 +181,16 @@ async fn lose_leader(
     let leader = nodes::leader(client, topic, 0, LEADER_TIMEOUT, |_| true).await?;
     let lost_us = ack_times.now_us();
     let broker = cluster.broker_mut(leader);
-    match freeze {
-        true => broker.pause(),
-        false => broker.kill(),
-    }
-    .map_err(nodes::local)?;
+    let lost = if freeze { broker.pause() } else { broker.kill() };
+    lost.map_err(nodes::local)?;
     let new_leader =
         nodes::leader(client, topic, 0, LEADER_TIMEOUT, |other| other != leader).await?;
     wait_for_acks(ack_times).await?;
 
     let (back, back_us) = (Instant::now(), ack_times.now_us());
     let broker = cluster.broker_mut(leader);
-    match freeze {
-        true => broker.resume(),
-        false => broker.start(),
-    }
-    .map_err(nodes::local)?;
+    let restored = if freeze { broker.resume() } else { broker.start() };
+    restored.map_err(nodes::local)?;
     broker.ready(READY_TIMEOUT).await.map_err(nodes::local)?;
     nodes::caught_up(client, topic, broker, CATCH_UP_TIMEOUT).await?;
     nodes::in_sync(client, topic, LAG_ENTRIES_MAX, CATCH_UP_TIMEOUT).await?;

@@ -3,22 +3,19 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tidelog_client::admin::NewTopic;
-use tidelog_client::{Client, PartitionId, Producer, Record, TopicName};
+use tidelog_client::{Client, PartitionId, Producer, Record};
 use tokio::time::{Instant, sleep};
 
 use super::usage::{Usage, idle, resident_mib};
 use super::{PartitionsArgs, Report};
-use crate::lab::bench::latency::Latencies;
+use crate::lab::bench::latency::{Latencies, Percentiles};
+use crate::lab::bench::nodes;
 use crate::lab::bench::nodes::READY_TIMEOUT;
 use crate::lab::bench::source::failed;
-use crate::lab::bench::topic::Topic;
-use crate::lab::bench::{nodes, topic};
+use crate::lab::bench::topic::{REPLICAS, Topic};
 use crate::lab::local::{LocalCluster, Setup};
-use crate::terminal::progress::Reporter;
 use crate::terminal::{Failure, Globals};
 
-const REPLICAS: u32 = 3;
 /// How long to wait for all partitions to elect leaders, or for a broker to catch up.
 const TIMEOUT: Duration = Duration::from_secs(900);
 /// The maximum number of quiesced partitions to write to.
@@ -30,29 +27,31 @@ pub(super) async fn measure(
     args: &PartitionsArgs,
     dir: &Path,
 ) -> Result<Report, Failure> {
-    let reporter = Reporter::new();
     let (empty_ready_ms, empty_rss_mib) = empty_broker(&dir.join("empty")).await?;
-    reporter.say(&format!("starting {} brokers in {}", args.nodes, dir.display()));
-    let mut cluster = nodes::start(&dir.join("cluster"), args.nodes).await?;
+    eprintln!("starting {} brokers in {}", args.nodes, dir.display());
+    let mut cluster = nodes::start(&dir.join("cluster"), args.nodes, toml::Table::new()).await?;
     let client = nodes::connect(globals, &cluster).await?;
     let writer = Writer::new(&client, args.nodes).await?;
     let before = Usage::of(&cluster)?;
 
-    let topic = named("many", args.count);
+    let topic = Topic::new("many", args.count);
     let begun = Instant::now();
-    create(&client, &topic).await?;
+    for (_, created) in client.admin().create_topics([topic.request()]).await? {
+        created?;
+    }
     let create_ms = ms(begun);
     nodes::serving(globals, &cluster, &topic, None, TIMEOUT).await?;
     let ready_ms = ms(begun);
-    reporter.say(&format!("{} partitions are ready after {ready_ms:.0} ms", args.count));
+    eprintln!("{} partitions are ready after {ready_ms:.0} ms", args.count);
     sleep(Duration::from_secs(args.settle.into())).await;
     let brokers = idle(&cluster, Duration::from_secs(args.idle.into())).await?;
     let replicas = u64::from(args.count) * u64::from(REPLICAS);
     let (disk_bytes_per_replica, open_files_per_replica) =
         Usage::of(&cluster)?.per_replica(&before, replicas);
 
-    let first = writer.first_writes(&topic).await?;
-    reporter.say(&format!("first writes to {} partitions are done", first.count));
+    let first_writes = args.count.min(FIRST_WRITES);
+    let first_write = writer.first_writes(&topic, first_writes).await?;
+    eprintln!("first writes to {first_writes} partitions are done");
     let lost = lose_broker(globals, &mut cluster, &client, &topic).await?;
     Ok(Report {
         nodes: args.nodes,
@@ -67,8 +66,8 @@ pub(super) async fn measure(
         brokers,
         disk_bytes_per_replica,
         open_files_per_replica,
-        first_writes: first.count,
-        first_write: first.latencies.percentiles(),
+        first_writes,
+        first_write,
         killed_broker: lost.broker,
         leaders_lost: lost.leaders,
         leaders_again_ms: lost.leaders_again_ms,
@@ -89,32 +88,13 @@ async fn empty_broker(dir: &Path) -> Result<(f64, f64), Failure> {
     Ok((ready_ms, rss_mib))
 }
 
-async fn create(client: &Client, topic: &Topic) -> Result<(), Failure> {
-    let new = NewTopic::new(topic.name.clone()).partitions(topic.partitions);
-    for (_, created) in client.admin().create_topics([new.replication_factor(REPLICAS)]).await? {
-        created?;
-    }
-    Ok(())
-}
-
-fn named(name: &str, partitions: u32) -> Topic {
-    Topic { name: TopicName::new(name).expect("it is a topic name"), partitions }
-}
-
 /// Writes one record at a time.
 struct Writer(Producer);
-
-struct FirstWrites {
-    count: u32,
-    latencies: Latencies,
-}
 
 impl Writer {
     /// Creates a producer and warms up its connections by writing to one partition per broker.
     async fn new(client: &Client, nodes: u32) -> Result<Self, Failure> {
-        let topic = named("awake", nodes);
-        let new = NewTopic::new(topic.name.clone()).partitions(nodes).replication_factor(REPLICAS);
-        topic::create(client, new).await?;
+        let topic = Topic::create(client, "awake", nodes).await?;
         let writer = Self(client.producer().linger(Duration::ZERO).build().await?);
         for partition in 0..nodes {
             writer.write(&topic, partition).await?;
@@ -122,16 +102,15 @@ impl Writer {
         Ok(writer)
     }
 
-    /// Writes one record to each of a sample of unused partitions, spread evenly over the topic.
-    async fn first_writes(&self, topic: &Topic) -> Result<FirstWrites, Failure> {
+    /// Writes one record to each of `count` unused partitions, spread evenly over the topic.
+    async fn first_writes(&self, topic: &Topic, count: u32) -> Result<Percentiles, Failure> {
         self.0.warm_up(&topic.name).await.map_err(failed)?;
         let mut latencies = Latencies::new();
-        let count = topic.partitions.min(FIRST_WRITES);
         for number in 0..count {
             let partition = spread(number, count, topic.partitions);
             latencies.record(self.write(topic, partition).await?);
         }
-        Ok(FirstWrites { count, latencies })
+        Ok(latencies.percentiles())
     }
 
     async fn write(&self, topic: &Topic, partition: u32) -> Result<Duration, Failure> {

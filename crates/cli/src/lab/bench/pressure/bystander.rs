@@ -14,7 +14,7 @@ use tokio::time::interval;
 
 use super::super::payload::Payloads;
 use super::super::progress::Counter;
-use super::REPLICAS;
+use super::super::topic::REPLICAS;
 
 /// The size of each write, equal to a log entry of a hot partition.
 const WRITE_BYTES: u32 = 512 * 1024;

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::process::setpriority_process;
-use tidelog_client::{Client, PartitionId, Position, Until};
+use tidelog_client::{Client, PartitionId, Position};
 use tidelog_types::RaftGroupId;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
@@ -21,9 +21,9 @@ use super::super::produce::Acks;
 use super::super::progress::Counter;
 use super::super::source::Plan;
 use super::super::topic::Topic;
-use super::super::verify::{bytes_of, next_batch};
+use super::super::verify::{bytes_of, next_batch, read_to_end};
 use super::bystander::Bystander;
-use super::{PressureArgs, VALUE_BYTES, create};
+use super::{PressureArgs, VALUE_BYTES};
 use crate::lab::local::LocalCluster;
 use crate::terminal::{Failure, Globals};
 
@@ -74,14 +74,14 @@ impl Stored {
         client: &Client,
         megabytes: u64,
     ) -> Result<Self, Failure> {
-        let topic = create(client, "stored", STORED_PARTITIONS).await?;
+        let topic = Topic::create(client, "stored", STORED_PARTITIONS).await?;
         let plan = Plan {
             records: Some(megabytes * 1_000_000 / u64::from(VALUE_BYTES)),
             ..Plan::new(&topic)
         };
         let payloads = Payloads::random(VALUE_BYTES);
         let writer = nodes::connect(globals, cluster).await?;
-        plan.start(&[writer], |_, _| Acks::new(payloads.clone())).await?.join().await?;
+        plan.start(&[writer], |_| Acks::new(payloads.clone())).await?.join().await?;
         let id = client.admin().describe_topic(&topic.name).await?.id;
         let groups =
             (0..topic.partitions).map(|partition| RaftGroupId::new(id, PartitionId(partition)));
@@ -110,7 +110,7 @@ impl Pressure {
             counter: Arc::default(),
         };
         let stored = Stored::fill(globals, cluster, client, args.stored).await?;
-        let hot = pressure(Kind::HotPartition(create(client, "hot", 1).await?));
+        let hot = pressure(Kind::HotPartition(Topic::create(client, "hot", 1).await?));
         let bystander =
             Bystander::new(dir, Arc::clone(&hot.counter), Duration::from_secs(args.seconds));
         Ok([
@@ -163,15 +163,15 @@ impl Pressure {
         setpriority_process(None, LOWEST_PRIORITY)
             .map_err(|err| Failure::because("cannot lower the thread's priority", &err))?;
         let runtime = Builder::new_current_thread().enable_all().build();
-        runtime.map_err(|err| Failure::because("cannot start an async runtime", &err))?.block_on(
-            async {
-                tokio::select! {
-                    biased;
-                    _ = stopped => Ok(()),
-                    ended = self.run_load() => ended,
-                }
-            },
-        )
+        let runtime =
+            runtime.map_err(|err| Failure::because("cannot start an async runtime", &err))?;
+        runtime.block_on(async {
+            tokio::select! {
+                biased;
+                _ = stopped => Ok(()),
+                ended = self.run_load() => ended,
+            }
+        })
     }
 
     async fn run_load(&self) -> Result<(), Failure> {
@@ -191,7 +191,7 @@ impl Pressure {
             Kind::HotPartition(topic) => {
                 let plan = Plan { counter: Arc::clone(&self.counter), ..Plan::new(topic) };
                 let payloads = Payloads::random(VALUE_BYTES);
-                let sources = plan.start(&[client], |_, _| Acks::new(payloads.clone())).await?;
+                let sources = plan.start(&[client], |_| Acks::new(payloads.clone())).await?;
                 sources.join().await.map(drop)
             }
             Kind::Bystander(bystander) => {
@@ -208,11 +208,8 @@ impl Pressure {
         topic: &Topic,
         pause: Option<Duration>,
     ) -> Result<(), Failure> {
-        let all = (0..topic.partitions).map(PartitionId);
-        let reader = all.fold(client.reader().until(Until::End), |reader, partition| {
-            reader.partition(topic.name.clone(), partition, Position::Earliest)
-        });
-        let mut reader = reader.build().await?;
+        let all = (0..topic.partitions).map(|partition| (partition, Position::Earliest));
+        let mut reader = read_to_end(client, topic, all).await?;
         while let Some(batch) = next_batch(&mut reader).await? {
             self.counter.add(batch.len() as u64, bytes_of(&batch));
             if let Some(pause) = pause {

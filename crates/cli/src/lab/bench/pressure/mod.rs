@@ -14,8 +14,6 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
-use tidelog_client::admin::NewTopic;
-use tidelog_client::{Client, TopicName};
 
 use self::competitor::Pressure;
 use super::latency::{Latencies, Percentiles};
@@ -24,9 +22,8 @@ use super::payload::Payloads;
 use super::produce::Acks;
 use super::quantity::{self, Unit};
 use super::source::Plan;
-use super::topic::{self, Topic};
+use super::topic::Topic;
 use crate::lab::local::LocalCluster;
-use crate::terminal::progress::Reporter;
 use crate::terminal::{Column, Failure, Globals, Page};
 
 /// Arguments of `tidelog bench pressure`.
@@ -82,9 +79,6 @@ impl PressureArgs {
 
 /// Bytes of each value.
 const VALUE_BYTES: u32 = 1_024;
-
-/// The replication factor.
-const REPLICAS: u32 = 3;
 
 /// The benchmark's results.
 #[derive(Debug, Serialize)]
@@ -150,21 +144,20 @@ pub(crate) async fn run(globals: &Globals, args: PressureArgs) -> Result<ExitCod
 }
 
 async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<Report, Failure> {
-    let reporter = Reporter::new();
-    reporter.say(&format!("starting {} brokers in {}", args.nodes, dir.display()));
-    let cluster = nodes::start_with(dir, args.nodes, args.settings()).await?;
+    eprintln!("starting {} brokers in {}", args.nodes, dir.display());
+    let cluster = nodes::start(dir, args.nodes, args.settings()).await?;
     let client = nodes::connect(globals, &cluster).await?;
-    let quiet = create(&client, "quiet", args.partitions).await?;
+    let quiet = Topic::create(&client, "quiet", args.partitions).await?;
     let pressures = Pressure::all(globals, args, dir, &cluster, &client).await?;
-    let load = Quiet { globals, cluster: &cluster, topic: quiet, args };
-    load.run().await?;
+    let load = || run_foreground(globals, args, &cluster, &quiet);
+    load().await?;
 
     let mut all = vec![Rounds::default(); pressures.len() + 1];
     for round in 1..=args.rounds {
-        reporter.say(&format!("round {round} of {}", args.rounds));
-        all[0].0.push(load.run().await?);
+        eprintln!("round {round} of {}", args.rounds);
+        all[0].0.push(load().await?);
         for (pressure, rounds) in pressures.iter().zip(&mut all[1..]) {
-            rounds.0.push(pressure.beside(load.run()).await?);
+            rounds.0.push(pressure.beside(load()).await?);
         }
     }
     let seconds = (u64::from(args.rounds) * args.seconds) as f64;
@@ -189,37 +182,26 @@ async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<R
     })
 }
 
-async fn create(client: &Client, name: &str, partitions: u32) -> Result<Topic, Failure> {
-    let name = TopicName::new(name).expect("it is a topic name");
-    let new = NewTopic::new(name.clone()).partitions(partitions).replication_factor(REPLICAS);
-    let partitions = topic::create(client, new).await?;
-    Ok(Topic { name, partitions })
-}
-
-/// The light foreground load whose latency is measured.
-struct Quiet<'a> {
-    globals: &'a Globals,
-    cluster: &'a LocalCluster,
-    topic: Topic,
-    args: &'a PressureArgs,
-}
-
-impl Quiet<'_> {
-    async fn run(&self) -> Result<Latencies, Failure> {
-        let client = nodes::connect(self.globals, self.cluster).await?;
-        let plan = Plan {
-            records: Some(self.args.rate * self.args.seconds),
-            rate: Some(self.args.rate),
-            linger: Some(Duration::ZERO),
-            ..Plan::new(&self.topic)
-        };
-        let payloads = Payloads::random(VALUE_BYTES);
-        let sources = plan.start(&[client], |_, _| Acks::new(payloads.clone())).await?;
-        let (acks, _) = sources.join().await?;
-        let mut latencies = Latencies::new();
-        acks.iter().for_each(|acks| latencies.add(acks.latencies()));
-        Ok(latencies)
-    }
+/// Runs the light foreground load once, and returns its latencies.
+async fn run_foreground(
+    globals: &Globals,
+    args: &PressureArgs,
+    cluster: &LocalCluster,
+    topic: &Topic,
+) -> Result<Latencies, Failure> {
+    let client = nodes::connect(globals, cluster).await?;
+    let plan = Plan {
+        records: Some(args.rate * args.seconds),
+        rate: Some(args.rate),
+        linger: Some(Duration::ZERO),
+        ..Plan::new(topic)
+    };
+    let payloads = Payloads::random(VALUE_BYTES);
+    let sources = plan.start(&[client], |_| Acks::new(payloads.clone())).await?;
+    let (acks, _) = sources.join().await?;
+    let mut latencies = Latencies::new();
+    acks.iter().for_each(|acks| latencies.add(&acks.latencies));
+    Ok(latencies)
 }
 
 const COLUMNS: &[Column] = &[
