@@ -159,7 +159,7 @@ pub(super) async fn commit(
 }
 
 impl Moved {
-    /// The cells of its line.
+    /// Returns the table row.
     pub(super) fn cells(&self) -> Vec<String> {
         let Self { group, partition, from, to, .. } = self;
         vec![group.clone(), partition.to_string(), from.to_string(), to.to_string()]

@@ -51,8 +51,8 @@ pub(super) async fn run(globals: &Globals, args: &DrainArgs) -> Result<ExitCode,
     if args.cancel {
         let replicas = admin.cancel_drain(broker).await?;
         let response = DrainStatus { broker: id, draining: false, replicas, drained: false };
-        let there = plural(replicas.into(), "partition");
-        let sentence = format!("cancelled the drain of broker {id}, which still hosts {there}");
+        let hosted = plural(replicas.into(), "partition");
+        let sentence = format!("cancelled the drain of broker {id}, which still hosts {hosted}");
         globals.output().item(KIND, &response, |_| Page::new().sentence(sentence))?;
         return Ok(ExitCode::SUCCESS);
     }

@@ -33,7 +33,7 @@ impl Sink {
 }
 
 impl<W: Write> Sink<W> {
-    /// Writes JSON if either `json` (from `-o`) or `shown.json` is set.
+    /// Writes JSON if either `json` (from `-o`) or `record_format.json` is set.
     fn new(out: W, record_format: &RecordFormat, json: bool, zone: Zone) -> Self {
         let encoding = match &record_format.format {
             Some(template) => Encoding::Template(template.clone()),

@@ -23,8 +23,8 @@ impl Archive {
     /// Starts an archive that will be saved at `path`, readable only by its owner.
     pub(super) fn create(path: &Path) -> io::Result<Self> {
         if path.try_exists()? {
-            let there = "the file already exists";
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, there));
+            let message = "the file already exists";
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
         }
         let beside = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let file = NamedTempFile::new_in(beside.unwrap_or(Path::new(".")))?;

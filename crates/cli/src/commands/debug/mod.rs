@@ -18,7 +18,7 @@ pub(crate) enum DebugCommand {
     Bundle(bundle::BundleArgs),
 }
 
-/// Runs one of the commands.
+/// Runs a `debug` subcommand.
 pub(crate) fn run(globals: &Globals, command: DebugCommand) -> Result<ExitCode, Failure> {
     match command {
         DebugCommand::Bundle(args) => block_on(bundle::run(globals, &args)),

@@ -70,17 +70,17 @@ fn cgroup_limits(groups: &str) -> Vec<String> {
     above.filter_map(|dir| fs::read_to_string(dir.join("memory.max")).ok()).collect()
 }
 
-fn judge_memory(there: Option<u64>, at_most: u64) -> Finding {
-    let Some(there) = there else {
+fn judge_memory(available: Option<u64>, at_most: u64) -> Finding {
+    let Some(available) = available else {
         let advice = format!("check that at least {} is available", size(at_most));
         return Finding::note(MEMORY, "cannot determine the available memory", advice);
     };
     let seen = format!(
         "{} available; a broker with these limits and {REPLICAS} replicas uses at most {}",
-        size(there),
+        size(available),
         size(at_most)
     );
-    match there < at_most {
+    match available < at_most {
         true => Finding::warn(
             MEMORY,
             seen,

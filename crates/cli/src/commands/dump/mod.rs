@@ -35,7 +35,7 @@ pub(crate) struct SegmentArgs {
     verify: bool,
 }
 
-/// Runs one of the commands.
+/// Runs a `dump` subcommand.
 pub(crate) fn run(globals: &Globals, command: DumpCommand) -> Result<ExitCode, Failure> {
     match command {
         DumpCommand::Segment(args) => segment::run(globals, &args.file, args.verify),

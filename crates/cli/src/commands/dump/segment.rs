@@ -167,11 +167,11 @@ impl SegmentView {
 
 impl DamageView {
     fn sentence(&self) -> String {
-        let behind = match self.resumes_at {
+        let after = match self.resumes_at {
             Some(position) => format!("valid entries resume at byte {position}"),
             None => "no valid entries follow".to_owned(),
         };
-        format!("damaged at byte {}: {}; {behind}", self.position, self.reason)
+        format!("damaged at byte {}: {}; {after}", self.position, self.reason)
     }
 }
 

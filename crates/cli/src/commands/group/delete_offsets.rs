@@ -49,7 +49,7 @@ pub(super) async fn run(globals: &Globals, args: &DeleteOffsetsArgs) -> Result<E
     outcomes.finish()
 }
 
-/// Returns the group's committed offsets for `parts`. Fails if one of them has none.
+/// Returns the group's committed offsets for `selectors`. Fails if one of them has none.
 async fn committed(
     client: &Client,
     group: &GroupName,

@@ -1,4 +1,4 @@
-//! Validates and quotes group and instance IDs.
+//! Validates group and instance IDs.
 
 use std::fmt::Display;
 

@@ -70,12 +70,12 @@ async fn read_existing_topic(
 ) -> Result<Measured, Failure> {
     let first = topic.offsets(client, OffsetAt::Earliest).await?;
     let end = topic.offsets(client, OffsetAt::Latest).await?;
-    let there = first.iter().zip(&end).map(|(first, end)| end.0 - first.0).sum::<u64>();
-    if there == 0 {
+    let stored = first.iter().zip(&end).map(|(first, end)| end.0 - first.0).sum::<u64>();
+    if stored == 0 {
         return Err(Failure::new(format!("topic {} is empty", topic.name)));
     }
     let wanted = args.records.unwrap_or(u64::MAX);
-    let measured = measure(globals, topic, args, there.min(wanted), wanted).await?;
+    let measured = measure(globals, topic, args, stored.min(wanted), wanted).await?;
     Ok(Measured { value_bytes: None, ..measured })
 }
 

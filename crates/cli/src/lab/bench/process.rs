@@ -20,8 +20,8 @@ pub(super) fn cpu_time(pid: u32) -> io::Result<Duration> {
 /// Sums `utime` and `stime`, fields 14 and 15 of proc_pid_stat(5). Field 2 is the program name in
 /// parentheses and may contain any character, so parsing starts after it.
 fn cpu_ticks(stat: &str) -> Option<u64> {
-    let (_, behind_name) = stat.rsplit_once(')')?;
-    let mut ticks = behind_name.split_whitespace().skip(11).take(2).map(str::parse::<u64>);
+    let (_, after_name) = stat.rsplit_once(')')?;
+    let mut ticks = after_name.split_whitespace().skip(11).take(2).map(str::parse::<u64>);
     Some(ticks.next()?.ok()? + ticks.next()?.ok()?)
 }
 
