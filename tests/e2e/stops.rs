@@ -51,7 +51,7 @@ async fn a_broker_that_is_needed_is_not_to_be_stopped() {
             assert!(named.contains(expected.as_str()), "{expected} in {told}");
         }
         let reason = risks[0]["reason"].as_str().unwrap();
-        assert!(reason.contains("2 of its 3 replicas are needed"), "{told}");
+        assert!(reason.contains("needs 2 of 3 replicas"), "{told}");
     }
     // Stopping the broker that is already down is safe.
     can_stop(&stage, 3, &["--wait", "30s"]).succeeded();

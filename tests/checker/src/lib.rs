@@ -1,4 +1,4 @@
-//! Checks recorded consumer group histories against Tidelog's guarantees P2, P6, P8 and P9.
+//! Checks recorded consumer group histories against P2, P6, P8 and P9 of `docs/guarantees.md`.
 //!
 //! Test clients (*recorders*) log every call with its start and end time. [`History`] loads these
 //! logs, [`check`] applies each [`Rule`], and the [`Verdict`] lists the violations. The checker

@@ -132,7 +132,7 @@ pub(crate) async fn bootstrap(
                 let old =
                     |(text, at): &(String, Instant)| *text != reason || at.elapsed() > LOG_INTERVAL;
                 if said.as_ref().is_none_or(old) {
-                    info!(reason, "waiting for the cluster to form");
+                    info!(waiting_for = reason, "waiting for the cluster to form");
                     waiting(&reason);
                     said = Some((reason, Instant::now()));
                 }
@@ -316,8 +316,8 @@ fn decide(config: &Config, answers: &Responses) -> Decision {
         if answer.known_brokers.contains(&me) && !canary!(WipedNodeAccepted) {
             return Decision::Refuse(format!(
                 "data directory {} is empty, but cluster {cluster} knows broker {me}: its disk was \
-                 wiped or is not mounted. Restore the disk; a broker with an empty disk can rejoin \
-                 only as a new incarnation",
+                 wiped or is not mounted. Restore the disk, or replace this broker: start it with \
+                 a new broker_id and with seeds instead of initial_brokers",
                 config.data_dir.display()
             ));
         }

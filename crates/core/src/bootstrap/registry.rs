@@ -135,7 +135,7 @@ async fn register(
     let command = Command::RegisterBroker { broker };
     match cluster.propose(&command, Instant::now() + ATTEMPT_TIMEOUT).await {
         Ok(_) => {
-            info!(node = %cluster.me, "registered");
+            info!(node = %cluster.me, "registered with the controller");
             Ok(false)
         }
         Err(err) if err.error_code() == Ok(ErrorCode::InvalidRequest) => {

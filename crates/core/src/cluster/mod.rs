@@ -117,7 +117,7 @@ impl Cluster {
             return Some("the broker is not registered yet".to_owned());
         }
         if self.controller().is_none() {
-            return Some("the metadata group has no leader".to_owned());
+            return Some("the metadata Raft group has no leader".to_owned());
         }
         // Until the broker has caught up, the leader that it remembers may be long gone.
         if !self.has_caught_up.load(Ordering::Acquire) {

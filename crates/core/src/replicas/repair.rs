@@ -68,8 +68,8 @@ pub(crate) async fn repair_replica(cluster: Arc<Cluster>, group: RaftGroupId) {
             continue;
         };
         match cluster.node.repair(group, &voters).await {
-            Ok(refilled) => {
-                info!(%group, ?refilled, "repaired a quarantined replica");
+            Ok(stats) => {
+                info!(%group, ?stats, "repaired a quarantined replica");
                 cluster.hosted.remove(group);
                 cluster.reopen.notify_one();
                 return;

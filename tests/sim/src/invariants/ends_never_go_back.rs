@@ -1,4 +1,4 @@
-//! P8: a partition's high watermark and log start offset never decrease, whichever broker responds.
+//! A partition's high watermark and log start offset never decrease, whichever broker responds.
 
 use tidelog_client::Offset;
 

@@ -43,7 +43,8 @@ impl fmt::Display for Reset<'_> {
         let Self { key, from, to } = self;
         let to = to.map_or_else(|| "its default".to_owned(), ToString::to_string);
         write!(f, "the file omits {key}, so it changes from {from} to {to}")?;
-        if matches!(*key, "cleanup.policy" | "retention.bytes" | "retention.ms") {
+        let is_unlimited = self.to.is_some_and(|to| to.value == "-1");
+        if !is_unlimited && matches!(*key, "cleanup.policy" | "retention.bytes" | "retention.ms") {
             f.write_str(", which can delete records")?;
         }
         write!(f, "; to keep it, add \"{key}\" = \"{from}\" to the topic's configs")

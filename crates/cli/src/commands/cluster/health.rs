@@ -172,9 +172,9 @@ impl HealthView {
         let names = |ids: &[u32]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
         let properties = [
             ("dead brokers", names(&self.dead_brokers)),
-            ("full or hanging disks", names(&self.low_on_space)),
+            ("full or unresponsive disks", names(&self.low_on_space)),
             ("clock skew", names(&self.clocks_off)),
-            ("without leader", abbreviate(&self.leaderless, self.leaderless_count)),
+            ("offline", abbreviate(&self.leaderless, self.leaderless_count)),
             ("under-replicated", abbreviate(&self.under_replicated, self.under_replicated_count)),
         ];
         let page = Page::new()

@@ -62,7 +62,7 @@ impl Outage {
     pub(super) fn line(&self, rebuild_after_ms: Option<u64>, now: Timestamp, zone: Zone) -> String {
         let Some(gone) = self.gone_ms else {
             let id = self.broker;
-            return format!("broker {id} is down; the controller did not report for how long");
+            return format!("broker {id} is down (duration unknown)");
         };
         let mut line =
             format!("broker {} has been down for at least {}", self.broker, seconds(gone));
@@ -193,7 +193,7 @@ mod tests {
         check(
             &Outage { broker: 7, ..Outage::default() },
             None,
-            "broker 7 is down; the controller did not report for how long",
+            "broker 7 is down (duration unknown)",
         );
     }
 

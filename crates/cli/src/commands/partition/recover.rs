@@ -21,9 +21,9 @@ const KIND: &str = "partition.unsafe-recover";
 
 const COLUMNS: &[Column] = &[
     Column::text("PARTITION"),
-    Column::number("END OFFSET"),
+    Column::number("END-OFFSET"),
     Column::number("COMMITTED"),
-    Column::text("LAST APPEND"),
+    Column::text("LAST-APPEND"),
     Column::text("STATE"),
 ];
 

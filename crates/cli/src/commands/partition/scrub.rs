@@ -36,7 +36,7 @@ struct Report {
 }
 
 const COLUMNS: &[Column] =
-    &[Column::number("BROKER"), Column::number("BYTES"), Column::text("DAMAGE")];
+    &[Column::number("BROKER"), Column::number("BYTES"), Column::text("CORRUPTION")];
 
 pub(super) async fn run(globals: &Globals, args: &ScrubArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;

@@ -6,7 +6,7 @@
 //! are reduced to a [`RecordId`] and a fingerprint. This keeps the checker small enough to review,
 //! and lets its tests inject one fault at a time.
 //!
-//! The checks, numbered like the documented guarantees:
+//! The checks, labeled as in `docs/guarantees.md`:
 //! - P1: every acked record is read back;
 //! - P2: every reader sees it at the acked offset, with the acked content;
 //! - P3: offsets have no gaps, and a send that completed before another began has the lower offset;

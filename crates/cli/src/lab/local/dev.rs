@@ -160,7 +160,7 @@ fn welcome(cluster: &LocalCluster, dir: &Path) -> String {
         "\ndata and logs are in {}\n\ntry in another terminal:\n\n  \
          tidelog topic create orders --partitions 3{at}\n  \
          echo 'hello tide' | tidelog produce orders{at}\n  \
-         tidelog consume orders --until end{at}\n\nCtrl-C stops it",
+         tidelog consume orders --until end{at}\n\nCtrl-C stops the cluster",
         dir.display()
     )
 }

@@ -102,8 +102,8 @@ fn response(
         0 => {
             format!("broker {broker} can stop: {groups} Raft groups keep their majority without it")
         }
-        1 => format!("broker {broker} is needed: 1 Raft group has no majority without it"),
-        _ => format!("broker {broker} is needed: {risks} Raft groups have no majority without it"),
+        1 => format!("broker {broker} cannot stop: 1 Raft group would lose its majority"),
+        _ => format!("broker {broker} cannot stop: {risks} Raft groups would lose their majority"),
     };
     CanStopResponse {
         can_stop: risks == 0,
@@ -221,7 +221,7 @@ fn risk(
     }
     let why = if missing.is_empty() { String::new() } else { format!(": {}", missing.join(", ")) };
     let all = status.voters.len();
-    Some(format!("{needed} of its {all} replicas are needed, {in_sync} would be left{why}"))
+    Some(format!("needs {needed} of {all} replicas, but {in_sync} would remain{why}"))
 }
 
 #[cfg(test)]
@@ -260,7 +260,7 @@ mod tests {
         assert_eq!(needs(&status, 1, &[1, 2, 3]), None);
         assert_eq!(needs(&status, 2, &[1, 2, 3]), None);
         let down = needs(&status, 2, &[1, 2]).unwrap();
-        assert!(down.contains("1 would be left") && down.contains("broker 3 is down"), "{down}");
+        assert!(down.contains("1 would remain") && down.contains("broker 3 is down"), "{down}");
         let behind = needs(&led_by_1(10, 7), 2, &[1, 2, 3]).unwrap();
         assert!(behind.contains("broker 3 lags by 3 entries"), "{behind}");
         // Stopping a replica that is already down and lagging is safe.
@@ -280,6 +280,6 @@ mod tests {
         let mut status = RaftStatus::default();
         status.voters = vec![node(1)];
         let alone = needs(&status, 1, &[1]).unwrap();
-        assert_eq!(alone, "1 of its 1 replicas are needed, 0 would be left");
+        assert_eq!(alone, "needs 1 of 1 replicas, but 0 would remain");
     }
 }

@@ -403,7 +403,7 @@ impl Shared {
 
     async fn request_quarantine(&self, group: RaftGroupId, reason: String) {
         if self.scrubber.quarantines.send(QuarantineRequest { group, reason }).await.is_err() {
-            warn!(%group, "damaged replica is not being repaired");
+            warn!(%group, "corrupt replica is not being repaired");
         }
     }
 
