@@ -21,7 +21,7 @@ async fn new_partitions_are_written_to_and_read_by_who_is_at_work() {
     let producer = client.producer().build().await.unwrap();
     let named = |partition| Record::to(TOPIC).value("named").partition(PartitionId(partition));
     let early = producer.send(named(TOTAL - 1)).await.unwrap_err();
-    assert!(early.to_string().contains(&format!("{PARTITIONS} partitions")), "{early}");
+    assert!(early.to_string().contains(&format!("partition count: {PARTITIONS}")), "{early}");
     producer.send(Record::to(TOPIC).value("first")).await.unwrap();
 
     let list = bootstrap.join(",");

@@ -229,7 +229,7 @@ async fn what_cannot_start_says_why_in_one_line() {
     std::fs::write(&file, "").unwrap();
     config.data_dir = file.join("data");
     let line = refused(&config).await;
-    assert!(line.contains("data directory") && line.contains("cannot be used"), "{line}");
+    assert!(line.contains("cannot use data directory"), "{line}");
 
     until(|| running.not_ready().map_or(Ok(()), Err)).await;
     running.stop(Duration::from_secs(5)).await;

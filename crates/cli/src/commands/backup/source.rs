@@ -42,7 +42,7 @@ impl Source {
             Ok(Self(file))
         });
         copied.map_err(|error| {
-            Failure::because("copy the backup to a temporary file", &error)
+            Failure::because("cannot copy the backup to a temporary file", &error)
                 .next_step("set TMPDIR to a directory with enough space, or import from a file")
         })
     }
