@@ -180,9 +180,8 @@ impl Broker {
         let calls_deadline = deadline.min(Instant::now() + within / STREAMS_SHARE);
         let closed = async {
             // The two gRPC listeners end by themselves. The HTTP listener is aborted below.
-            let mut left = 2;
-            while left > 0 && self.listeners.join_next().await.is_some() {
-                left -= 1;
+            for _ in 0..2 {
+                self.listeners.join_next().await;
             }
         };
         tokio::select! {

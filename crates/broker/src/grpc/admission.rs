@@ -10,13 +10,12 @@
 //! reservation of its own uses the same budget while it waits for the client.
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, Either, Ready, ready as at_once};
+use futures_util::future::BoxFuture;
 use hyper::body::{Body as HttpBody, Frame};
 use tidelog_proto::framing::HEAD_BYTES;
 use tidelog_proto::v1::Error;
@@ -60,10 +59,7 @@ where
 {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Either<
-        Ready<Result<Response<Body>, Infallible>>,
-        BoxFuture<'static, Result<Response<Body>, Infallible>>,
-    >;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.inner.poll_ready(cx)
@@ -72,7 +68,7 @@ where
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let permit = match self.core.admit_call() {
             Ok(permit) => permit,
-            Err(error) => return Either::Left(at_once(Ok(Status::from(error).into_http()))),
+            Err(error) => return Box::pin(async move { Ok(Status::from(error).into_http()) }),
         };
         let received = Arc::clone(self.core.receive_budget());
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
@@ -80,7 +76,7 @@ where
         let memory = (!streams).then(|| received.empty());
         let request = request.map(|body| Body::new(RequestBody::new(body, received, streams)));
         let response = self.inner.call(request);
-        Either::Right(Box::pin(async move {
+        Box::pin(async move {
             let mut response = response.await?;
             // A call that fails before its first response has its status in the headers
             // ("trailers-only"). gRPC requires END_STREAM on that frame, and hyper sets it only for
@@ -92,7 +88,7 @@ where
             let memory = memory.filter(|_| held.is_none());
             let guards = (held, permit);
             Ok(response.map(|body| Body::new(ResponseBody::new(body, memory, guards))))
-        }))
+        })
     }
 }
 

@@ -6,44 +6,26 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 
-/// Identifies a lane within its stream.
-type LaneId = u64;
+/// The topic and partition of a lane.
+type LaneKey = (String, u32);
 
 /// The pending response to a batch.
 pub(super) type Outcome<T> = BoxFuture<'static, T>;
 
 /// The lanes of one produce stream. As a `Stream`, it yields finished responses, and `None`
 /// whenever no batch is pending.
+#[derive(Default)]
 pub(super) struct Lanes<T: Send + 'static> {
-    fronts: FuturesUnordered<BoxFuture<'static, (LaneId, T)>>,
-    lanes: HashMap<LaneId, Lane<T>>,
-    by_topic: HashMap<String, HashMap<u32, LaneId>>,
-    next: LaneId,
+    /// The first pending response of each lane.
+    fronts: FuturesUnordered<BoxFuture<'static, (LaneKey, T)>>,
+    /// The pending responses after the first one.
+    lanes: HashMap<LaneKey, VecDeque<Outcome<T>>>,
     waiting: usize,
-}
-
-struct Lane<T> {
-    topic: String,
-    partition: u32,
-    /// The pending responses after the first one, which is in `fronts`.
-    queue: VecDeque<Outcome<T>>,
-}
-
-impl<T: Send + 'static> Default for Lanes<T> {
-    fn default() -> Self {
-        Self {
-            fronts: FuturesUnordered::new(),
-            lanes: HashMap::new(),
-            by_topic: HashMap::new(),
-            next: 0,
-            waiting: 0,
-        }
-    }
 }
 
 impl<T: Send + 'static> Lanes<T> {
@@ -55,36 +37,27 @@ impl<T: Send + 'static> Lanes<T> {
     /// Queues a batch behind the others of its partition.
     pub(super) fn push(&mut self, topic: String, partition: u32, outcome: Outcome<T>) {
         self.waiting += 1;
-        let known = self.by_topic.get(&topic).and_then(|lanes| lanes.get(&partition));
-        if let Some(lane) = known.and_then(|id| self.lanes.get_mut(id)) {
-            lane.queue.push_back(outcome);
+        let key = (topic, partition);
+        if let Some(lane) = self.lanes.get_mut(&key) {
+            lane.push_back(outcome);
             return;
         }
-        let id = self.next;
-        self.next += 1;
-        self.by_topic.entry(topic.clone()).or_default().insert(partition, id);
-        self.lanes.insert(id, Lane { topic, partition, queue: VecDeque::new() });
-        self.start(id, outcome);
+        self.lanes.insert(key.clone(), VecDeque::new());
+        self.start(key, outcome);
     }
 
-    fn start(&mut self, id: LaneId, outcome: Outcome<T>) {
-        self.fronts.push(Box::pin(async move { (id, outcome.await) }));
+    fn start(&mut self, key: LaneKey, outcome: Outcome<T>) {
+        self.fronts.push(Box::pin(async move { (key, outcome.await) }));
     }
 
     /// Starts polling the lane's next response, or removes the lane if it is empty.
-    fn advance(&mut self, id: LaneId) {
+    fn advance(&mut self, key: LaneKey) {
         self.waiting -= 1;
-        let lane = self.lanes.get_mut(&id).expect("a lane lives as long as it has a front");
-        if let Some(next) = lane.queue.pop_front() {
-            return self.start(id, next);
+        let lane = self.lanes.get_mut(&key).expect("a lane lives as long as it has a front");
+        if let Some(next) = lane.pop_front() {
+            return self.start(key, next);
         }
-        let lane = self.lanes.remove(&id).expect("looked up above");
-        if let Some(lanes) = self.by_topic.get_mut(&lane.topic) {
-            lanes.remove(&lane.partition);
-            if lanes.is_empty() {
-                self.by_topic.remove(&lane.topic);
-            }
-        }
+        self.lanes.remove(&key);
     }
 }
 
@@ -92,18 +65,13 @@ impl<T: Send + 'static> Stream for Lanes<T> {
     type Item = T;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        match self.fronts.poll_next_unpin(cx) {
-            Poll::Ready(Some((id, response))) => {
-                self.advance(id);
-                Poll::Ready(Some(response))
-            }
-            Poll::Ready(None) => Poll::Ready(None),
-            Poll::Pending => Poll::Pending,
-        }
+        let finished = ready!(self.fronts.poll_next_unpin(cx));
+        Poll::Ready(finished.map(|(key, response)| {
+            self.advance(key);
+            response
+        }))
     }
 }
-
-impl<T: Send + 'static> Unpin for Lanes<T> {}
 
 #[cfg(test)]
 mod tests {
@@ -143,7 +111,7 @@ mod tests {
         first.send(1).unwrap();
         assert_eq!(ready_responses(&mut lanes), [1, 2]);
         assert_eq!(lanes.waiting(), 0);
-        assert!(lanes.lanes.is_empty() && lanes.by_topic.is_empty());
+        assert!(lanes.lanes.is_empty());
         batch(&mut lanes, "a", 0).send(5).unwrap();
         assert_eq!(ready_responses(&mut lanes), [5]);
     }

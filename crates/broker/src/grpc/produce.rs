@@ -43,10 +43,9 @@ impl ProduceStream {
             self.requests = None;
         }
         for _ in 0..REQUESTS_PER_TURN {
-            if self.lanes.waiting() >= limits::PRODUCE_STREAM_BATCHES_MAX {
-                return;
-            }
-            if self.appender.poll_ready(cx).is_pending() {
+            if self.lanes.waiting() >= limits::PRODUCE_STREAM_BATCHES_MAX
+                || self.appender.poll_ready(cx).is_pending()
+            {
                 return;
             }
             let Some(requests) = &mut self.requests else { return };
@@ -68,11 +67,8 @@ impl ProduceStream {
     fn accept(&mut self, request: ProduceRequest) {
         let ProduceRequest { correlation_id, topic, topic_id, partition, batch, timeout_ms } =
             request;
-        let appended = self.appender.append(
-            PartitionRef::new(&topic, partition, &topic_id),
-            batch,
-            timeout_ms,
-        );
+        let at = PartitionRef::new(&topic, partition, &topic_id);
+        let appended = self.appender.append(at, batch, timeout_ms);
         let response = appended.map(move |appended| {
             let result = Some(appended.map_or_else(ProduceResult::Error, ProduceResult::Appended));
             ProduceResponse { correlation_id, result }
