@@ -17,6 +17,8 @@ use uuid::Uuid;
 
 use crate::cluster::view::{OpenMap, SledMaps};
 use crate::config::Config;
+#[cfg(tidelog_faults)]
+use crate::faults::{Faults, FaultyDisk};
 use crate::limits;
 use crate::network::{Network, TcpNetwork};
 
@@ -95,30 +97,21 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Returns the id of the current boot. If the system has none, the id is random, so every broker
 /// start is treated as following a power loss.
 fn boot(random: u64) -> String {
-    let told = std::fs::read_to_string(BOOT_ID).ok();
-    let told = told.map(|id| id.trim().to_owned()).filter(|id| !id.is_empty());
-    told.unwrap_or_else(|| format!("{random:016x}"))
-}
-
-#[cfg(not(tidelog_faults))]
-fn system_disk(config: &Config) -> io::Result<Arc<dyn Disk>> {
-    Ok(bounded_disk(config))
-}
-
-#[cfg(tidelog_faults)]
-fn system_disk(config: &Config) -> io::Result<Arc<dyn Disk>> {
-    use crate::faults::{Faults, FaultyDisk};
-    let faults = Arc::new(Faults::from_environment()?);
-    Ok(Arc::new(FaultyDisk::new(bounded_disk(config), faults)))
+    let id = std::fs::read_to_string(BOOT_ID).ok();
+    let id = id.map(|id| id.trim().to_owned()).filter(|id| !id.is_empty());
+    id.unwrap_or_else(|| format!("{random:016x}"))
 }
 
 /// The operating system's disk, limited to the logs' share of the process's file descriptors.
-fn bounded_disk(config: &Config) -> Arc<dyn Disk> {
+fn system_disk(config: &Config) -> io::Result<Arc<dyn Disk>> {
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    match limits::log_files_max(config, files) {
+    let disk: Arc<dyn Disk> = match limits::log_files_max(config, files) {
         Some(files_max) => Arc::new(BoundedDisk::new(Arc::new(OsDisk), files_max)),
         None => Arc::new(OsDisk),
-    }
+    };
+    #[cfg(tidelog_faults)]
+    let disk = Arc::new(FaultyDisk::new(disk, Arc::new(Faults::from_environment()?)));
+    Ok(disk)
 }
 
 /// Changes the log filter while the broker runs.

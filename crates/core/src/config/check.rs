@@ -4,17 +4,12 @@ use super::{Config, ConfigError};
 use crate::limits;
 
 pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
-    match problem(config) {
-        None => Ok(()),
-        Some(problem) => Err(ConfigError { place: "configuration".to_owned(), problem }),
-    }
-}
-
-fn problem(config: &Config) -> Option<String> {
-    members(config)
+    let problem = members(config)
         .or_else(|| listeners(config))
         .or_else(|| limits_of(config))
-        .or_else(|| timings(config))
+        .or_else(|| timings(config));
+    problem
+        .map_or(Ok(()), |problem| Err(ConfigError { place: "configuration".to_owned(), problem }))
 }
 
 /// Exactly one of `initial_brokers` and `seeds` must be set.

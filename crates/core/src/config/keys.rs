@@ -1,7 +1,7 @@
 //! The table of config keys, with the type, bounds and description of each.
 
 use super::Config;
-use super::values::Value;
+use super::values::{Value, within};
 
 /// A config key.
 pub(super) struct Key {
@@ -55,7 +55,7 @@ macro_rules! keys {
             text: $text,
             put: |config, text| {
                 let Some(value) = <$type as Value>::read(text) else { return false };
-                $(if !value.within($least, $most) { return false })?
+                $(if !within(&value, $least, $most) { return false })?
                 config.$($field).+ = value;
                 true
             },

@@ -1,6 +1,5 @@
 //! Reads the file and the environment into a [`Config`].
 
-use std::fmt;
 use std::path::Path;
 
 use super::Config;
@@ -9,21 +8,14 @@ use super::text::read_text;
 use super::variables::is_service_link;
 
 /// An invalid configuration. It displays as one line.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{place}: {problem}")]
 pub struct ConfigError {
     /// The file or environment variable that contains the error.
     pub place: String,
     /// What is wrong, and which values are allowed.
     pub problem: String,
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.place, self.problem)
-    }
-}
-
-impl std::error::Error for ConfigError {}
 
 pub(super) fn load(
     path: Option<&Path>,

@@ -24,12 +24,25 @@ pub(super) trait Value: Sized {
 
     /// Formats the value so that [`Value::read`] can parse it.
     fn show(&self) -> String;
-
-    /// Whether the value is within the inclusive bounds, which are given in text form.
-    fn within(&self, _least: &str, _most: &str) -> bool {
-        true
-    }
 }
+
+/// Whether `value` is within the inclusive bounds, which are given in text form.
+pub(super) fn within<T: Value + PartialOrd>(value: &T, least: &str, most: &str) -> bool {
+    T::read(least).as_ref() <= Some(value) && Some(value) <= T::read(most).as_ref()
+}
+
+/// Serializes each type as its `Display` text.
+macro_rules! serialize_as_text {
+    ($($type:ty),*) => {$(
+        impl Serialize for $type {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+    )*};
+}
+
+serialize_as_text!(ByteSize, Span, HostPort, InitialBroker);
 
 /// A number of bytes, shown with a binary unit: `64MiB`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,12 +73,6 @@ impl fmt::Display for ByteSize {
     }
 }
 
-impl Serialize for ByteSize {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
 impl Value for ByteSize {
     const TYPE: &'static str = "size";
     const HINT: Option<&'static str> = Some(SIZE_UNITS);
@@ -76,10 +83,6 @@ impl Value for ByteSize {
 
     fn show(&self) -> String {
         self.to_string()
-    }
-
-    fn within(&self, least: &str, most: &str) -> bool {
-        Self::read(least) <= Some(*self) && Some(*self) <= Self::read(most)
     }
 }
 
@@ -107,12 +110,6 @@ impl fmt::Display for Span {
     }
 }
 
-impl Serialize for Span {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
 impl Value for Span {
     const TYPE: &'static str = "duration";
     const HINT: Option<&'static str> = Some(DURATION_UNITS);
@@ -126,10 +123,6 @@ impl Value for Span {
     fn show(&self) -> String {
         self.to_string()
     }
-
-    fn within(&self, least: &str, most: &str) -> bool {
-        Self::read(least) <= Some(*self) && Some(*self) <= Self::read(most)
-    }
 }
 
 impl Value for u32 {
@@ -141,10 +134,6 @@ impl Value for u32 {
 
     fn show(&self) -> String {
         self.to_string()
-    }
-
-    fn within(&self, least: &str, most: &str) -> bool {
-        Self::read(least) <= Some(*self) && Some(*self) <= Self::read(most)
     }
 }
 
@@ -187,10 +176,6 @@ impl<T: Value> Value for Option<T> {
 
     fn show(&self) -> String {
         self.as_ref().map_or_else(String::new, T::show)
-    }
-
-    fn within(&self, least: &str, most: &str) -> bool {
-        self.as_ref().is_none_or(|value| value.within(least, most))
     }
 }
 
@@ -238,12 +223,6 @@ impl FromStr for HostPort {
     }
 }
 
-impl Serialize for HostPort {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
 impl Value for HostPort {
     const TYPE: &'static str = "host:port";
 
@@ -280,21 +259,14 @@ impl FromStr for InitialBroker {
     }
 }
 
-impl Serialize for InitialBroker {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
 impl Value for Vec<InitialBroker> {
     const TYPE: &'static str = "list of id@host:port";
 
     fn read(text: &str) -> Option<Self> {
-        let list: Self = text.split(',').map(|one| one.parse().ok()).collect::<Option<_>>()?;
+        let mut list: Self = text.split(',').map(|one| one.parse().ok()).collect::<Option<_>>()?;
         // Sort, so that lists compare equal regardless of the order in which they were written.
-        let mut sorted = list;
-        sorted.sort();
-        Some(sorted)
+        list.sort();
+        Some(list)
     }
 
     fn show(&self) -> String {
