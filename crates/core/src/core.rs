@@ -41,6 +41,8 @@ pub struct Core {
     pub(crate) in_flight: Arc<Budget>,
     /// The budget for batches that were read for consumers.
     pub(crate) fetched: Arc<Budget>,
+    /// The budget for records that subscriptions have read but HTTP/2 has not sent yet.
+    pub(crate) subscribed: Arc<Budget>,
     /// The budget for partially received requests and large unsent responses.
     received: Arc<Budget>,
     /// Slots for decompressing large batches and batches for `FetchRecords`.
@@ -90,6 +92,7 @@ impl Core {
             lags: Lags::default(),
             in_flight: Budget::new(in_flight.bytes()),
             fetched: Budget::new(fetched.bytes()),
+            subscribed: Budget::new(limits::SUBSCRIBE_BYTES_MAX),
             received: Budget::new(received.bytes()),
             decompression_slots: Arc::new(Semaphore::new(limits::DECOMPRESSIONS_MAX)),
             validation_slots: Arc::new(Semaphore::new(validations_max)),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_raft::{Leadership, Partition, Read, ReadError, ReadPause, Role, Watermarks};
+use tidelog_raft::{Leadership, Partition, Progress, Read, ReadError, ReadPause, Role, Watermarks};
 use tidelog_types::batch::Info;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term};
 use tokio::sync::watch;
@@ -173,14 +173,9 @@ impl Reader {
             return Err(self.cluster.not_leader(self.replica.group));
         }
         self.view = *self.changes.borrow_and_update();
-        let (log_start, high_watermark) =
-            (self.view.progress.log_start, self.view.progress.high_watermark);
-        if self.next < log_start {
-            return Err(read_error(&ReadError::OutOfRange {
-                offset: self.next,
-                log_start,
-                high_watermark,
-            }));
+        let (offset, Progress { log_start, high_watermark, .. }) = (self.next, self.view.progress);
+        if offset < log_start {
+            return Err(read_error(&ReadError::OutOfRange { offset, log_start, high_watermark }));
         }
         self.held_until = self.throttled_until();
         if bytes_max == 0 || self.next >= self.view.readable || self.held_until.is_some() {
@@ -194,12 +189,8 @@ impl Reader {
         if read.bytes() < bytes_min && !is_full {
             return Ok(None);
         }
-        self.advance(
-            read.next,
-            read.batches.len(),
-            read.next.0.saturating_sub(self.next.0),
-            read.bytes(),
-        );
+        let records = read.next.0.saturating_sub(offset.0);
+        self.advance(read.next, read.batches.len(), records, read.bytes());
         Ok(Some(Fetched { batches: read.batches, memory }))
     }
 

@@ -100,6 +100,6 @@ fn task_failed(err: std::io::Error) -> Error {
 }
 
 /// The error for a failed read of the metadata view, which indicates a disk failure or a bug.
-fn view_failed(err: &std::io::Error) -> Error {
+fn view_failed(err: std::io::Error) -> Error {
     Error::new(ErrorCode::StorageError, format!("cannot read the metadata view: {err}"))
 }

@@ -9,7 +9,7 @@ use tidelog_proto::v1::list_offsets_result::Result as Listed;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
     Error, ListOffsetsItem, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsResult,
-    ListedOffset, OffsetBound, OffsetSpec,
+    ListedOffset, OffsetSpec,
 };
 use tidelog_raft::{Partition, Watermarks};
 use tidelog_types::{BrokerId, ErrorCode, Offset, RaftGroupId, Timestamp};
@@ -43,13 +43,13 @@ pub(crate) async fn list(
     let finds: Vec<_> = request.items.iter().map(|item| find(session, &cluster, item)).collect();
     let groups: Vec<_> = stream::iter(finds).buffered(CONCURRENCY_MAX).collect().await;
     // Confirm each partition's leadership at most once, however many items name the partition.
-    let mut asked: HashMap<RaftGroupId, Confirmed> = HashMap::new();
     let mut distinct: Vec<_> = groups.iter().filter_map(|group| group.clone().ok()).collect();
     distinct.sort_unstable();
     distinct.dedup();
     let unconfirmed = request.unconfirmed;
     let fresh = distinct.into_iter().map(|group| confirm(session, &cluster, group, unconfirmed));
-    asked.extend(stream::iter(fresh).buffer_unordered(CONCURRENCY_MAX).collect::<Vec<_>>().await);
+    let asked: HashMap<_, _> =
+        stream::iter(fresh).buffer_unordered(CONCURRENCY_MAX).collect().await;
 
     let fresh = groups.into_iter().map(|group| group.and_then(|group| asked[&group].clone()));
     let lookups: Vec<_> =
@@ -57,16 +57,6 @@ pub(crate) async fn list(
     Ok(ListOffsetsResponse {
         results: stream::iter(lookups).buffered(CONCURRENCY_MAX).collect().await,
     })
-}
-
-/// Gets a partition's high watermark from its leader, which may be another broker.
-pub(super) async fn high_watermark(
-    session: &Session,
-    cluster: &Arc<Cluster>,
-    topic: &str,
-    group: RaftGroupId,
-) -> Result<Offset, Error> {
-    find_offset(session, cluster, topic, group, Spec::Bound(OffsetBound::Latest.into())).await
 }
 
 /// Resolves `spec` on the partition's leader, which may be another broker. Retries if leadership
@@ -119,13 +109,8 @@ async fn ask_leader(
     let request = ListOffsetsRequest { items: vec![item], unconfirmed: false };
     let response =
         cluster.forward(hinted.unwrap_or(leader.broker), &request, limits::LINEARIZE_TIMEOUT).await;
-    match response
-        .map_err(|err| err.or_else(|_| none()))?
-        .results
-        .into_iter()
-        .next()
-        .and_then(|first| first.result)
-    {
+    let results = response.map_err(|err| err.or_else(|_| none()))?.results;
+    match results.into_iter().next().and_then(|first| first.result) {
         Some(Listed::Found(found)) => Offset::from_wire(found.offset).ok_or_else(none),
         Some(Listed::Error(error)) => Err(error),
         None => Err(none()),
@@ -173,23 +158,20 @@ async fn look_up(
 ) -> Result<ListedOffset, Error> {
     let leader_epoch = partition.leadership().borrow().term.to_leader_epoch();
     let high_watermark = view.progress.high_watermark;
-    let (offset, time_ms) = match item.spec.as_ref().and_then(|spec| spec.spec.as_ref()) {
-        None => {
-            return Err(invalid(
-                "spec is missing: set an offset, a time, or a bound (earliest or latest)",
-            ));
-        }
-        Some(spec @ Spec::Offset(_)) => {
+    let missing = "spec is missing: set an offset, a time, or a bound (earliest or latest)";
+    let spec = item.spec.as_ref().and_then(|spec| spec.spec.as_ref());
+    let (offset, time_ms) = match spec.ok_or_else(|| invalid(missing))? {
+        spec @ Spec::Offset(_) => {
             let offset = resolve(partition, view, spec).await?;
             let appended =
                 partition.append_time_at(offset).await.map_err(|err| read_error(&err))?;
             (offset, appended.map_or(-1, |time| time.0))
         }
-        Some(Spec::TimeMs(time)) => {
+        Spec::TimeMs(time) => {
             let found = find_time(partition, view, Timestamp(*time)).await?;
             found.map_or((high_watermark, -1), |(offset, time)| (offset, time.0))
         }
-        Some(bound) => (resolve(partition, view, bound).await?, -1),
+        bound => (resolve(partition, view, bound).await?, -1),
     };
     Ok(ListedOffset { offset: offset.to_wire(), time_ms, leader_epoch })
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, OffsetBound};
-use tidelog_raft::{Partition, ReadError, Watermarks};
+use tidelog_raft::{Partition, Progress, ReadError, Watermarks};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Timestamp};
 use tokio::time::timeout;
 
@@ -55,28 +55,24 @@ pub(super) async fn resolve(
     view: Watermarks,
     spec: &Spec,
 ) -> Result<Offset, Error> {
-    let progress = view.progress;
+    let Progress { log_start, high_watermark, .. } = view.progress;
     match spec {
         Spec::Offset(wire) => {
             let offset = Offset::from_wire(*wire);
             let offset = offset
                 .ok_or_else(|| invalid(format!("offset is {wire}, but must not be negative")))?;
-            if (progress.log_start..=progress.high_watermark).contains(&offset) {
+            if (log_start..=high_watermark).contains(&offset) {
                 return Ok(offset);
             }
-            Err(read_error(&ReadError::OutOfRange {
-                offset,
-                log_start: progress.log_start,
-                high_watermark: progress.high_watermark,
-            }))
+            Err(read_error(&ReadError::OutOfRange { offset, log_start, high_watermark }))
         }
         Spec::TimeMs(time) => {
             let found = find_time(partition, view, Timestamp(*time)).await?;
-            Ok(found.map_or(progress.high_watermark, |(offset, _)| offset))
+            Ok(found.map_or(high_watermark, |(offset, _)| offset))
         }
         Spec::Bound(bound) => match OffsetBound::try_from(*bound) {
-            Ok(OffsetBound::Earliest) => Ok(progress.log_start),
-            Ok(OffsetBound::Latest) => Ok(progress.high_watermark),
+            Ok(OffsetBound::Earliest) => Ok(log_start),
+            Ok(OffsetBound::Latest) => Ok(high_watermark),
             Ok(OffsetBound::Unspecified) | Err(_) => {
                 Err(invalid(format!("bound is {bound}, but must be earliest or latest")))
             }
@@ -92,17 +88,14 @@ pub(super) async fn find_time(
     time: Timestamp,
 ) -> Result<Option<(Offset, Timestamp)>, Error> {
     let here = |now: &Watermarks| now.readable >= view.progress.high_watermark;
-    let timed_out = || {
-        Error::new(
-            ErrorCode::OffsetNotAvailable,
-            "the leader has not written all committed records to its own disk yet: retry later",
-        )
-        .with_retry_after(limits::RETRY_AFTER)
-    };
     let mut changes = partition.watch_watermarks();
-    match timeout(limits::LINEARIZE_TIMEOUT, changes.wait_for(here)).await {
-        Ok(Ok(_)) => {}
-        _ => return Err(timed_out()),
+    let is_readable =
+        matches!(timeout(limits::LINEARIZE_TIMEOUT, changes.wait_for(here)).await, Ok(Ok(_)));
+    if !is_readable {
+        let message =
+            "the leader has not written all committed records to its own disk yet: retry later";
+        let error = Error::new(ErrorCode::OffsetNotAvailable, message);
+        return Err(error.with_retry_after(limits::RETRY_AFTER));
     }
     partition.offset_at(time).await.map_err(|err| read_error(&err))
 }

@@ -27,14 +27,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_raft::PeerIdentity;
-use tidelog_state::metadata::check_levels;
+use tidelog_state::metadata::{ClusterId, check_levels};
 use tidelog_types::{BrokerId, FeatureLevel, Incarnation, NodeId, canary};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use crate::bootstrap::handshake::Handshake;
 use crate::bootstrap::identity::{self, Identity, IdentityError};
-use crate::bootstrap::join::{self, JoinResult};
+use crate::bootstrap::join;
 use crate::config::{Config, InitialBroker};
 use crate::environment::Environment;
 
@@ -71,13 +71,15 @@ type Responses = BTreeMap<BrokerId, Result<PeerIdentity, String>>;
 
 /// What to do after a round of handshakes.
 #[derive(Debug, PartialEq, Eq)]
-enum Decision {
+pub(super) enum Decision {
     /// Retry. The text says what the broker is waiting for.
     Wait(String),
     /// Choose a cluster id and form the cluster.
     Form,
     /// Join the cluster with this id.
     Join(String),
+    /// A seed has admitted this broker with this identity.
+    Admitted(Identity),
     /// Stop, for this reason.
     Refuse(String),
 }
@@ -118,15 +120,12 @@ pub(crate) async fn bootstrap(
             check_feature_level(config, handshake, answers.values().flatten())?;
             decide(config, &answers)
         } else {
-            match join::join(config, env, handshake, token).await {
-                JoinResult::As(identity) => return join_as(config, env, handshake, identity).await,
-                JoinResult::Wait(reason) => Decision::Wait(reason),
-                JoinResult::Refuse(reason) => Decision::Refuse(reason),
-            }
+            join::join(config, env, handshake, token).await
         };
         let (cluster_id, forming) = match decision {
             Decision::Refuse(reason) => return Err(FormationError::Refused(reason)),
-            Decision::Form => (uuid(env), true),
+            Decision::Admitted(identity) => return join_as(config, env, handshake, identity).await,
+            Decision::Form => (ClusterId(env.random_uuid().as_u128()).to_string(), true),
             Decision::Join(cluster_id) => (cluster_id, false),
             Decision::Wait(reason) => {
                 let old =
@@ -185,26 +184,18 @@ async fn token(env: &Environment, config: &Config) -> Result<u128, IdentityError
     read.map_err(|source| IdentityError::Io { doing: "write the token in", path, source })?
 }
 
-fn uuid(env: &Environment) -> String {
-    tidelog_state::metadata::ClusterId(env.random_uuid().as_u128()).to_string()
-}
-
 async fn ask(config: &Config, env: &Environment, handshake: &Handshake) -> Responses {
-    let me = handshake.question();
+    let me = &handshake.question();
     let others = config.initial_brokers.iter().filter(|one| one.id != config.broker());
-    let requests = others.map(|one| {
-        let me = &me;
-        async move {
-            let address = one.address.to_string();
-            let answer = tidelog_raft::handshake(&*env.node.connector, &address, me).await;
-            (one.id, answer.map_err(|err| err.to_string()))
-        }
+    let requests = others.map(|one| async move {
+        let address = one.address.to_string();
+        let answer = tidelog_raft::handshake(&*env.node.connector, &address, me).await;
+        (one.id, answer.map_err(|err| err.to_string()))
     });
     let answers: Responses = join_all(requests).await.into_iter().collect();
-    let meant = answers.iter().filter_map(|(id, answer)| Some((id, answer.as_ref().ok()?)));
-    meant
-        .filter(|(id, answer)| answer.broker == **id)
-        .for_each(|(_, answer)| handshake.hear(answer));
+    let expected =
+        answers.iter().filter_map(|(id, it)| it.as_ref().ok().filter(|it| it.broker == *id));
+    expected.for_each(|answer| handshake.hear(answer));
     answers
 }
 

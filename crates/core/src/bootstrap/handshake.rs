@@ -88,8 +88,7 @@ impl Handshake {
 
     /// Records the feature levels that another initial broker supports.
     pub(crate) fn hear(&self, said: &PeerIdentity) {
-        let mut heard = self.heard.write_locked();
-        heard.insert(said.broker, said.levels);
+        self.heard.write_locked().insert(said.broker, said.levels);
     }
 
     /// The feature levels of an initial broker, including this one, if they are known.
@@ -128,27 +127,21 @@ impl Handshake {
             brokers.map(|broker| broker.id).collect()
         };
         let named = phase.identity.as_ref().filter(|_| phase.named);
+        let machine = phase.machine.as_ref().map(|machine| machine.borrow());
         PeerIdentity {
             broker: self.broker,
             incarnation: phase.identity.as_ref().map(|identity| identity.node().incarnation),
             cluster_id: named.map(|identity| identity.cluster_id.clone()),
             initial_brokers: self.initial_brokers.clone(),
-            known_brokers: phase
-                .machine
-                .as_ref()
-                .map(|machine| registered(&machine.borrow()))
-                .unwrap_or_default(),
+            known_brokers: machine.as_ref().map(|it| registered(it)).unwrap_or_default(),
             removed: false,
             levels: self.levels,
             // Report the level only after catching up. A stale level would turn away brokers that
             // no longer support it.
-            feature_level: phase
-                .machine
+            feature_level: machine
                 .as_ref()
-                .filter(|_| phase.caught_up)
-                .map(|machine| machine.borrow())
-                .filter(|machine| machine.cluster().is_some())
-                .map(|machine| machine.feature_level()),
+                .filter(|it| phase.caught_up && it.cluster().is_some())
+                .map(|it| it.feature_level()),
         }
     }
 

@@ -21,7 +21,7 @@ use tidelog_types::{BrokerId, ErrorCode, Incarnation, NodeId};
 use tokio::time::sleep;
 use tracing::{debug, info};
 
-use crate::bootstrap::formation;
+use crate::bootstrap::formation::{self, Decision};
 use crate::bootstrap::handshake::Handshake;
 use crate::bootstrap::identity::Identity;
 use crate::bootstrap::registry::Advertised;
@@ -37,34 +37,23 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(6);
 /// The delay between attempts to register.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The result of one attempt to join.
-#[derive(Debug)]
-pub(crate) enum JoinResult {
-    /// The broker joined with this identity.
-    As(Identity),
-    /// Retry. The text says what the broker is waiting for.
-    Wait(String),
-    /// Stop, for this reason.
-    Refuse(String),
-}
-
 /// Makes one attempt to join. Retries must pass the same `token`, because a response may have been
 /// lost.
-pub(crate) async fn join(
+pub(super) async fn join(
     config: &Config,
     env: &Environment,
     handshake: &Handshake,
     token: u128,
-) -> JoinResult {
+) -> Decision {
     let answers = ask(config, env, handshake).await;
     let said = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     if let Err(err) = formation::check_feature_level(config, handshake, said) {
-        return JoinResult::Refuse(err.to_string());
+        return Decision::Refuse(err.to_string());
     }
     let cluster_id = match decide(config, &answers) {
         Ok(Some(cluster_id)) => cluster_id,
-        Ok(None) => return JoinResult::Wait(format!("one of its seeds, {}", seeds(config))),
-        Err(reason) => return JoinResult::Refuse(reason),
+        Ok(None) => return Decision::Wait(format!("one of its seeds, {}", seeds(config))),
+        Err(reason) => return Decision::Refuse(reason),
     };
     let command = match config.broker_id.map(BrokerId) {
         Some(broker) => Command::RenewBroker { broker, token },
@@ -74,15 +63,15 @@ pub(crate) async fn join(
         Ok(Outcome::Incarnation { incarnation }) => NodeId { broker: config.broker(), incarnation },
         Ok(Outcome::Joined { node }) => node,
         Ok(other) => {
-            return JoinResult::Wait(format!("a valid response from a seed (got {other:?})"));
+            return Decision::Wait(format!("a valid response from a seed (got {other:?})"));
         }
-        Err(CommandFailure::Refused(reason)) => return JoinResult::Refuse(reason),
+        Err(CommandFailure::Refused(reason)) => return Decision::Refuse(reason),
         Err(CommandFailure::Retriable(reason)) => {
-            return JoinResult::Wait(format!("cluster {cluster_id} to admit it: {reason}"));
+            return Decision::Wait(format!("cluster {cluster_id} to admit it: {reason}"));
         }
     };
     info!(%node, cluster = cluster_id, "joining a cluster");
-    JoinResult::As(Identity::new(cluster_id, node, false))
+    Decision::Admitted(Identity::new(cluster_id, node, false))
 }
 
 /// Registers this broker through the seeds, retrying until it appears in the local metadata.
@@ -135,14 +124,11 @@ fn seeds(config: &Config) -> String {
 type Responses = Vec<(String, Result<PeerIdentity, String>)>;
 
 pub(crate) async fn ask(config: &Config, env: &Environment, handshake: &Handshake) -> Responses {
-    let me = handshake.question();
-    let requests = config.seeds.iter().map(|seed| {
-        let me = &me;
-        async move {
-            let address = seed.to_string();
-            let answer = tidelog_raft::handshake(&*env.node.connector, &address, me).await;
-            (address, answer.map_err(|err| err.to_string()))
-        }
+    let me = &handshake.question();
+    let requests = config.seeds.iter().map(|seed| async move {
+        let address = seed.to_string();
+        let answer = tidelog_raft::handshake(&*env.node.connector, &address, me).await;
+        (address, answer.map_err(|err| err.to_string()))
     });
     join_all(requests).await
 }

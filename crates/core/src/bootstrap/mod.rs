@@ -69,9 +69,8 @@ async fn open_data_dir(config: &Config, env: &Environment) -> Result<DataDir, St
     let (disk, lock) = (Arc::clone(&env.node.disk), env.lock_data_dir);
     let (data, broker) = (config.data_dir.clone(), config.broker_id.map(BrokerId));
     let unusable = |source| StartError::DataDir { path: config.data_dir.clone(), source };
-    let path = data.clone();
     let open = move || {
-        let unusable = |source| StartError::DataDir { path: path.clone(), source };
+        let unusable = |source| StartError::DataDir { path: data.clone(), source };
         create_dir_all(&*disk, &data).map_err(unusable)?;
         let lock = if lock { Some(DataLock::acquire(&data).map_err(locked)?) } else { None };
         let identity = Identity::read(&*disk, &data, broker)?;

@@ -177,9 +177,7 @@ impl Cluster {
         topic_id: &str,
     ) -> Result<RaftGroupId, Error> {
         let machine = self.machine.borrow();
-        let Some(found) = machine.topic_by_name(topic) else {
-            return Err(unknown_topic(topic));
-        };
+        let found = machine.topic_by_name(topic).ok_or_else(|| unknown_topic(topic))?;
         if found.id.is_internal() {
             let message = format!("topic {topic} is internal and cannot be produced to or fetched");
             return Err(Error::new(ErrorCode::InvalidTopic, message));
@@ -208,7 +206,7 @@ impl Cluster {
     ) -> Result<RaftGroupId, Error> {
         match self.find(topic, partition, topic_id) {
             Err(_) => {
-                self.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await?;
+                self.refresh().await?;
                 self.find(topic, partition, topic_id)
             }
             found => found,
@@ -244,11 +242,8 @@ impl Cluster {
         let hint = self.leader_hint(group).filter(|hint| hint.broker() != self.me.broker);
         let (me, name) = (self.me.broker, self.machine.borrow().partition_name(group));
         let message = match &hint {
-            Some(hint) => {
-                format!(
-                    "broker {me} does not lead partition {name}, broker {} does",
-                    hint.broker_id
-                )
+            Some(LeaderHint { broker_id, .. }) => {
+                format!("broker {me} does not lead partition {name}, broker {broker_id} does")
             }
             None => format!("broker {me} knows of no leader for partition {name}"),
         };
@@ -257,9 +252,7 @@ impl Cluster {
 
     /// Returns the local replica of a partition if it is the leader and ready to serve.
     pub(crate) fn serving(&self, group: RaftGroupId) -> Result<(Arc<Replica>, Leadership), Error> {
-        let Some(replica) = self.hosted.find(group) else {
-            return Err(self.not_leader(group));
-        };
+        let replica = self.hosted.find(group).ok_or_else(|| self.not_leader(group))?;
         if let ReplicaState::Quarantined(reason) = &replica.state {
             // If another replica has become leader, a redirect is more useful than the quarantine
             // error.

@@ -54,6 +54,11 @@ impl Cluster {
         Ok(())
     }
 
+    /// [`Cluster::catch_up`] with the default timeout.
+    pub(crate) async fn refresh(&self) -> Result<(), Error> {
+        self.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await
+    }
+
     /// Catches up with the metadata changes made while this broker was down, retrying forever. The
     /// broker is not ready until this completes.
     pub(crate) async fn catch_up_after_start(&self) {

@@ -16,7 +16,7 @@ pub(crate) struct DownBrokers(BTreeMap<BrokerId, Instant>);
 
 impl DownBrokers {
     /// Records which brokers are currently down.
-    pub(crate) fn look(&mut self, machine: &Machine, live: &BTreeSet<BrokerId>) {
+    pub(crate) fn update(&mut self, machine: &Machine, live: &BTreeSet<BrokerId>) {
         self.0.retain(|id, _| machine.broker(*id).is_some() && !live.contains(id));
         for broker in machine.brokers().filter(|broker| !live.contains(&broker.id)) {
             self.0.entry(broker.id).or_insert_with(Instant::now);

@@ -13,11 +13,11 @@ use tidelog_state::metadata::{
     Broker, Command, Machine, Partition, Plan, PlanInputs, REPLICATION_FACTOR_DEFAULT_MAX,
     evacuate, widen,
 };
-use tidelog_types::{BrokerId, NodeId, RaftGroupId, TopicId};
+use tidelog_types::{BrokerId, NodeId, TopicId};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
+use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::replicas::reassignment::{format_ids, is_settled};
 
@@ -43,10 +43,10 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
         }
         let live = cluster.live_brokers();
         let mut lost = BTreeSet::new();
-        cluster.down_brokers.send_modify(|missed| {
-            let missed = missed.get_or_insert_default();
-            missed.look(&cluster.machine(), &live);
-            lost = rebuild_after.map(|after| missed.longer_than(after)).unwrap_or_default();
+        cluster.down_brokers.send_modify(|down| {
+            let down = down.get_or_insert_default();
+            down.update(&cluster.machine(), &live);
+            lost = rebuild_after.map(|after| down.longer_than(after)).unwrap_or_default();
         });
         let declared_lost = declared_lost(&cluster);
         mark_draining(&cluster, &declared_lost).await;
@@ -71,13 +71,11 @@ async fn widen_coordinators(
         topic.is_some_and(|topic| topic.partitions.iter().any(narrow))
             && eligible_brokers(cluster, machine, live).len() >= replicas
     };
-    if !is_due(&cluster.machine())
-        || cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await.is_err()
-    {
+    if !is_due(&cluster.machine()) || cluster.refresh().await.is_err() {
         return;
     }
-    let plan = |machine: &Machine, _: &BTreeSet<BrokerId>, grounds: PlanInputs<'_>| {
-        widen(machine, TopicId::CONSUMER_GROUPS, replicas, grounds)
+    let plan = |machine: &Machine, _: &BTreeSet<BrokerId>, inputs: PlanInputs<'_>| {
+        widen(machine, TopicId::CONSUMER_GROUPS, replicas, inputs)
     };
     move_some(cluster, live, lost, "replicate group coordinators", plan).await;
 }
@@ -114,7 +112,7 @@ async fn drain(cluster: &Cluster, live: &BTreeSet<BrokerId>, lost: &BTreeSet<Bro
         return;
     }
     // Catch up first, so that a deposed controller does not undo a newer reassignment.
-    if cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await.is_err() {
+    if cluster.refresh().await.is_err() {
         return;
     }
     move_some(cluster, live, lost, "drain brokers", evacuate).await;
@@ -130,15 +128,16 @@ async fn move_some(
     plan: impl Fn(&Machine, &BTreeSet<BrokerId>, PlanInputs<'_>) -> Plan,
 ) {
     let machine = cluster.machine();
-    let draining = from(&machine, &declared_lost(cluster));
-    let from = from(&machine, lost);
+    let draining = brokers_to_empty(&machine, &declared_lost(cluster));
+    let from = brokers_to_empty(&machine, lost);
     let takers = eligible_brokers(cluster, &machine, live).difference(lost).copied().collect();
     let may_leave = |partition: &Partition| may_leave(partition, &draining, live);
     let stay = machine.live_partitions().filter(|(_, partition)| !may_leave(partition)).count();
-    let moves_max = free_move_slots(&machine, &from, live);
+    let moving = machine.live_partitions().filter(|(_, it)| is_moving(&machine, it, &from, live));
+    let moves_max = MOVING_MAX.saturating_sub(moving.count());
     let bytes = BTreeMap::new();
-    let grounds = PlanInputs { takers: &takers, bytes: &bytes, moves_max: moves_max + stay };
-    let mut moves = plan(&machine, &from, grounds).moves;
+    let inputs = PlanInputs { takers: &takers, bytes: &bytes, moves_max: moves_max + stay };
+    let mut moves = plan(&machine, &from, inputs).moves;
     moves.retain(|one| machine.partition(one.group).is_some_and(may_leave));
     moves.truncate(moves_max);
     if moves.is_empty() {
@@ -155,8 +154,8 @@ async fn move_some(
 /// Whether any partition is assigned to a broker that must be emptied, and may be moved off it.
 fn has_work(cluster: &Cluster, lost: &BTreeSet<BrokerId>, live: &BTreeSet<BrokerId>) -> bool {
     let machine = cluster.machine();
-    let draining = from(&machine, &declared_lost(cluster));
-    let from = from(&machine, lost);
+    let draining = brokers_to_empty(&machine, &declared_lost(cluster));
+    let from = brokers_to_empty(&machine, lost);
     let concerns = |partition: &Partition| partition.replicas.iter().any(|id| from.contains(id));
     let is_due =
         |partition: &Partition| concerns(partition) && may_leave(partition, &draining, live);
@@ -173,17 +172,6 @@ fn may_leave(
 ) -> bool {
     partition.has_majority(|node| live.contains(&node.broker))
         || partition.replicas.iter().any(|id| draining.contains(id))
-}
-
-/// How many more partitions may move.
-fn free_move_slots(
-    machine: &Machine,
-    from: &BTreeSet<BrokerId>,
-    live: &BTreeSet<BrokerId>,
-) -> usize {
-    let counts =
-        |(_, partition): &(RaftGroupId, &Partition)| is_moving(machine, partition, from, live);
-    MOVING_MAX.saturating_sub(machine.live_partitions().filter(counts).count())
 }
 
 /// Whether a partition counts against the limit of concurrent moves. It does not count if its
@@ -203,7 +191,7 @@ fn is_moving(
 }
 
 /// The brokers to empty: those that are draining or lost.
-fn from(machine: &Machine, lost: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+fn brokers_to_empty(machine: &Machine, lost: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
     let draining = machine.brokers().filter(|broker| broker.is_draining).map(|broker| broker.id);
     draining.chain(lost.iter().copied()).collect()
 }

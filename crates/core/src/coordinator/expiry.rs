@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_raft::{CommandError, Coordinator};
-use tidelog_state::group::{Command, Group, Member, OffsetChange};
+use tidelog_state::group::{Command, Group, OffsetChange};
 use tidelog_state::metadata::{Machine, TopicState};
-use tidelog_types::{GroupName, MemberId, RaftGroupId, TopicId};
+use tidelog_types::{GroupName, RaftGroupId, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
@@ -150,19 +150,12 @@ fn expire_commands(
     id: RaftGroupId,
     groups: &[(GroupName, Arc<Group>)],
 ) -> Vec<Command> {
-    let slow = |group: &GroupName, name: &MemberId, member: &Member| {
-        let revoking = core.sessions.revoking(id, group, name, member.revoking_since);
-        revoking > member.rebalance_timeout
-    };
-    let silent = |group: &GroupName, name: &MemberId, member: &Member| {
-        core.sessions.silence(id, group, name) > member.session_timeout
-    };
     let mut commands = Vec::new();
     for (name, group) in groups {
         for (member_id, member) in group.members() {
-            let silent = silent(name, member_id, member);
-            let slow = slow(name, member_id, member);
-            if silent || slow {
+            let silent = core.sessions.silence(id, name, member_id) > member.session_timeout;
+            let revoking = core.sessions.revoking(id, name, member_id, member.revoking_since);
+            if silent || revoking > member.rebalance_timeout {
                 let reason = if silent { "session timeout" } else { "rebalance timeout" };
                 let client_id = member.client_id.as_str();
                 info!(group = %name, member = %member_id, client_id, reason, "expiring a member");

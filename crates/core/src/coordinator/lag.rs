@@ -92,16 +92,10 @@ pub(crate) struct Measured {
 }
 
 /// The latest lag measurement, and the time of the last scrape.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Lags {
     scraped: watch::Sender<Option<Instant>>,
     measured: Mutex<Arc<Measured>>,
-}
-
-impl Default for Lags {
-    fn default() -> Self {
-        Self { scraped: watch::Sender::new(None), measured: Mutex::default() }
-    }
 }
 
 impl Lags {
@@ -159,9 +153,8 @@ impl Position {
     }
 
     fn records(&self) -> Option<u64> {
-        self.retained
-            .as_ref()
-            .map(|retained| retained.end.0.saturating_sub(self.committed.max(retained.start).0))
+        let retained = self.retained.as_ref()?;
+        Some(retained.end.0.saturating_sub(self.committed.max(retained.start).0))
     }
 
     /// Whether the append time of the group's next record must still be looked up.

@@ -27,6 +27,7 @@ use tracing::info;
 
 use crate::cluster::Cluster;
 use crate::core::Core;
+use crate::replicas::hosted::ReplicaState;
 use tidelog_types::partitioner::partition_for_key;
 
 /// A coordinator that this broker leads and is ready to serve.
@@ -50,7 +51,8 @@ impl Cluster {
     pub(crate) fn led_coordinator(self: &Arc<Self>, id: RaftGroupId) -> Option<LocalCoordinator> {
         let replica = self.hosted.find(id)?;
         let leadership = replica.leadership()?;
-        let coordinator = replica.coordinator()?.clone();
+        let ReplicaState::Coordinator(coordinator) = &replica.state else { return None };
+        let coordinator = coordinator.clone();
         let serves = leadership.role == Role::Leader && leadership.ready;
         serves.then(|| LocalCoordinator { cluster: Arc::clone(self), coordinator, leadership })
     }

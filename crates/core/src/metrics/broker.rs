@@ -1,6 +1,6 @@
 //! Broker-wide metrics, from its counters, Raft node and disk.
 
-use tidelog_raft::{DiskSpace, Role, Stats};
+use tidelog_raft::{DiskSpace, Role};
 
 use super::catalogue as m;
 use super::page::Page;
@@ -50,27 +50,16 @@ pub(super) fn show_node(page: &mut Page, core: &Core, cluster: &Cluster) {
     page.one(&m::LEADER_CHANGES, core.counters.leader_changes.value());
     page.one(&m::HANDED_BACK, core.counters.leadership_transfers.value());
 
-    let Stats {
-        fdatasync_calls,
-        synced_bytes,
-        groups,
-        groups_asleep,
-        scrubbed_bytes,
-        damage_found,
-        damage_repaired,
-        compacted_bytes,
-        compacted_records,
-        ..
-    } = cluster.node.stats();
-    page.one(&m::GROUPS, groups);
-    page.one(&m::GROUPS_ASLEEP, groups_asleep);
-    page.one(&m::FDATASYNC_CALLS, fdatasync_calls);
-    page.one(&m::SYNCED_BYTES, synced_bytes);
-    page.one(&m::SCRUBBED_BYTES, scrubbed_bytes);
-    page.one(&m::DAMAGE_FOUND, damage_found);
-    page.one(&m::DAMAGE_REPAIRED, damage_repaired);
-    page.one(&m::COMPACTED_BYTES, compacted_bytes);
-    page.one(&m::COMPACTED_RECORDS, compacted_records);
+    let stats = cluster.node.stats();
+    page.one(&m::GROUPS, stats.groups);
+    page.one(&m::GROUPS_ASLEEP, stats.groups_asleep);
+    page.one(&m::FDATASYNC_CALLS, stats.fdatasync_calls);
+    page.one(&m::SYNCED_BYTES, stats.synced_bytes);
+    page.one(&m::SCRUBBED_BYTES, stats.scrubbed_bytes);
+    page.one(&m::DAMAGE_FOUND, stats.damage_found);
+    page.one(&m::DAMAGE_REPAIRED, stats.damage_repaired);
+    page.one(&m::COMPACTED_BYTES, stats.compacted_bytes);
+    page.one(&m::COMPACTED_RECORDS, stats.compacted_records);
     page.one(&m::LOW_ON_SPACE, u8::from(cluster.node.space() > DiskSpace::Enough));
     if let Some(free) = cluster.node.free_bytes() {
         page.one(&m::DISK_FREE_BYTES, free);

@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tidelog_log::Histogram;
 use tidelog_types::ErrorCode;
 
-use crate::limits::budget::Budget;
-use crate::{Error, exhausted, limits};
+use crate::{Error, exhausted};
 
 /// A number that only goes up.
 #[derive(Debug, Default)]
@@ -86,16 +85,6 @@ impl Drop for GaugeGuard {
     }
 }
 
-/// The memory budget that all subscriptions share.
-#[derive(Debug)]
-pub(crate) struct SubscribeBytes(pub(crate) Arc<Budget>);
-
-impl Default for SubscribeBytes {
-    fn default() -> Self {
-        Self(Budget::new(limits::SUBSCRIBE_BYTES_MAX))
-    }
-}
-
 /// The counters of one broker, since it started.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -135,8 +124,6 @@ pub(crate) struct Counters {
     pub(crate) group_calls: Arc<Gauge>,
     /// Subscriptions that are open.
     pub(crate) subscriptions: Arc<Gauge>,
-    /// Bytes of records that subscriptions have read but HTTP/2 has not sent yet.
-    pub(crate) subscribe_bytes: SubscribeBytes,
     /// Leadership transfers to a preferred replica, or away from this broker while it is unfit to
     /// lead.
     pub(crate) leadership_transfers: Counter,

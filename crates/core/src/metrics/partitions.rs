@@ -1,14 +1,13 @@
 //! Metrics of the hosted replicas: totals, and per-partition values up to a limit.
 
-use tidelog_raft::{Leadership, Partition, Role, Watermarks};
-use tidelog_types::{Offset, Term};
+use tidelog_raft::{Progress, Role};
+use tidelog_types::Term;
 
 use super::catalogue as m;
 use super::page::Page;
 use crate::api::cluster::health::is_under_replicated;
 use crate::cluster::Cluster;
 use crate::limits;
-use crate::replicas::hosted::Replica;
 
 /// How many replicas are read before the task yields to the runtime.
 const REPLICAS_PER_YIELD: usize = 256;
@@ -21,13 +20,7 @@ struct Row {
     produced: u64,
     fetched: u64,
     /// The values that only the leader reports.
-    led: Option<Led>,
-}
-
-struct Led {
-    log_start: Offset,
-    high_watermark: Offset,
-    epoch: Term,
+    led: Option<(Progress, Term)>,
 }
 
 pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
@@ -44,10 +37,8 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
         // A leader that loses its quorum does not step down, but it stops serving. Count it as
         // leaderless.
         let serves = leads.filter(|now| now.ready);
-        leaderless += u64::from(match now {
-            Some(now) => now.leader.is_none() || leads.is_some() && serves.is_none(),
-            None => false,
-        });
+        let has_no_leader = now.is_some_and(|now| now.leader.is_none());
+        leaderless += u64::from(has_no_leader || leads.is_some() && serves.is_none());
         out += u64::from(replica.is_out_of_service());
         let log_bytes = replica.log_bytes();
         bytes += log_bytes;
@@ -60,7 +51,14 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
         }
         let Some(partition) = replica.partition() else { continue };
         if rows.len() < limits::METRICS_REPLICAS_MAX {
-            rows.push(row(replica, partition, log_bytes, serves));
+            rows.push(Row {
+                topic: replica.topic.to_string(),
+                partition: replica.group.partition.to_string(),
+                bytes: log_bytes,
+                produced: replica.traffic.produced_bytes.value(),
+                fetched: replica.traffic.fetched_bytes.value(),
+                led: serves.map(|now| (partition.watermarks().progress, now.term)),
+            });
         } else {
             unshown += 1;
         }
@@ -74,12 +72,12 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
     page.one(&m::UNSHOWN, unshown);
 
     let each = |value: fn(&Row) -> u64| rows.iter().map(move |row| (row.labels(), value(row)));
-    let led = |value: fn(&Led) -> u64| {
+    let led = |value: fn(&(Progress, Term)) -> u64| {
         rows.iter().filter_map(move |row| Some((row.labels(), value(row.led.as_ref()?))))
     };
-    page.many(&m::PARTITION_HIGH_WATERMARK, led(|led| led.high_watermark.0));
-    page.many(&m::PARTITION_LOG_START, led(|led| led.log_start.0));
-    page.many(&m::PARTITION_EPOCH, led(|led| led.epoch.0));
+    page.many(&m::PARTITION_HIGH_WATERMARK, led(|(progress, _)| progress.high_watermark.0));
+    page.many(&m::PARTITION_LOG_START, led(|(progress, _)| progress.log_start.0));
+    page.many(&m::PARTITION_EPOCH, led(|(_, epoch)| epoch.0));
     page.many(&m::PARTITION_LOG_BYTES, each(|row| row.bytes));
     page.many(&m::PARTITION_PRODUCED_BYTES, each(|row| row.produced));
     page.many(&m::PARTITION_FETCHED_BYTES, each(|row| row.fetched));
@@ -88,20 +86,5 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
 impl Row {
     fn labels(&self) -> [&str; 2] {
         [&self.topic, &self.partition]
-    }
-}
-
-fn row(replica: &Replica, partition: &Partition, bytes: u64, serves: Option<Leadership>) -> Row {
-    let led = serves.map(|Leadership { term, .. }| {
-        let Watermarks { progress, .. } = partition.watermarks();
-        Led { log_start: progress.log_start, high_watermark: progress.high_watermark, epoch: term }
-    });
-    Row {
-        topic: replica.topic.to_string(),
-        partition: replica.group.partition.to_string(),
-        bytes,
-        produced: replica.traffic.produced_bytes.value(),
-        fetched: replica.traffic.fetched_bytes.value(),
-        led,
     }
 }

@@ -87,14 +87,6 @@ impl Replica {
         }
     }
 
-    /// The coordinator, or `None` for a partition or a quarantined replica.
-    pub(crate) fn coordinator(&self) -> Option<&Coordinator> {
-        match &self.state {
-            ReplicaState::Coordinator(coordinator) => Some(coordinator),
-            ReplicaState::Open(_) | ReplicaState::Quarantined(_) => None,
-        }
-    }
-
     /// Whether the replica is quarantined, or its Raft instance stopped after a disk failure.
     pub(crate) fn is_out_of_service(&self) -> bool {
         self.raft_status().is_none_or(|status| status.stopped.is_some())

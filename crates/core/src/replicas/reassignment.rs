@@ -14,11 +14,11 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{MemberError, MemberStep, Role, Target};
 use tidelog_state::metadata::{Command, Machine, MembersReport, Partition};
-use tidelog_types::{NodeId, RaftGroupId, Term};
+use tidelog_types::{NodeId, Term};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
-use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
+use crate::cluster::Cluster;
 use crate::replicas::hosted::Replica;
 
 /// The most concurrent membership steps. A higher value moves faster, and a lower one disturbs
@@ -98,7 +98,7 @@ pub(crate) fn is_settled(machine: &Machine, partition: &Partition) -> bool {
 /// Takes one step for each partition. Returns whether any made progress.
 async fn step_all(cluster: &Cluster, due: Vec<PendingMove>) -> bool {
     // Catch up after the elections that `due` saw, so that all replicas released earlier are known.
-    if let Err(err) = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await {
+    if let Err(err) = cluster.refresh().await {
         debug!(%err, "partition moves are waiting for a metadata refresh");
         return false;
     }
@@ -106,11 +106,11 @@ async fn step_all(cluster: &Cluster, due: Vec<PendingMove>) -> bool {
     let steps = due.into_iter().map(|due| step(&machine, due));
     let steps: Vec<_> = stream::iter(steps).buffer_unordered(CONCURRENT_STEPS_MAX).collect().await;
     let has_moved = steps.iter().any(|step| !matches!(step, Step::Waiting));
-    let there = steps.into_iter().filter_map(|step| match step {
-        Step::There(report) => Some(report),
+    let finished = steps.into_iter().filter_map(|step| match step {
+        Step::Finished(report) => Some(report),
         Step::Changed | Step::Waiting => None,
     });
-    let reports: Vec<_> = there.collect();
+    let reports: Vec<_> = finished.collect();
     if reports.is_empty() {
         return has_moved;
     }
@@ -128,7 +128,7 @@ enum Step {
     /// The Raft membership changed.
     Changed,
     /// The membership matches the target.
-    There(MembersReport),
+    Finished(MembersReport),
 }
 
 /// Takes one step.
@@ -139,11 +139,11 @@ async fn step(machine: &Machine, PendingMove { replica, term }: PendingMove) -> 
     let voters = machine.target_nodes(partition).into_iter().collect();
     let target = Target { voters, ..Target::default() };
     let stepped = timeout(STEP_TIMEOUT, replica.step_towards(term, &target)).await;
-    let name = Name { topic: replica.topic.as_str(), group };
+    let name = format!("{}/{}", replica.topic, group.partition);
     match stepped {
         Ok(Ok(MemberStep::There { at, voters })) => {
             info!(%name, voters = %format_ids(&voters), "partition move finished");
-            return Step::There(MembersReport { group, at, voters, revision });
+            return Step::Finished(MembersReport { group, at, voters, revision });
         }
         Ok(Ok(MemberStep::Changed)) => {
             info!(%name, "partition move changed the Raft membership");
@@ -161,16 +161,4 @@ async fn step(machine: &Machine, PendingMove { replica, term }: PendingMove) -> 
 /// Formats node or broker ids as a comma-separated list.
 pub(crate) fn format_ids<T: ToString>(nodes: impl IntoIterator<Item = T>) -> String {
     nodes.into_iter().map(|node| node.to_string()).collect::<Vec<_>>().join(",")
-}
-
-/// Displays a partition as `topic/partition`.
-struct Name<'a> {
-    topic: &'a str,
-    group: RaftGroupId,
-}
-
-impl std::fmt::Display for Name<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.topic, self.group.partition)
-    }
 }

@@ -53,14 +53,13 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
     loop {
         let mut machine = Arc::clone(&changes.borrow_and_update());
         if !is_fresh && needs_fresh_metadata(&cluster, &machine) {
-            let refreshed = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await;
+            let refreshed = cluster.refresh().await;
             is_fresh = refreshed.is_ok();
             machine = cluster.machine();
         }
         // Publish the names first, so that the log names a new replica from its first line on.
         log_names::publish(&machine);
-        let done = reconcile(&cluster, &config, &machine, is_fresh).await;
-        if !done {
+        if !reconcile(&cluster, &config, &machine, is_fresh).await {
             sleep(RETRY_DELAY).await;
             continue;
         }
@@ -77,8 +76,8 @@ struct Wanted {
     topic: TopicName,
     voters: Vec<NodeId>,
     config: PartitionConfig,
-    takes: BatchRules,
-    founding: Bootstrap,
+    rules: BatchRules,
+    bootstrap: Bootstrap,
 }
 
 /// Runs one reconciliation. Returns `false` if it is incomplete and must be retried.
@@ -162,11 +161,11 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
             topic: topic.name.clone(),
             voters: partition.voters.clone(),
             config: partition_config(machine, group).expect("a live partition is of a known topic"),
-            takes: BatchRules {
+            rules: BatchRules {
                 batch_bytes_max: config.batch_bytes_max as usize,
                 needs_keys: config.compaction.is_some(),
             },
-            founding: founding(partition, cluster.me),
+            bootstrap: bootstrap(partition, cluster.me),
         });
     }
     all
@@ -175,7 +174,7 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
 /// Orders the replicas for opening, delaying those that start the first election.
 fn followers_first(wanted: Vec<Wanted>) -> impl Iterator<Item = Wanted> {
     let mut placed: Vec<_> = wanted.into_iter().enumerate().collect();
-    placed.sort_by_key(|(position, wanted)| match wanted.founding {
+    placed.sort_by_key(|(position, wanted)| match wanted.bootstrap {
         Bootstrap::Leads => position + FIRST_LEADER_DELAY,
         Bootstrap::Follows | Bootstrap::Over => *position,
     });
@@ -189,7 +188,7 @@ fn is_settled(partition: &Partition) -> bool {
     voters == target && partition.leaving.iter().all(|leaving| leaving.released)
 }
 
-fn founding(partition: &Partition, me: NodeId) -> Bootstrap {
+fn bootstrap(partition: &Partition, me: NodeId) -> Bootstrap {
     match partition.is_creating() {
         false => Bootstrap::Over,
         true if partition.initializer == me => Bootstrap::Leads,
@@ -200,7 +199,7 @@ fn founding(partition: &Partition, me: NodeId) -> Bootstrap {
 /// Applies the current config to a hosted replica. Returns `false` if the replica is not hosted.
 fn reconfigure(cluster: &Cluster, wanted: &Wanted) -> bool {
     let Some(replica) = cluster.hosted.find(wanted.group) else { return false };
-    replica.set_batch_rules(wanted.takes);
+    replica.set_batch_rules(wanted.rules);
     if let Some(partition) = replica.partition() {
         partition.set_config(wanted.config);
     }
@@ -208,12 +207,12 @@ fn reconfigure(cluster: &Cluster, wanted: &Wanted) -> bool {
 }
 
 async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> bool {
-    let Wanted { group, topic, voters, config, takes, founding } = wanted;
+    let Wanted { group, topic, voters, config, rules, bootstrap } = wanted;
     let opened = if group.topic == TopicId::CONSUMER_GROUPS {
-        let coordinator = cluster.node.open_coordinator(group, &voters, founding).await;
+        let coordinator = cluster.node.open_coordinator(group, &voters, bootstrap).await;
         coordinator.map(ReplicaState::Coordinator)
     } else {
-        let partition = cluster.node.open_partition(group, &voters, config, founding).await;
+        let partition = cluster.node.open_partition(group, &voters, config, bootstrap).await;
         partition.map(ReplicaState::Open)
     };
     let mut needs_repair = false;
@@ -234,7 +233,7 @@ async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> 
             return false;
         }
     };
-    cluster.hosted.put(Arc::new(Replica::new(group, topic, state, limits, takes)));
+    cluster.hosted.put(Arc::new(Replica::new(group, topic, state, limits, rules)));
     if needs_repair {
         // Start the repair only now, because it looks the replica up in `hosted`.
         tokio::spawn(repair::repair_replica(Arc::clone(cluster), group));

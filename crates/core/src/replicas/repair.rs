@@ -23,8 +23,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Raft node stops.
 pub(crate) async fn quarantine_corrupt(cluster: Arc<Cluster>) {
     // The receiver can be taken only once, and this task takes it at startup.
-    let Some(mut outs) = cluster.node.quarantine_requests() else { return };
-    while let Some(QuarantineRequest { group, reason, .. }) = outs.recv().await {
+    let Some(mut requests) = cluster.node.quarantine_requests() else { return };
+    while let Some(QuarantineRequest { group, reason, .. }) = requests.recv().await {
         if group == RaftGroupId::METADATA {
             // The metadata log is repaired when its next entry is written, so propose a no-op.
             let no_op = Command::ReportDeleted { node: cluster.me, topics: Vec::new() };
@@ -61,7 +61,7 @@ pub(crate) async fn repair_replica(cluster: Arc<Cluster>, group: RaftGroupId) {
             return;
         }
         // The partition may have moved while this replica was quarantined or its broker was down.
-        let refreshed = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await;
+        let refreshed = cluster.refresh().await;
         let voters = cluster.machine().partition(group).map(|partition| partition.voters.clone());
         let (Ok(()), Some(voters)) = (refreshed, voters) else {
             warn!(%group, "cannot repair a replica until its current voters are known, retrying");

@@ -10,8 +10,7 @@ use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, TopicId};
 use tokio::time::Instant;
 use tracing::info;
 
-use crate::api::admin_deadline;
-use crate::api::{Session, invalid};
+use crate::api::{Session, admin_deadline, invalid};
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, unexpected};
 

@@ -5,8 +5,7 @@ use tidelog_state::metadata::{Command, Outcome};
 use tidelog_types::{FEATURES, FeatureLevel};
 use tracing::info;
 
-use crate::api::Session;
-use crate::api::admin_deadline;
+use crate::api::{Session, admin_deadline};
 use crate::auth::{Operation, Resource};
 use crate::cluster::unexpected;
 

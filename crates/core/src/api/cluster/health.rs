@@ -96,7 +96,9 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
     let ids = |nodes: BTreeSet<NodeId>| nodes.iter().map(|node| node.broker.0).collect::<Vec<_>>();
     let (low, off) = (ids(cluster.node.low_on_space()), ids(cluster.node.skewed_clocks()));
     let controller = cluster.controller().filter(|node| live.contains(&node.broker));
-    let one_way = one_way_links(cluster);
+    let links = cluster.node.one_way_links().into_iter();
+    let one_way: Vec<_> =
+        links.map(|it| OneWayLink { from_broker_id: it.from.0, to_broker_id: it.to.0 }).collect();
     let has_broker_problem = !dead.is_empty() || !low.is_empty() || !off.is_empty();
     let status = if controller.is_none() || leaderless.count > 0 {
         HealthStatus::Unavailable
@@ -140,11 +142,6 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
         one_way_links: one_way,
         ..ClusterHealthResponse::default()
     }
-}
-
-fn one_way_links(cluster: &Cluster) -> Vec<OneWayLink> {
-    let links = cluster.node.one_way_links().into_iter();
-    links.map(|link| OneWayLink { from_broker_id: link.from.0, to_broker_id: link.to.0 }).collect()
 }
 
 /// The part of the summary that names broken directions. It is empty if there are none.

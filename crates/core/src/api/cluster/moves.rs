@@ -5,8 +5,7 @@ use tidelog_state::metadata::{Command, Outcome, PartitionMove};
 use tidelog_types::BrokerId;
 use tracing::info;
 
-use crate::api::admin_deadline;
-use crate::api::{Session, at_most};
+use crate::api::{Session, admin_deadline, at_most};
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, unexpected};
 use crate::limits;

@@ -37,10 +37,8 @@ impl Session {
             let after = self.core.config.replicas.rebuild_after.0;
             (outages(cluster, &dead, &down, after), Some(after.as_millis() as u64))
         } else if self.may_forward() {
-            let reported = ask_controller(cluster).await;
-            reported
-                .map(|reported| (reported.dead_brokers, reported.rebuild_after_ms))
-                .unwrap_or_default()
+            let reported = ask_controller(cluster).await.unwrap_or_default();
+            (reported.dead_brokers, reported.rebuild_after_ms)
         } else {
             Default::default()
         };
@@ -58,11 +56,10 @@ impl Session {
 async fn ask_controller(cluster: &Cluster) -> Option<ClusterHealthResponse> {
     let leader = cluster.controller().filter(|leader| *leader != cluster.me)?;
     let health = cluster.forward(leader.broker, &ClusterHealthRequest {}, RESPONSE_TIMEOUT).await;
-    health
-        .inspect_err(
-            |err| debug!(node = %leader, %err, "cannot get the rebuild status from the controller"),
-        )
-        .ok()
+    if let Err(err) = &health {
+        debug!(node = %leader, %err, "cannot get the rebuild status from the controller");
+    }
+    health.ok()
 }
 
 fn outages(

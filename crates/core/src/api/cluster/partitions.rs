@@ -34,16 +34,11 @@ impl Session {
         // Transfer one partition at a time, to avoid a burst of simultaneous elections.
         for item in &request.items {
             let moved = timeout_at(deadline, self.transfer_one_leader(&cluster, item)).await;
-            let timed_out = || {
-                Error::new(
-                    ErrorCode::RequestTimedOut,
-                    "timed out waiting for the new leader to be elected",
-                )
-            };
-            let moved = moved.unwrap_or_else(|_| Err(timed_out().with_maybe_written(false)));
-            let result = Some(
-                moved.map_err(|error| self.locate(error)).map_or_else(Moved::Error, Moved::Leader),
-            );
+            let message = "timed out waiting for the new leader to be elected";
+            let timed_out =
+                || Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(false);
+            let moved = moved.unwrap_or_else(|_| Err(timed_out())).map_err(|it| self.locate(it));
+            let result = Some(moved.map_or_else(Moved::Error, Moved::Leader));
             results.push(TransferLeaderResult { result });
         }
         Ok(TransferLeaderResponse { results })
@@ -57,8 +52,7 @@ impl Session {
         self.authorize(Operation::Alter, Resource::Topic(&item.topic))?;
         let group = cluster.find_fresh(&item.topic, item.partition, "").await?;
         let (replica, before) = cluster.serving(group)?;
-        let partition = replica.partition();
-        let partition = partition.ok_or_else(|| cluster.not_leader(group))?;
+        let partition = replica.partition().ok_or_else(|| cluster.not_leader(group))?;
         let status = partition.raft_status();
         let to = match item.to_broker_id {
             Some(broker) => voter(&status, BrokerId(broker))?,
@@ -90,12 +84,8 @@ impl Session {
         let cluster = self.core.cluster()?;
         let mut results = Vec::with_capacity(request.partitions.len());
         for partition in &request.partitions {
-            let raft_state = self.describe_raft(&cluster, partition).await;
-            let result = Some(
-                raft_state
-                    .map_err(|error| self.locate(error))
-                    .map_or_else(RaftResult::Error, RaftResult::Raft),
-            );
+            let raft = self.describe_raft(&cluster, partition).await.map_err(|it| self.locate(it));
+            let result = Some(raft.map_or_else(RaftResult::Error, RaftResult::Raft));
             results.push(DescribePartitionRaftResult { result });
         }
         Ok(DescribePartitionRaftResponse { results })
@@ -108,8 +98,7 @@ impl Session {
     ) -> Result<PartitionRaft, Error> {
         self.authorize(Operation::Describe, Resource::Topic(&requested.topic))?;
         let group = cluster.find_fresh(&requested.topic, requested.partition, "").await?;
-        let replica = cluster.hosted.find(group);
-        let replica = replica.ok_or_else(|| cluster.not_leader(group))?;
+        let replica = cluster.hosted.find(group).ok_or_else(|| cluster.not_leader(group))?;
         let partition = match &replica.state {
             ReplicaState::Open(partition) => partition,
             // Unreachable in practice: clients cannot look up the coordinators' topic by name.
@@ -145,14 +134,12 @@ impl Session {
         &self,
         request: ScrubPartitionRequest,
     ) -> Result<ScrubPartitionResponse, Error> {
-        let requested = request
-            .partition
-            .ok_or_else(|| invalid("the request must name a partition".to_owned()))?;
+        let requested =
+            request.partition.ok_or_else(|| invalid("the request must name a partition"))?;
         self.authorize(Operation::Alter, Resource::Topic(&requested.topic))?;
         let cluster = self.core.cluster()?;
         let group = cluster.find_fresh(&requested.topic, requested.partition, "").await?;
-        let replica = cluster.hosted.find(group);
-        let replica = replica.ok_or_else(|| cluster.not_leader(group))?;
+        let replica = cluster.hosted.find(group).ok_or_else(|| cluster.not_leader(group))?;
         let out = |reason| Error::new(ErrorCode::ReplicaQuarantined, reason);
         if let ReplicaState::Quarantined(reason) = &replica.state {
             return Err(out(reason.clone()));

@@ -14,8 +14,7 @@ use tidelog_state::metadata::{Command, Load, Machine, PartitionMove, PlanInputs,
 use tidelog_types::{BrokerId, PartitionId, RaftGroupId};
 use tracing::{info, warn};
 
-use crate::api::admin_deadline;
-use crate::api::{Session, task_failed, topic_name};
+use crate::api::{Session, admin_deadline, task_failed, topic_name};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::controller::drainer::eligible_brokers;

@@ -21,8 +21,7 @@ use tidelog_types::{BrokerId, LogPosition, NodeId, RaftGroupId, Term};
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use crate::api::admin_deadline;
-use crate::api::{Session, at_most, invalid, topic_name, unknown_broker};
+use crate::api::{Session, admin_deadline, at_most, invalid, topic_name, unknown_broker};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::limits;

@@ -15,7 +15,7 @@ use tracing::warn;
 
 use crate::api::{Session, topic_name, unknown_broker};
 use crate::auth::{Operation, Resource};
-use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
+use crate::cluster::Cluster;
 use crate::limits;
 
 /// How long a follower may take to replicate the entries that were committed when the request
@@ -50,7 +50,7 @@ impl Session {
             let led = found.led.iter().map(|group| group.to_bytes().to_vec().into()).collect();
             return Ok(CanStopResponse { led, ..response(&cluster, broker, &found, usize::MAX) });
         }
-        let caught_up = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await;
+        let caught_up = cluster.refresh().await;
         let machine = cluster.machine();
         if machine.broker(broker).is_none() {
             return Err(unknown_broker(&machine, broker));
@@ -157,16 +157,11 @@ async fn check_local(cluster: &Arc<Cluster>, broker: BrokerId) -> StopCheck {
         found.risks.clear();
         let live = cluster.node.live();
         for (group, committed) in &open {
-            let now = status(cluster, *group);
-            let risk = now.map_or_else(
-                || {
-                    Some(
-                        "its leader's replica was quarantined or removed during the check"
-                            .to_owned(),
-                    )
-                },
-                |now| risk(&now, cluster.me, broker, *committed, asked.elapsed(), &live),
-            );
+            let gone = "its leader's replica was quarantined or removed during the check";
+            let risk = match status(cluster, *group) {
+                Some(now) => risk(&now, cluster.me, broker, *committed, asked.elapsed(), &live),
+                None => Some(gone.to_owned()),
+            };
             if let Some(risk) = risk {
                 found.risks.insert(*group, risk);
             }

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::{self, StreamExt};
 use tidelog_proto::v1::commit_offsets_result::Result as CommitResult;
+use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::seek_group_result::Result as SeekResult;
 use tidelog_proto::v1::{
     CommitOffsetsRequest, CommitOffsetsResponse, CommitOffsetsResult, CommittedOffset, Error,
-    OffsetCommit, SeekGroupRequest, SeekGroupResponse, SeekGroupResult, SeekTarget,
+    OffsetBound, OffsetCommit, SeekGroupRequest, SeekGroupResponse, SeekGroupResult, SeekTarget,
 };
 use tidelog_state::group::{Command, Committer, OFFSET_METADATA_BYTES_MAX, OffsetChange, Outcome};
 use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, TopicName, failpoint};
@@ -17,7 +18,7 @@ use tracing::info;
 use super::heartbeat::committed_to_proto;
 use super::route::Call;
 use super::{command_error, member_id};
-use crate::api::offsets::high_watermark;
+use crate::api::offsets::find_offset;
 use crate::api::{Session, at_most, invalid};
 use crate::auth::Operation;
 use crate::coordinator::{LocalCoordinator, new_partitions};
@@ -228,7 +229,8 @@ impl<'a> Target<'a> {
         let known =
             here.and_then(|replica| Some(replica.partition()?.progress().borrow().high_watermark));
         if known.is_none_or(|known| known < offset) {
-            let end = high_watermark(session, &led.cluster, self.topic, at).await?;
+            let latest = Spec::Bound(OffsetBound::Latest.into());
+            let end = find_offset(session, &led.cluster, self.topic, at, latest).await?;
             if offset > end {
                 let message = format!(
                     "offset {offset} is beyond the end offset {end} of {}/{}",
@@ -293,12 +295,8 @@ async fn store_offsets(
             kept.collect::<Vec<_>>()
         }
         Outcome::Sought(before) if before.len() != count => {
-            let other = || {
-                let message =
-                    "seek_id was already used to reset other partitions: use a new seek_id";
-                Error { maybe_written: true, ..invalid(message) }
-            };
-            (0..count).map(|_| Err(other())).collect()
+            let message = "seek_id was already used to reset other partitions: use a new seek_id";
+            (0..count).map(|_| Err(invalid(message).with_maybe_written(true))).collect()
         }
         Outcome::Sought(before) => {
             let none = || CommittedOffset { offset: -1, leader_epoch: -1, ..Default::default() };

@@ -17,7 +17,7 @@ use tracing::info;
 
 use super::offsets::all_offsets;
 use super::route::Call;
-use super::{command_error, group_not_found};
+use super::{command_error, group_not_found, propose};
 use crate::api::Session;
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
@@ -212,8 +212,7 @@ impl Call for DeleteGroupRequest {
         led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<DeleteGroupResponse, Error> {
-        let deleted = led.coordinator.propose(&Command::Delete { group: group.clone() }).await;
-        deleted.map_err(|err| command_error(led, group, err))?;
+        propose(led, group, &Command::Delete { group: group.clone() }).await?;
         info!(%group, "group deleted");
         Ok(DeleteGroupResponse {})
     }

@@ -18,10 +18,9 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::info;
 
 use super::route::Call;
-use super::{command_error, member_id};
+use super::{command_error, member_id, propose};
 use crate::api::{Session, at_most, invalid, time};
 use crate::auth::Operation;
-use crate::cluster::CATCH_UP_TIMEOUT;
 use crate::coordinator::{
     LocalCoordinator, check_pattern, new_partitions, not_coordinator, resolve,
 };
@@ -216,7 +215,7 @@ async fn join(
     // A new leader's metadata may be older than the topics that its groups already know.
     let (id, term) = (led.coordinator.id(), led.leadership.term);
     if !session.core.sessions.has_caught_up(id, term) {
-        led.cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await?;
+        led.cluster.refresh().await?;
         session.core.sessions.mark_caught_up(id, term);
     } else if !is_subscribed {
         // With stale metadata, a partition that was created just before this subscription would
@@ -229,8 +228,7 @@ async fn join(
     let topics = resolve(&machine, join.subscription.topics.iter(), pattern.into_iter());
     let started = start_new_partitions(session, led, group, &machine, &topics).await;
     started.map_err(|err| command_error(led, group, err))?;
-    let command = Command::Join { group: group.clone(), join, topics };
-    led.coordinator.propose(&command).await.map_err(|err| command_error(led, group, err))?;
+    propose(led, group, &Command::Join { group: group.clone(), join, topics }).await?;
     log_join(group, member, requested, was_member);
     Ok(())
 }
@@ -279,17 +277,10 @@ fn parse_join(member: &MemberId, requested: &SubscriptionProto) -> Result<Join, 
     if requested.topics.is_empty() && requested.topic_pattern.is_empty() {
         return Err(invalid("a subscription must have at least one topic or a topic pattern"));
     }
-    let name = |name: &String| {
-        let rejected = |err: tidelog_types::InvalidTopicName| {
-            Error::new(ErrorCode::InvalidTopic, err.to_string())
-        };
-        TopicName::new(name).map_err(rejected)
-    };
-    let topics = requested.topics.iter().map(name).collect::<Result<_, _>>()?;
+    let topics: Result<_, _> = requested.topics.iter().map(|name| TopicName::new(name)).collect();
+    let topics = topics.map_err(|err| Error::new(ErrorCode::InvalidTopic, err.to_string()))?;
     let pattern = (!requested.topic_pattern.is_empty()).then(|| requested.topic_pattern.clone());
-    if let Some(pattern) = &pattern {
-        check_pattern(pattern)?;
-    }
+    pattern.as_deref().map_or(Ok(()), check_pattern)?;
     let instance =
         (!requested.instance_id.is_empty()).then(|| InstanceId::new(&requested.instance_id));
     let instance = instance.transpose().map_err(|err| invalid(err.to_string()))?;
@@ -346,8 +337,7 @@ async fn acknowledge<'a>(
     }
     let holdings = found.holdings.keys().filter(|at| holds(at)).copied().collect();
     let command = Command::Acknowledge { group: group.clone(), member: member.clone(), holdings };
-    let done = led.coordinator.propose(&command).await;
-    done.map(|_| ()).map_err(|err| command_error(led, group, err))
+    propose(led, group, &command).await
 }
 
 impl Call for LeaveGroupRequest {
@@ -374,8 +364,8 @@ impl Call for LeaveGroupRequest {
         let known = led.coordinator.group(group.as_str());
         let client_id =
             known.and_then(|known| Some(known.member(member.as_str())?.client_id.clone()));
-        let command = Command::Leave { group: group.clone(), member: member.clone() };
-        led.coordinator.propose(&command).await.map_err(|err| command_error(led, group, err))?;
+        propose(led, group, &Command::Leave { group: group.clone(), member: member.clone() })
+            .await?;
         if let Some(client_id) = client_id {
             info!(%group, %member, client_id, "member left the group");
         }

@@ -9,6 +9,7 @@ mod route;
 mod subscribe;
 
 use tidelog_raft::CommandError;
+use tidelog_state::group::Command;
 use tidelog_types::{ErrorCode, GroupName, InvalidGroupText, MemberId};
 
 pub(super) use self::describe::list;
@@ -25,6 +26,15 @@ fn group_name(id: &str) -> Result<GroupName, Error> {
 /// Validates the member id of a request.
 fn member_id(id: &str) -> Result<MemberId, Error> {
     MemberId::new(id).map_err(|err| invalid(err.to_string()))
+}
+
+/// Proposes a command whose outcome carries no data.
+async fn propose(
+    led: &LocalCoordinator,
+    group: &GroupName,
+    command: &Command,
+) -> Result<(), Error> {
+    led.coordinator.propose(command).await.map(drop).map_err(|err| command_error(led, group, err))
 }
 
 /// Converts a failed coordinator command into a protocol error.

@@ -6,19 +6,16 @@ use tidelog_proto::v1::{
     DeleteOffsetsRequest, DeleteOffsetsResponse, DeleteOffsetsResult, Error, FetchOffsetsRequest,
     FetchOffsetsResponse, GroupOffset, TopicPartition,
 };
-use tidelog_raft::CommandError;
 use tidelog_state::group::{Command, Group};
 use tidelog_state::metadata::TopicState;
 use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
-use tokio::time::Instant;
 use tracing::info;
 
 use super::heartbeat::committed_to_proto;
 use super::route::Call;
-use super::{command_error, group_not_found};
+use super::{command_error, group_not_found, propose};
 use crate::api::{Session, at_most};
 use crate::auth::{Operation, Resource};
-use crate::cluster::CATCH_UP_TIMEOUT;
 use crate::coordinator::LocalCoordinator;
 use crate::limits;
 
@@ -96,7 +93,7 @@ async fn find_partitions(
     if found.iter().all(Result::is_ok) {
         return Ok(found);
     }
-    led.cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await?;
+    led.cluster.refresh().await?;
     Ok(requested.iter().map(find).collect())
 }
 
@@ -108,7 +105,7 @@ pub(super) async fn all_offsets(
 ) -> Result<Vec<GroupOffset>, Error> {
     let machine = led.cluster.machine();
     if group.offsets().any(|((topic, _), _)| machine.topic(*topic).is_none()) {
-        led.cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await?;
+        led.cluster.refresh().await?;
     }
     let machine = led.cluster.machine();
     let offset = |(at, committed): (&(TopicId, PartitionId), &_)| {
@@ -159,7 +156,12 @@ impl Call for DeleteOffsetsRequest {
             find_partitions(led, &self.partitions).await?.into_iter().map(check).collect();
         // Use one command: deleting the last offset also deletes an empty group, so later commands
         // would fail.
-        let done = if deleted.is_empty() { Ok(()) } else { delete(led, group, deleted).await };
+        let done = if deleted.is_empty() {
+            Ok(())
+        } else {
+            let command = Command::DeleteOffsets { group: group.clone(), partitions: deleted };
+            propose(led, group, &command).await
+        };
         if done.is_ok() {
             log_deletion(group, &self.partitions, &checked);
         }
@@ -178,19 +180,5 @@ fn log_deletion(group: &GroupName, requested: &[TopicPartition], checked: &[Resu
     }
     for (topic, partitions) in by_topic {
         info!(%group, %topic, ?partitions, "group offsets deleted");
-    }
-}
-
-/// Deletes the offsets atomically.
-async fn delete(
-    led: &LocalCoordinator,
-    group: &GroupName,
-    partitions: BTreeSet<(TopicId, PartitionId)>,
-) -> Result<(), Error> {
-    let command = Command::DeleteOffsets { group: group.clone(), partitions };
-    match led.coordinator.propose(&command).await {
-        Ok(_) => Ok(()),
-        Err(CommandError::Refused(rejection)) => Err(Error::new(rejection.code, rejection.message)),
-        Err(err) => Err(command_error(led, group, err)),
     }
 }

@@ -5,7 +5,6 @@
 //! A coordinator election then causes a delay instead of an error. An attempt whose response was
 //! lost may still have taken effect, so any later error has `maybe_written` set.
 
-use std::future::Future;
 use std::time::Duration;
 
 use tidelog_proto::v1::Error;
@@ -99,12 +98,13 @@ pub(crate) async fn to_coordinator<C: Call>(
             Err(error) => error,
         };
         maybe_applied |= error.maybe_written;
-        if should_retry(session, &error, deadline) {
+        let may_retry = is_not_coordinator(&error) && session.may_forward();
+        if may_retry && !session.core.is_stopping() && Instant::now() + RETRY_DELAY < deadline {
             sleep(RETRY_DELAY).await;
             continue;
         }
         let maybe_applied = maybe_applied && C::OPERATION != Operation::Describe;
-        if is_not_coordinator(&error) && session.may_forward() {
+        if may_retry {
             let message = format!("the coordinator of group {group} has no leader");
             let unavailable = Error::new(ErrorCode::CoordinatorNotAvailable, message);
             let unavailable = unavailable.with_retry_after(limits::RETRY_AFTER);
@@ -118,14 +118,6 @@ pub(crate) async fn to_coordinator<C: Call>(
 fn is_not_coordinator(error: &Error) -> bool {
     let code = error.error_code();
     matches!(code, Ok(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
-}
-
-fn should_retry(session: &Session, error: &Error, deadline: Instant) -> bool {
-    let stopping = session.core.is_stopping();
-    is_not_coordinator(error)
-        && session.may_forward()
-        && !stopping
-        && Instant::now() + RETRY_DELAY < deadline
 }
 
 async fn attempt<C: Call>(

@@ -9,12 +9,11 @@ use tidelog_proto::v1::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeTopicsRequest, DescribeTopicsResponse,
     DescribeTopicsResult, Error, ListTopicsRequest, ListTopicsResponse, TopicListing,
 };
-use tokio::time::Instant;
 
 use self::describe::{complete_brokers, complete_software, complete_topic, count_replicas};
 use crate::api::{Session, at_most, invalid, size, view_failed};
 use crate::auth::{Operation, Resource};
-use crate::cluster::{CATCH_UP_TIMEOUT, unknown_topic};
+use crate::cluster::unknown_topic;
 use crate::core::Phase;
 use crate::limits;
 
@@ -37,12 +36,12 @@ impl Session {
                 return Ok(response);
             }
         };
-        let id = cluster.view.cluster().await.map_err(|err| view_failed(&err))?;
+        let id = cluster.view.cluster().await.map_err(view_failed)?;
         let Some(id) = id else {
             response.waiting_for = "the initial brokers to elect a leader".to_owned();
             return Ok(response);
         };
-        let mut brokers = cluster.view.brokers().await.map_err(|err| view_failed(&err))?;
+        let mut brokers = cluster.view.brokers().await.map_err(view_failed)?;
         complete_brokers(self, &cluster.live_brokers(), &mut brokers);
         let machine = cluster.machine();
         count_replicas(&machine, &mut brokers);
@@ -68,14 +67,12 @@ impl Session {
         }
         let cluster = self.core.cluster()?;
         let live = cluster.live_brokers();
-        let found = || async {
-            let found = cluster.view.topics(request.topics.clone()).await;
-            found.map_err(|err| view_failed(&err))
-        };
+        let found =
+            || async { cluster.view.topics(request.topics.clone()).await.map_err(view_failed) };
         let (mut topics, mut refresh_error) = (found().await?, None);
         if topics.iter().any(Option::is_none) {
             // Catch up with the controller before reporting that a topic does not exist.
-            match cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await {
+            match cluster.refresh().await {
                 Ok(()) => topics = found().await?,
                 Err(error) => refresh_error = Some(error),
             }
@@ -95,7 +92,7 @@ impl Session {
             DescribeTopicsResult { result: Some(described) }
         });
         let results = results.collect();
-        let mut brokers = cluster.view.brokers().await.map_err(|err| view_failed(&err))?;
+        let mut brokers = cluster.view.brokers().await.map_err(view_failed)?;
         // A client needs the brokers to reach the leaders of a topic, and only then.
         let mut resources =
             request.topics.iter().map(|name| Resource::Topic(name)).chain([Resource::Cluster]);
@@ -116,7 +113,7 @@ impl Session {
         // Collect one extra topic to find out whether there is another page.
         let (mut page, mut after) = (Vec::new(), Some(request.after));
         while let Some(from) = after.take().filter(|_| page.len() <= count) {
-            let rows = cluster.view.page(from, count + 1).await.map_err(|err| view_failed(&err))?;
+            let rows = cluster.view.page(from, count + 1).await.map_err(view_failed)?;
             after = rows.get(count).map(|last| last.name.clone());
             page.extend(rows.into_iter().filter(|it| self.may_describe(Resource::Topic(&it.name))));
         }

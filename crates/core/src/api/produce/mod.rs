@@ -2,7 +2,7 @@
 //!
 //! A batch is admitted (`admission`), queued at its partition in arrival order (`order`), and
 //! acknowledged once a quorum has written it. Its bytes are not copied unless its header must be
-//! corrected. .
+//! corrected.
 
 mod admission;
 mod errors;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::admission::Reserved;
 use self::errors::append_error;
-pub(super) use self::errors::propose_error;
+pub(super) use self::errors::{invalid_batch, propose_error};
 use self::order::{Admitted, Validations};
 use super::position::fresh_view;
 
@@ -189,25 +189,15 @@ impl QueuedBatch {
     /// Queues a validated batch at its partition. The order of the calls is the order in the log.
     fn enqueue(session: &Session, reserved: Reserved, batch: Batch) -> Result<Self, Error> {
         let Reserved { cluster, replica, term, memory, deadline, .. } = reserved;
-        let Some(partition) = replica.partition() else {
-            return Err(cluster.not_leader(replica.group));
-        };
+        let partition = replica.partition().ok_or_else(|| cluster.not_leader(replica.group))?;
         let (info, batch) = (batch.info(), batch.into_bytes());
         let ack_at = apply_rate_limit(&replica, batch.len());
         let ack_at = ack_at.inspect_err(|_| session.core.counters.produce_throttled.add(1))?;
         let pending = partition.enqueue(batch, info, memory);
         let pending =
             pending.map_err(|err| propose_error(session, &cluster, replica.group, &err))?;
-        Ok(Self {
-            cluster,
-            replica,
-            term,
-            pending,
-            info,
-            queued_at: Instant::now(),
-            deadline,
-            ack_at,
-        })
+        let queued_at = Instant::now();
+        Ok(Self { cluster, replica, term, pending, info, queued_at, deadline, ack_at })
     }
 
     /// Waits until the batch is committed, fails or reaches its deadline.

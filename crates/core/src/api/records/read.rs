@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{RETRY_DELAY, may_retry, remote_leader};
 use crate::api::fetch::{READ_BYTES_MIN, Reader, Start};
+use crate::api::produce::invalid_batch;
 use crate::api::{Class, Session, size, task_failed, time};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
@@ -73,10 +74,8 @@ async fn fetch_remote(
     let reserved = session.core.fetched.reserve_up_to(bounds.bytes, READ_BYTES_MIN).bytes();
     request.max_bytes = u32::try_from(reserved).unwrap_or(u32::MAX);
     let lost = |reason| {
-        Error::new(
-            ErrorCode::BrokerNotAvailable,
-            format!("cannot read from the partition's leader: {reason}"),
-        )
+        let message = format!("cannot read from the partition's leader: {reason}");
+        Error::new(ErrorCode::BrokerNotAvailable, message)
     };
     let response = cluster.forward(leader, &request, until - Instant::now()).await;
     let response = response.map_err(|err| err.or_else(lost))?;
@@ -99,14 +98,10 @@ struct FetchLimits {
 
 impl FetchLimits {
     fn of(request: &FetchRecordsRequest) -> Result<Self, Error> {
+        let (default, max) = (limits::FETCH_RECORDS_DEFAULT, limits::FETCH_RECORDS_MAX);
+        let records = size(request.max_records, default, max, "max_records")?;
         let (default, max) =
             (limits::FETCH_RESPONSE_BYTES_DEFAULT, limits::FETCH_RESPONSE_BYTES_MAX);
-        let records = size(
-            request.max_records,
-            limits::FETCH_RECORDS_DEFAULT,
-            limits::FETCH_RECORDS_MAX,
-            "max_records",
-        )?;
         let bytes = size(request.max_bytes, default, max, "max_bytes")?;
         let bytes = bytes.min(limits::FETCH_RECORDS_BYTES_MAX);
         let wait =
@@ -143,19 +138,12 @@ async fn fetch_local(
         let _decompress_permit = decompress_permit;
         decode(&read.batches, start, records_max, bytes_max)
     };
-    let decoded = session.core.env.blocking(decoded).await;
-    let decoded = decoded
-        .map_err(task_failed)?
-        .map_err(|err| Error::new(err.error_code(), err.to_string()))?;
-    reader.advance(
-        decoded.next.unwrap_or(next),
-        batches,
-        decoded.records.len() as u64,
-        decoded.bytes,
-    );
-    memory.resize(decoded.bytes);
+    let decoded = session.core.env.blocking(decoded).await.map_err(task_failed)?;
+    let Decoded { records, bytes, next: unsent } = decoded.map_err(invalid_batch)?;
+    reader.advance(unsent.unwrap_or(next), batches, records.len() as u64, bytes);
+    memory.resize(bytes);
     let response = FetchRecordsResponse {
-        records: decoded.records,
+        records,
         next_offset: reader.next_offset().to_wire(),
         high_watermark: reader.retained().end.max(next).to_wire(),
         log_start: reader.retained().start.to_wire(),

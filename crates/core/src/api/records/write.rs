@@ -10,15 +10,15 @@ use tidelog_proto::v1::produce_records_result::Result as Written;
 use tidelog_proto::v1::produce_response::Result as ProduceResult;
 use tidelog_proto::v1::{
     Error, ProduceRecordsRequest, ProduceRecordsResponse, ProduceRecordsResult, ProduceRequest,
-    Record, RecordHeader,
+    Record,
 };
-use tidelog_types::batch::{self, Builder, Codec, NewRecord};
+use tidelog_types::batch::{Builder, Codec, NewRecord};
 use tidelog_types::partitioner::partition_for_key;
 use tidelog_types::{BrokerId, ErrorCode, ProducerEpoch, ProducerId, RaftGroupId, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::{RETRY_DELAY, may_retry, remote_leader};
-use crate::api::produce::{append, deadline};
+use crate::api::produce::{append, deadline, invalid_batch};
 use crate::api::{Class, Session, at_most, invalid};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
@@ -123,12 +123,8 @@ async fn write(
                 append(session, cluster, group, batch.clone(), until).await.map(|it| it.base_offset)
             }
             Some(leader) => {
-                let forward =
-                    Forward { cluster, leader, topic, group, timeout: until - Instant::now() };
-                match sequence {
-                    Some(_) => forward.batch(batch.clone()).await,
-                    None => forward.records(records).await,
-                }
+                let idempotent = sequence.map(|_| batch.clone());
+                forward(cluster, leader, topic, group, records, idempotent, until).await
             }
         };
         match written {
@@ -138,75 +134,57 @@ async fn write(
     }
 }
 
-/// One attempt to write to a partition through its leader.
-struct Forward<'a> {
-    cluster: &'a Cluster,
+/// Makes one attempt to write through `leader`, and returns the offset of the first record.
+///
+/// An idempotent write is sent as its encoded `batch`, with the producer id in the header. An older
+/// leader would ignore `ProduceRecordsRequest.sequence` and append a retry twice, but every version
+/// deduplicates by the batch header.
+async fn forward(
+    cluster: &Cluster,
     leader: BrokerId,
-    topic: &'a str,
+    topic: &str,
     group: RaftGroupId,
-    timeout: Duration,
-}
-
-impl Forward<'_> {
-    /// Forwards records without a producer sequence. Returns the offset of the first.
-    async fn records(self, records: &[&Record]) -> Result<i64, Error> {
-        let request = ProduceRecordsRequest {
-            topic: self.topic.to_owned(),
-            partition: Some(self.group.partition.0),
-            records: records.iter().map(|record| (*record).clone()).collect(),
-            timeout_ms: self.timeout_ms(),
-            sequence: None,
-        };
-        let response = self.cluster.forward(self.leader, &request, self.timeout + GRACE).await;
+    records: &[&Record],
+    batch: Option<Bytes>,
+    until: Instant,
+) -> Result<i64, Error> {
+    let timeout = until - Instant::now();
+    let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
+    let (topic, partition) = (topic.to_owned(), group.partition.0);
+    let written = if let Some(batch) = batch {
+        let topic_id = group.topic.to_string();
+        let request =
+            ProduceRequest { correlation_id: 0, topic, partition, batch, timeout_ms, topic_id };
+        let response = cluster.forward(leader, &request, timeout + GRACE).await;
+        response.map_err(|err| err.or_else(outcome_unknown))?.result.map(|result| match result {
+            ProduceResult::Appended(appended) => Ok(appended.base_offset),
+            ProduceResult::Error(error) => Err(error),
+        })
+    } else {
+        let records = records.iter().copied().cloned().collect();
+        let partition = Some(partition);
+        let request =
+            ProduceRecordsRequest { topic, partition, records, timeout_ms, sequence: None };
+        let response = cluster.forward(leader, &request, timeout + GRACE).await;
         let results = response.map_err(|err| err.or_else(outcome_unknown))?.results;
-        match results.into_iter().next().and_then(|first| first.result) {
-            Some(Written::Offset(base)) => Ok(base),
-            Some(Written::Error(error)) => Err(error),
-            None => Err(outcome_unknown("the response is empty".to_owned())),
-        }
-    }
-
-    /// Forwards an encoded batch, with the producer id in its header. Returns its base offset.
-    ///
-    /// An older leader would ignore `ProduceRecordsRequest.sequence` and append a retry twice, but
-    /// every version deduplicates by the batch header.
-    async fn batch(self, batch: Bytes) -> Result<i64, Error> {
-        let request = ProduceRequest {
-            correlation_id: 0,
-            topic: self.topic.to_owned(),
-            partition: self.group.partition.0,
-            batch,
-            timeout_ms: self.timeout_ms(),
-            topic_id: self.group.topic.to_string(),
-        };
-        let response = self.cluster.forward(self.leader, &request, self.timeout + GRACE).await;
-        match response.map_err(|err| err.or_else(outcome_unknown))?.result {
-            Some(ProduceResult::Appended(appended)) => Ok(appended.base_offset),
-            Some(ProduceResult::Error(error)) => Err(error),
-            None => Err(outcome_unknown("the response is empty".to_owned())),
-        }
-    }
-
-    fn timeout_ms(&self) -> u32 {
-        u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX).max(1)
-    }
+        results.into_iter().next().and_then(|first| first.result).map(|result| match result {
+            Written::Offset(base) => Ok(base),
+            Written::Error(error) => Err(error),
+        })
+    };
+    written.unwrap_or_else(|| Err(outcome_unknown("the response is empty".to_owned())))
 }
 
 fn outcome_unknown(reason: String) -> Error {
-    Error::new(
-        ErrorCode::RequestTimedOut,
-        format!("cannot write through the partition's leader: {reason}"),
-    )
+    let message = format!("cannot write through the partition's leader: {reason}");
+    Error::new(ErrorCode::RequestTimedOut, message)
 }
 
 fn encode(records: &[&Record], sequence: Option<Sequence>, now: Timestamp) -> Result<Bytes, Error> {
-    let rejected = |err: batch::BatchError| Error::new(err.error_code(), err.to_string());
     let mut builder = Builder::new();
     for record in records {
-        let value = |header: &RecordHeader| header.value.clone();
-        let values: Vec<_> = record.headers.iter().map(value).collect();
-        let names = record.headers.iter().map(|header| header.name.as_str());
-        let headers: Vec<_> = names.zip(values.iter().map(Option::as_deref)).collect();
+        let headers: Vec<_> =
+            record.headers.iter().map(|it| (it.name.as_str(), it.value.as_deref())).collect();
         let new = NewRecord {
             key: record.key.as_deref(),
             value: record.value.as_deref(),
@@ -221,7 +199,7 @@ fn encode(records: &[&Record], sequence: Option<Sequence>, now: Timestamp) -> Re
             );
             return Err(Error::new(ErrorCode::MessageTooLarge, message));
         }
-        builder.push(&new).map_err(rejected)?;
+        builder.push(&new).map_err(invalid_batch)?;
     }
-    builder.finish(Codec::None, sequence).map_err(rejected)
+    builder.finish(Codec::None, sequence).map_err(invalid_batch)
 }

@@ -13,9 +13,8 @@ use tidelog_state::metadata::{Command, ConfigScope, PlanInputs, change_replicati
 use tracing::info;
 
 use super::{config_changes, format_changes};
-use crate::api::admin_deadline;
 use crate::api::cluster::rebalance::{bytes_of_partitions, planned_move};
-use crate::api::{Session, task_failed};
+use crate::api::{Session, admin_deadline, task_failed};
 use crate::auth::{Operation, Resource};
 use crate::cluster::view::describe_configs;
 use crate::cluster::{Cluster, rejected, unknown_topic};
@@ -47,8 +46,8 @@ impl Session {
         let snapshot = Arc::clone(&machine);
         // Planning visits every partition of the cluster, so keep it off the async workers.
         let planned = self.core.env.blocking(move || {
-            let grounds = PlanInputs { takers: &takers, bytes: &bytes, moves_max: usize::MAX };
-            (change_replication_factor(&snapshot, &topic, factor, &live, grounds), bytes)
+            let inputs = PlanInputs { takers: &takers, bytes: &bytes, moves_max: usize::MAX };
+            (change_replication_factor(&snapshot, &topic, factor, &live, inputs), bytes)
         });
         let (plan, bytes) = planned.await.map_err(task_failed)?;
         let moves = plan.map_err(rejected)?.moves;

@@ -15,8 +15,7 @@ use tidelog_types::{ErrorCode, TopicId, failpoint};
 use tokio::time::Instant;
 use tracing::info;
 
-use crate::api::admin_deadline;
-use crate::api::{Session, at_most, invalid};
+use crate::api::{Session, admin_deadline, at_most, invalid};
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, rejected, unexpected};
 use crate::limits;
@@ -153,9 +152,8 @@ impl Session {
         match cluster.propose(&Command::DeleteTopic { topic }, deadline).await {
             // An earlier attempt of this call deleted the topic, but its response was lost.
             Err(error) if error.error_code() == Ok(ErrorCode::UnknownTopicOrPartition) => {}
-            done => {
-                done?;
-            }
+            Err(error) => return Err(error),
+            Ok(_) => {}
         }
         info!(topic = name, id = %topic, "deleted a topic");
         Ok(())

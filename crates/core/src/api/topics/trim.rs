@@ -8,9 +8,9 @@ use tidelog_types::{ErrorCode, Offset};
 use tokio::time::timeout_at;
 use tracing::info;
 
-use crate::api::admin_deadline;
+use crate::api::position::serving;
 use crate::api::produce::propose_error;
-use crate::api::{Session, at_most, invalid};
+use crate::api::{Session, admin_deadline, at_most, invalid};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::limits;
@@ -30,13 +30,9 @@ impl Session {
             let cluster = &cluster;
             async move {
                 let trimmed = timeout_at(deadline, self.trim_partition(cluster, item)).await;
-                let timed_out = || {
-                    Error::new(
-                        ErrorCode::RequestTimedOut,
-                        "the trim timed out and may or may not have taken effect",
-                    )
-                };
-                let trimmed = trimmed.unwrap_or_else(|_| Err(timed_out().with_maybe_written(true)));
+                let message = "the trim timed out and may or may not have taken effect";
+                let trimmed = trimmed
+                    .unwrap_or_else(|_| Err(Error::new(ErrorCode::RequestTimedOut, message)));
                 let start = trimmed.map(Offset::to_wire).map_err(|error| self.locate(error));
                 let result = Some(start.map_or_else(Trimmed::Error, Trimmed::LogStart));
                 TrimPartitionsResult { result }
@@ -54,9 +50,7 @@ impl Session {
     ) -> Result<Offset, Error> {
         self.authorize(Operation::Delete, Resource::Topic(&item.topic))?;
         let group = cluster.find_fresh(&item.topic, item.partition, "").await?;
-        let (replica, _) = cluster.serving(group)?;
-        let partition = replica.partition();
-        let partition = partition.ok_or_else(|| cluster.not_leader(group))?;
+        let (_, partition) = serving(cluster, group, None)?;
         let (name, number) = (&item.topic, item.partition);
         let before = partition.watermarks().progress;
         let to = match item.before_offset {

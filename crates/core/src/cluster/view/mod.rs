@@ -280,9 +280,7 @@ impl Writer {
 
     /// Makes `map`, which reflects `machine`, visible to readers. Returns the previous map.
     fn publish(&self, map: Arc<dyn Map>, machine: &Machine) -> Arc<dyn Map> {
-        let mut current_map = self.view.map.write_locked();
-        let old = std::mem::replace(&mut *current_map, map);
-        drop(current_map);
+        let old = std::mem::replace(&mut *self.view.map.write_locked(), map);
         // Wake the callers of `reach` only now that readers see the new map.
         self.sender.send_replace(machine.applied());
         old

@@ -41,13 +41,9 @@ pub(super) fn changes(before: &Arc<Machine>, after: &Arc<Machine>) -> Vec<Put> {
         changes.push((topic_key(topic.name.as_str()), Some(row)));
     }
     let gone = |topic: &&Topic| after.topic_by_name(topic.name.as_str()).is_none();
-    changes.extend(
-        before
-            .live_topics()
-            .filter(public)
-            .filter(gone)
-            .map(|topic| (topic_key(topic.name.as_str()), None)),
-    );
+    for topic in before.live_topics().filter(public).filter(gone) {
+        changes.push((topic_key(topic.name.as_str()), None));
+    }
     changes
 }
 

@@ -79,8 +79,7 @@ fn check(session: &Session, open: &SubscribeOpen) -> Result<Spec, Error> {
     for topic in &subscription.topics {
         session.authorize(Operation::Read, Resource::Topic(topic))?;
     }
-    let start = open.start.and_then(|start| start.spec);
-    match start {
+    match open.start.and_then(|start| start.spec) {
         Some(Spec::Bound(bound)) if bound != i32::from(OffsetBound::Unspecified) => {
             Ok(Spec::Bound(bound))
         }

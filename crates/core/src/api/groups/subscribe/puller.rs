@@ -123,14 +123,10 @@ impl Source {
             Spec::Offset(offset) => offset,
             _ => {
                 let first = self.start_offset().await;
-                let Ok(offset) = first.clone() else {
-                    // The task ends whether or not the subscriber receives the error.
-                    let _ = chunks.send(chunk(first.map(Read::Begins))).await;
-                    return;
-                };
-                if chunks.send(chunk(Ok(Read::Begins(offset)))).await.is_err() {
-                    return;
-                }
+                let offset = first.as_ref().ok().copied();
+                let is_sent = chunks.send(chunk(first.map(Read::Begins))).await.is_ok();
+                // After an error, the task ends whether or not the subscriber receives it.
+                let Some(offset) = offset.filter(|_| is_sent) else { return };
                 offset
             }
         };
@@ -203,8 +199,7 @@ impl Source {
     }
 
     fn memory(&self, bytes: usize) -> Reservation {
-        let budget = &self.session.core.counters.subscribe_bytes.0;
-        budget.reserve_up_to(bytes, limits::SUBSCRIBE_CHUNK_BYTES_MIN)
+        self.session.core.subscribed.reserve_up_to(bytes, limits::SUBSCRIBE_CHUNK_BYTES_MIN)
     }
 
     /// Reads one chunk, retrying after retriable errors.

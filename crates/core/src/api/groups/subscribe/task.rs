@@ -215,10 +215,8 @@ impl Subscriber {
             match self.next(&mut requests, full).await {
                 Event::Gone | Event::ClientRequest(None) => return Ok(()),
                 Event::Stopping => {
-                    return Err(Error::new(
-                        ErrorCode::BrokerNotAvailable,
-                        "the broker is stopping",
-                    ));
+                    let message = "the broker is stopping";
+                    return Err(Error::new(ErrorCode::BrokerNotAvailable, message));
                 }
                 Event::Writable | Event::Overdue => {}
                 Event::Heartbeat(response) => self.apply_assignment(&response?),
@@ -393,8 +391,7 @@ impl Subscriber {
                 let held = self.held.get_mut(&name).expect("it was just found");
                 let (records, bytes) = held.send(most, limits::SUBSCRIBE_CHUNK_BYTES_MAX);
                 let granted_epoch = held.granted;
-                let budget = &self.session.core.counters.subscribe_bytes.0;
-                let memory = budget.reserve_up_to(bytes, bytes);
+                let memory = self.session.core.subscribed.reserve_up_to(bytes, bytes);
                 self.credit -= records.len() as u32;
                 self.outstanding += records.len();
                 let (topic, partition) = name.clone();
