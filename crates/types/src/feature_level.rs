@@ -42,11 +42,7 @@ impl Default for FeatureLevel {
     }
 }
 
-impl fmt::Display for FeatureLevel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+display_as_number!(FeatureLevel);
 
 /// The feature that a level enables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

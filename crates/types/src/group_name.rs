@@ -73,14 +73,16 @@ group_texts! {
 }
 
 /// Why a consumer group id, member id or instance id is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidGroupText {
     /// The id is empty.
+    #[error("{what} is empty")]
     Empty {
         /// The kind of id, such as "group id".
         what: &'static str,
     },
     /// The id is longer than [`GROUP_ID_BYTES_MAX`].
+    #[error("{what} has {bytes} bytes, at most {GROUP_ID_BYTES_MAX} are allowed")]
     TooLong {
         /// The kind of id, such as "group id".
         what: &'static str,
@@ -88,6 +90,7 @@ pub enum InvalidGroupText {
         bytes: usize,
     },
     /// The id contains a control character.
+    #[error("{what} contains the control character {character:?}")]
     Control {
         /// The kind of id, such as "group id".
         what: &'static str,
@@ -95,22 +98,6 @@ pub enum InvalidGroupText {
         character: char,
     },
 }
-
-impl fmt::Display for InvalidGroupText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty { what } => write!(f, "{what} is empty"),
-            Self::TooLong { what, bytes } => {
-                write!(f, "{what} has {bytes} bytes, at most {GROUP_ID_BYTES_MAX} are allowed")
-            }
-            Self::Control { what, character } => {
-                write!(f, "{what} contains the control character {character:?}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for InvalidGroupText {}
 
 fn check(what: &'static str, text: &str) -> Result<(), InvalidGroupText> {
     if text.is_empty() {

@@ -7,21 +7,13 @@ use std::str::FromStr;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BrokerId(pub u32);
 
-impl fmt::Display for BrokerId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+display_as_number!(BrokerId);
 
 /// A counter that the metadata Raft group increments each time a broker rejoins with an empty disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u32);
 
-impl fmt::Display for Incarnation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+display_as_number!(Incarnation);
 
 /// A Raft node: one incarnation of a broker.
 ///
@@ -66,11 +58,7 @@ impl fmt::Display for NodeId {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionId(pub u32);
 
-impl fmt::Display for PartitionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+display_as_number!(PartitionId);
 
 /// A topic's UUID. A topic that is deleted and recreated under the same name gets a new id.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -114,16 +102,9 @@ impl FromStr for TopicId {
 }
 
 /// The text is not a valid topic id or Raft group id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("malformed id")]
 pub struct InvalidId;
-
-impl fmt::Display for InvalidId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("malformed id")
-    }
-}
-
-impl std::error::Error for InvalidId {}
 
 /// The id of a Raft group: a topic partition, the metadata log, or a consumer group coordinator.
 ///
@@ -201,11 +182,7 @@ impl ProducerId {
     pub const NONE: Self = Self(-1);
 }
 
-impl fmt::Display for ProducerId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+display_as_number!(ProducerId);
 
 /// An idempotent producer's epoch: a higher one fences the lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -216,11 +193,7 @@ impl ProducerEpoch {
     pub const NONE: Self = Self(-1);
 }
 
-impl fmt::Display for ProducerEpoch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+display_as_number!(ProducerEpoch);
 
 impl From<u64> for NodeId {
     /// The same as [`NodeId::from_u64`].

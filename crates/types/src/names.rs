@@ -74,43 +74,27 @@ impl FromStr for TopicName {
 }
 
 /// Why a topic name is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTopicName {
     /// The name is empty.
+    #[error("topic name is empty")]
     Empty,
     /// The name is longer than [`TOPIC_NAME_BYTES_MAX`].
+    #[error("topic name has {bytes} bytes, at most {TOPIC_NAME_BYTES_MAX} are allowed")]
     TooLong {
         /// The length of the name.
         bytes: usize,
     },
     /// The name is `.` or `..`.
+    #[error("topic name cannot be '.' or '..'")]
     Dots,
     /// The name contains a character outside `[a-zA-Z0-9._-]`.
+    #[error("topic name contains {character:?}, only a-z A-Z 0-9 . _ - are allowed")]
     Character {
         /// The first such character.
         character: char,
     },
 }
-
-impl fmt::Display for InvalidTopicName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("topic name is empty"),
-            Self::TooLong { bytes } => {
-                write!(
-                    f,
-                    "topic name has {bytes} bytes, at most {TOPIC_NAME_BYTES_MAX} are allowed"
-                )
-            }
-            Self::Dots => f.write_str("topic name cannot be '.' or '..'"),
-            Self::Character { character } => {
-                write!(f, "topic name contains {character:?}, only a-z A-Z 0-9 . _ - are allowed")
-            }
-        }
-    }
-}
-
-impl std::error::Error for InvalidTopicName {}
 
 /// One partition of a topic, by name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
