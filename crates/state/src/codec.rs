@@ -68,6 +68,12 @@ impl Writer {
         self.bytes
     }
 
+    /// Starts an enum variant by writing its tag. Its fields follow.
+    pub(crate) fn tag(&mut self, tag: u8) -> &mut Self {
+        self.u8(tag);
+        self
+    }
+
     pub(crate) fn u8(&mut self, value: u8) {
         self.bytes.push(value);
     }
@@ -164,17 +170,21 @@ impl<'a> Reader<'a> {
         if self.rest.is_empty() { Ok(()) } else { Err(self.malformed()) }
     }
 
+    /// Reads one value, which must use up all the bytes.
+    pub(crate) fn read_all<T>(
+        mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<T, DecodeError> {
+        let value = read(&mut self)?;
+        self.finish().map(|()| value)
+    }
+
     pub(crate) fn malformed(&self) -> DecodeError {
         DecodeError::Malformed { what: self.what }
     }
 
     fn take(&mut self, bytes: usize) -> Result<&'a [u8], DecodeError> {
-        if bytes > self.rest.len() {
-            return Err(self.malformed());
-        }
-        let (taken, rest) = self.rest.split_at(bytes);
-        self.rest = rest;
-        Ok(taken)
+        self.rest.split_off(..bytes).ok_or_else(|| self.malformed())
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
@@ -247,11 +257,7 @@ impl<'a> Reader<'a> {
         mut read: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, DecodeError> {
         let count = self.u32()?;
-        let mut items = Vec::new();
-        for _ in 0..count {
-            items.push(read(self)?);
-        }
-        Ok(items)
+        (0..count).map(|_| read(self)).collect()
     }
 
     /// Reads a set. The items must be strictly ascending, so that each set has only one encoding.

@@ -173,10 +173,7 @@ impl Command {
     /// # Errors
     /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new("group command", VERSION, bytes)?;
-        let command = read_command(&mut reader)?;
-        reader.finish()?;
-        Ok(command)
+        Reader::new("group command", VERSION, bytes)?.read_all(read_command)
     }
 
     /// The consumer group that the command applies to.

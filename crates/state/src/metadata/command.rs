@@ -222,10 +222,7 @@ impl Command {
     /// # Errors
     /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new("metadata command", VERSION, bytes)?;
-        let command = read_command(&mut reader)?;
-        reader.finish()?;
-        Ok(command)
+        Reader::new("metadata command", VERSION, bytes)?.read_all(read_command)
     }
 }
 
@@ -241,13 +238,9 @@ fn write_command(writer: &mut Writer, command: &Command) {
             }
             writer.list(brokers.iter(), write_broker);
         }
-        Command::RegisterBroker { broker } => {
-            writer.u8(2);
-            write_broker(writer, broker);
-        }
+        Command::RegisterBroker { broker } => write_broker(writer.tag(2), broker),
         Command::RenewBroker { broker, token } => {
-            writer.u8(3);
-            writer.u32(broker.0);
+            writer.tag(3).u32(broker.0);
             writer.u128(*token);
         }
         Command::CreateTopic {
@@ -259,8 +252,7 @@ fn write_command(writer: &mut Writer, command: &Command) {
             rotation,
             unreachable,
         } => {
-            writer.u8(4);
-            writer.u128(topic.0);
+            writer.tag(4).u128(topic.0);
             writer.text(name);
             writer.option(*partitions, Writer::u32);
             writer.option(*replication_factor, Writer::u32);
@@ -271,10 +263,7 @@ fn write_command(writer: &mut Writer, command: &Command) {
             writer.u32(*rotation);
             writer.list(unreachable.iter(), |writer, broker| writer.u32(broker.0));
         }
-        Command::DeleteTopic { topic } => {
-            writer.u8(5);
-            writer.u128(topic.0);
-        }
+        Command::DeleteTopic { topic } => writer.tag(5).u128(topic.0),
         Command::SetConfigs { scope, changes } => {
             writer.u8(6);
             let topic = match scope {
@@ -288,39 +277,31 @@ fn write_command(writer: &mut Writer, command: &Command) {
             });
         }
         Command::ReportLeaders { reports } => {
-            writer.u8(7);
-            writer.list(reports.iter(), |writer, report| {
+            writer.tag(7).list(reports.iter(), |writer, report| {
                 write_group(writer, report.group);
                 writer.u64(report.term.0);
                 writer.u64(report.leader.to_u64());
             });
         }
         Command::ReportDeleted { node, topics } => {
-            writer.u8(8);
-            writer.u64(node.to_u64());
+            writer.tag(8).u64(node.to_u64());
             writer.list(topics.iter(), |writer, topic| writer.u128(topic.0));
         }
-        Command::AllocateProducerIds { broker } => {
-            writer.u8(9);
-            writer.u32(broker.0);
-        }
+        Command::AllocateProducerIds { broker } => writer.tag(9).u32(broker.0),
         Command::AddPartitions { topic, partitions, rotation, unreachable } => {
-            writer.u8(10);
-            writer.u128(topic.0);
+            writer.tag(10).u128(topic.0);
             writer.u32(*partitions);
             writer.u32(*rotation);
             writer.list(unreachable.iter(), |writer, broker| writer.u32(broker.0));
         }
         Command::MovePartitions { moves } => {
-            writer.u8(11);
-            writer.list(moves.iter(), |writer, one| {
+            writer.tag(11).list(moves.iter(), |writer, one| {
                 write_group(writer, one.group);
                 writer.list(one.replicas.iter(), |writer, broker| writer.u32(broker.0));
             });
         }
         Command::ReportMembers { reports } => {
-            writer.u8(12);
-            writer.list(reports.iter(), |writer, report| {
+            writer.tag(12).list(reports.iter(), |writer, report| {
                 write_group(writer, report.group);
                 writer.position(report.at);
                 writer.list(report.voters.iter(), |writer, node| writer.u64(node.to_u64()));
@@ -328,27 +309,16 @@ fn write_command(writer: &mut Writer, command: &Command) {
             });
         }
         Command::ReportLeft { node, groups } => {
-            writer.u8(13);
-            writer.u64(node.to_u64());
+            writer.tag(13).u64(node.to_u64());
             writer.list(groups.iter(), |writer, group| write_group(writer, *group));
         }
         Command::DrainBroker { broker, draining } => {
-            writer.u8(14);
-            writer.u32(broker.0);
+            writer.tag(14).u32(broker.0);
             writer.flag(*draining);
         }
-        Command::RemoveBroker { broker } => {
-            writer.u8(15);
-            writer.u32(broker.0);
-        }
-        Command::FinalizeUpgrade { level } => {
-            writer.u8(16);
-            writer.u32(level.0);
-        }
-        Command::JoinBroker { token } => {
-            writer.u8(18);
-            writer.u128(*token);
-        }
+        Command::RemoveBroker { broker } => writer.tag(15).u32(broker.0),
+        Command::FinalizeUpgrade { level } => writer.tag(16).u32(level.0),
+        Command::JoinBroker { token } => writer.tag(18).u128(*token),
     }
 }
 

@@ -128,8 +128,7 @@ pub fn encode_reply(reply: &Reply) -> Vec<u8> {
     let mut writer = Writer::new(VERSION);
     match reply {
         Err(Rejection { code, message }) => {
-            writer.u8(0);
-            writer.i32(code.number());
+            writer.tag(0).i32(code.number());
             writer.text(message);
         }
         Ok(outcome) => write_outcome(&mut writer, outcome),
@@ -176,55 +175,26 @@ pub fn decode_reply(bytes: &[u8]) -> Result<Reply, DecodeError> {
 
 fn write_outcome(writer: &mut Writer, outcome: &Outcome) {
     match outcome {
-        Outcome::Formed { cluster } => {
-            writer.u8(1);
-            writer.u128(cluster.0);
-        }
-        Outcome::Registered { incarnation } => {
-            writer.u8(2);
-            writer.u32(incarnation.0);
-        }
-        Outcome::Incarnation { incarnation } => {
-            writer.u8(3);
-            writer.u32(incarnation.0);
-        }
+        Outcome::Formed { cluster } => writer.tag(1).u128(cluster.0),
+        Outcome::Registered { incarnation } => writer.tag(2).u32(incarnation.0),
+        Outcome::Incarnation { incarnation } => writer.tag(3).u32(incarnation.0),
         Outcome::TopicCreated { topic, partitions, replication_factor } => {
-            writer.u8(4);
-            writer.u128(topic.0);
+            writer.tag(4).u128(topic.0);
             writer.u32(*partitions);
             writer.u32(*replication_factor);
         }
         Outcome::TopicDeleted => writer.u8(5),
         Outcome::ConfigsSet => writer.u8(6),
-        Outcome::Reported { accepted } => {
-            writer.u8(7);
-            writer.u32(*accepted);
-        }
+        Outcome::Reported { accepted } => writer.tag(7).u32(*accepted),
         Outcome::ProducerIds { first, count } => {
-            writer.u8(8);
-            writer.i64(first.0);
+            writer.tag(8).i64(first.0);
             writer.u32(*count);
         }
-        Outcome::PartitionsAdded { partitions } => {
-            writer.u8(9);
-            writer.u32(*partitions);
-        }
-        Outcome::PartitionsMove { changed } => {
-            writer.u8(10);
-            writer.u32(*changed);
-        }
-        Outcome::BrokerDrains { replicas } => {
-            writer.u8(11);
-            writer.u32(*replicas);
-        }
+        Outcome::PartitionsAdded { partitions } => writer.tag(9).u32(*partitions),
+        Outcome::PartitionsMove { changed } => writer.tag(10).u32(*changed),
+        Outcome::BrokerDrains { replicas } => writer.tag(11).u32(*replicas),
         Outcome::BrokerRemoved => writer.u8(12),
-        Outcome::FeatureLevel { level } => {
-            writer.u8(13);
-            writer.u32(level.0);
-        }
-        Outcome::Joined { node } => {
-            writer.u8(14);
-            writer.u64(node.to_u64());
-        }
+        Outcome::FeatureLevel { level } => writer.tag(13).u32(level.0),
+        Outcome::Joined { node } => writer.tag(14).u64(node.to_u64()),
     }
 }

@@ -75,28 +75,21 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     };
     let producer_id_next = reader.i64()?;
     let configs = read_configs(&mut reader)?;
-    let brokers = reader.list(read_broker)?;
-    let mut removed = Vec::new();
+    let brokers = reader.ascending_by_key(|reader| read_broker(reader).map(|it| (it.id, it)))?;
+    let mut removed = BTreeMap::new();
     if reader.version() >= 3 {
-        removed =
-            reader.list(|reader| Ok((BrokerId(reader.u32()?), Incarnation(reader.u32()?))))?;
+        removed = reader
+            .ascending_by_key(|reader| Ok((BrokerId(reader.u32()?), Incarnation(reader.u32()?))))?;
     }
-    let topics = reader.list(read_topic)?;
+    let topics = reader.ascending_by_key(|reader| read_topic(reader).map(|it| (it.id, it)))?;
     let malformed = reader.malformed();
     reader.finish()?;
 
-    let live = topics.iter().filter(|topic| topic.state == TopicState::Live);
+    let live = topics.values().filter(|topic| topic.state == TopicState::Live);
     let names: BTreeMap<_, _> = live.clone().map(|topic| (topic.name.clone(), topic.id)).collect();
-    let unambiguous = names.len() == live.count()
-        && brokers.windows(2).all(|pair| pair[0].id < pair[1].id)
-        && removed.windows(2).all(|pair| pair[0].0 < pair[1].0)
-        && topics.windows(2).all(|pair| pair[0].id < pair[1].id);
-    if !unambiguous {
+    if names.len() != live.count() {
         return Err(malformed);
     }
-    let brokers = brokers.into_iter().map(|broker| (broker.id, broker)).collect();
-    let topics = topics.into_iter().map(|topic| (topic.id, topic)).collect();
-    let removed = removed.into_iter().collect();
     Ok(Machine {
         applied,
         cluster,
@@ -124,10 +117,7 @@ impl Topic {
     /// # Errors
     /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new("topic", VERSION, bytes)?;
-        let topic = read_topic(&mut reader)?;
-        reader.finish()?;
-        Ok(topic)
+        Reader::new("topic", VERSION, bytes)?.read_all(read_topic)
     }
 }
 
@@ -145,10 +135,7 @@ impl Broker {
     /// # Errors
     /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new("broker", VERSION, bytes)?;
-        let broker = read_broker(&mut reader)?;
-        reader.finish()?;
-        Ok(broker)
+        Reader::new("broker", VERSION, bytes)?.read_all(read_broker)
     }
 }
 

@@ -67,17 +67,16 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     let ordinal_next = reader.u64()?;
     let limits = Limits { producers_max: reader.u32()?, expiry_ms: reader.i64()? };
     let starts = reader.list(|reader| Ok((Term(reader.u64()?), Offset(reader.u64()?))))?;
-    let producers = reader.list(read_producer)?;
+    let producers = reader.ascending_by_key(read_producer)?;
     let has_compaction = reader.version() > VERSION_WITHOUT_COMPACTION;
     let compaction =
         if has_compaction { read_compaction(&mut reader)? } else { Compaction::default() };
     let malformed = reader.malformed();
     reader.finish()?;
 
-    let ascend = producers.windows(2).all(|pair| pair[0].0 < pair[1].0);
     let bounded = producers.len() <= limits.producers_max as usize;
     let is_ordered = log_start <= high_watermark && compaction.is_consistent(high_watermark);
-    if !is_ordered || !ascend || !bounded {
+    if !is_ordered || !bounded {
         return Err(malformed);
     }
     let epochs = Epochs::from_starts(starts).ok_or(malformed)?;
