@@ -38,8 +38,6 @@
 //! still proves that the entry belongs at this position, while the envelope's CRC and the first
 //! table protect the compacted body.
 
-use std::fmt;
-
 use bytes::Bytes;
 use smallvec::SmallVec;
 use tidelog_types::batch::{self, CRC_FROM, Info};
@@ -237,23 +235,14 @@ fn local_crc<'a>(envelope: &[u8], heads: impl Iterator<Item = &'a [u8]>, generat
 }
 
 /// Why bytes could not be decoded as an entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Flaw {
     /// The bytes are torn, are corrupt, or never were an entry.
+    #[error("{0}")]
     Bad(&'static str),
     /// The entry is intact, but only a newer version knows its kind.
+    #[error("unknown entry kind {0}, written by a newer version")]
     NewerKind(u8),
-}
-
-impl fmt::Display for Flaw {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Bad(reason) => f.write_str(reason),
-            Self::NewerKind(kind) => {
-                write!(f, "unknown entry kind {kind}, written by a newer version")
-            }
-        }
-    }
 }
 
 impl Envelope {

@@ -266,13 +266,9 @@ impl StepFlusher {
     /// Runs the `nth` job in the queue. Returns `false` if there is none.
     pub fn step(&self, nth: usize) -> bool {
         let job = lock(&self.0).jobs.remove(nth);
-        match job {
-            Some(job) => {
-                job.flush();
-                true
-            }
-            None => false,
-        }
+        let Some(job) = job else { return false };
+        job.flush();
+        true
     }
 
     /// Runs jobs, oldest first, until none is left.

@@ -25,15 +25,12 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn array<const N: usize>(&mut self) -> [u8; N] {
-        let mut out = [0; N];
-        match self.rest.split_at_checked(N) {
-            Some((head, rest)) => {
-                out.copy_from_slice(head);
-                self.rest = rest;
-            }
-            None => self.overrun = true,
-        }
-        out
+        let Some((head, rest)) = self.rest.split_first_chunk::<N>() else {
+            self.overrun = true;
+            return [0; N];
+        };
+        self.rest = rest;
+        *head
     }
 
     pub(crate) fn u8(&mut self) -> u8 {

@@ -1,7 +1,7 @@
 //! The lock that keeps two processes from using the same data directory.
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
@@ -46,13 +46,7 @@ impl DataLock {
             .truncate(false)
             .open(data.join("lock"))
             .map_err(io)?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(rustix::io::Errno::WOULDBLOCK) => {
-                return Err(in_use(data, &mut file));
-            }
-            Err(err) => return Err(io(err.into())),
-        }
+        try_lock(data, &mut file, FlockOperation::NonBlockingLockExclusive)?;
         file.set_len(0).map_err(io)?;
         file.rewind().map_err(io)?;
         match writeln!(file, "{}", std::process::id()) {
@@ -71,25 +65,20 @@ impl DataLock {
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(()),
             file => file.map_err(io)?,
         };
-        match flock(&file, FlockOperation::NonBlockingLockShared) {
-            Ok(()) => Ok(()),
-            Err(rustix::io::Errno::WOULDBLOCK) => Err(in_use(data, &mut file)),
-            Err(err) => Err(io(err.into())),
-        }
+        try_lock(data, &mut file, FlockOperation::NonBlockingLockShared)
     }
 }
 
-/// Builds the error for a lock that another process holds, reading its pid from `file`.
-fn in_use(data: &Path, file: &mut fs::File) -> LockError {
-    let mut pid = String::new();
-    if let Err(source) = file.read_to_string(&mut pid) {
-        return LockError::Io { data: data.to_owned(), source };
+/// Locks `file`. If another process holds the lock, the error has the pid from the file.
+fn try_lock(data: &Path, file: &mut fs::File, operation: FlockOperation) -> Result<(), LockError> {
+    let io = |source: io::Error| LockError::Io { data: data.to_owned(), source };
+    match flock(&*file, operation) {
+        Err(rustix::io::Errno::WOULDBLOCK) => {}
+        locked => return locked.map_err(|err| io(err.into())),
     }
-    let pid = match pid.trim() {
-        "" => "unknown".to_owned(),
-        pid => pid.to_owned(),
-    };
-    LockError::InUse { data: data.to_owned(), pid }
+    let text = io::read_to_string(file).map_err(io)?;
+    let pid = if text.trim().is_empty() { "unknown" } else { text.trim() };
+    Err(LockError::InUse { data: data.to_owned(), pid: pid.to_owned() })
 }
 
 #[cfg(test)]

@@ -45,11 +45,7 @@ fn open<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 impl Disk for OsDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn File>> {
         let mut options = OpenOptions::new();
-        match open {
-            Open::Create => options.read(true).write(true).create_new(true),
-            Open::Write => options.read(true).write(true),
-            Open::Read => options.read(true),
-        };
+        options.read(true).write(open != Open::Read).create_new(open == Open::Create);
         Ok(Arc::new(OsFile(self::open(|| options.open(path))?)))
     }
 

@@ -31,26 +31,19 @@ impl Log {
     /// No segment starts at the checkpoint's index, or the checkpoint does not match the log.
     pub fn put_checkpoint(&self, checkpoint: Checkpoint) -> Result<(), Error> {
         let rejected = |reason| Err(Error::Refused { reason });
-        {
-            let mut state = self.state();
-            match state.boundary(checkpoint.index) {
-                Some(boundary) if boundary.has_checkpoint => return Ok(()),
-                Some(boundary) if boundary.log_tail == checkpoint.frontier => {}
-                Some(_) => {
-                    return rejected(format!(
-                        "checkpoint {} does not match the log",
-                        checkpoint.index
-                    ));
-                }
-                None => {
-                    return rejected(format!(
-                        "cannot save checkpoint {}: no segment begins there",
-                        checkpoint.index
-                    ));
-                }
-            }
-            state.checkpoints.insert(checkpoint.index, checkpoint);
+        let index = checkpoint.index;
+        let mut state = self.state();
+        let Some(boundary) = state.boundary(index) else {
+            return rejected(format!("cannot save checkpoint {index}: no segment begins there"));
+        };
+        if boundary.has_checkpoint {
+            return Ok(());
         }
+        if boundary.log_tail != checkpoint.frontier {
+            return rejected(format!("checkpoint {index} does not match the log"));
+        }
+        state.checkpoints.insert(index, checkpoint);
+        drop(state);
         self.submit();
         Ok(())
     }
@@ -123,15 +116,12 @@ impl Log {
             }
             Err(err) => return Err(Error::io("read checkpoint", path)(err)),
         };
-        match Checkpoint::decode(&bytes) {
-            Ok(checkpoint) if checkpoint.index == index => Ok(checkpoint),
-            Ok(_) => Err(Error::Corrupt {
-                path,
-                position: 0,
-                reason: "checkpoint has the wrong index".into(),
-            }),
-            Err(err) => Err(Error::Corrupt { path, position: 0, reason: err.to_string() }),
-        }
+        let reason = match Checkpoint::decode(&bytes) {
+            Ok(checkpoint) if checkpoint.index == index => return Ok(checkpoint),
+            Ok(_) => "checkpoint has the wrong index".to_owned(),
+            Err(err) => err.to_string(),
+        };
+        Err(Error::Corrupt { path, position: 0, reason })
     }
 }
 

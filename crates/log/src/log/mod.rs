@@ -155,10 +155,7 @@ impl Log {
     }
 
     fn alive(&self) -> Result<(), Error> {
-        match self.poisoned() {
-            Some(source) => Err(Error::Poisoned { source }),
-            None => Ok(()),
-        }
+        self.poisoned().map_or(Ok(()), |source| Err(Error::Poisoned { source }))
     }
 
     /// Closes the log: it will not modify its files again, so they can be reopened as a new `Log`.

@@ -199,10 +199,8 @@ impl Recovery<'_> {
         let file = file.map_err(self.io("open", &path))?;
         let bytes = file.len().map_err(self.io("open", &path))?;
         let mut head = [0; Head::BYTES];
-        let read = match disk::read(&*file, &mut head, 0) {
-            Ok(read) => read,
-            Err(err) => return Err(self.read_error(&path, 0, Some(index), err)),
-        };
+        let read = disk::read(&*file, &mut head, 0);
+        let read = read.map_err(|err| self.read_error(&path, 0, Some(index), err))?;
         let head = match Head::decode(&head[..read]) {
             Ok(head) => head,
             Err(HeadError::NewerFormat(format)) => {
@@ -334,12 +332,9 @@ impl Recovery<'_> {
     }
 
     fn scan_segment(&mut self, segment: &Segment, is_last: bool) -> Result<LogTail, OpenError> {
-        let file = if is_last {
-            segment.writer().map_err(self.io("open", &segment.path))?
-        } else {
-            disk::open_to_read(&*self.env.disk, &segment.path)
-                .map_err(self.io("open", &segment.path))?
-        };
+        let disk = &*self.env.disk;
+        let file = if is_last { segment.writer() } else { disk::open_to_read(disk, &segment.path) };
+        let file = file.map_err(self.io("open", &segment.path))?;
         let generation = segment.head.generation;
         let start = Head::BYTES as u64;
         let end = segment.end();

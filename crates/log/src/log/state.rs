@@ -66,6 +66,7 @@ impl CachedEntry {
 /// - `cached` holds consecutive entries up to `log_tail`, including all entries after `written`.
 /// - `synced_end <= written <= log_tail`, and the first two are both within the active segment.
 /// - `planned` lists the segments that pending entries start and that have no file yet.
+#[derive(Default)]
 pub(super) struct State {
     /// The end of the whole log, including unwritten entries.
     pub(super) log_tail: LogTail,
@@ -110,27 +111,8 @@ impl State {
             "segments are ordered by first index"
         );
         let fill = segments.back().map_or(Head::BYTES as u64, |last| last.end());
-        Self {
-            log_tail: written,
-            written,
-            synced_end: written.next_index(),
-            syncs: false,
-            segments,
-            planned: VecDeque::new(),
-            fill,
-            cached: VecDeque::new(),
-            done: Vec::new(),
-            unindexed: VecDeque::new(),
-            checkpoints: BTreeMap::new(),
-            poison: None,
-            fails_when_full: false,
-            waits_for_space: false,
-            listeners: Vec::new(),
-            compacted: Compacted::default(),
-            uncompactions: 0,
-            rolls: false,
-            recycled_files: RecycledFiles::default(),
-        }
+        let synced_end = written.next_index();
+        Self { log_tail: written, written, synced_end, segments, fill, ..Self::default() }
     }
 
     /// Panics if the positions or the cache contradict each other. It takes constant time.

@@ -65,11 +65,8 @@ impl Head {
             return Err(HeadError::Bad("no segment header found"));
         }
         let format = reader.u32();
-        let covered = bytes.get(..124);
-        let crc = bytes.get(124..Self::BYTES).map(|crc| crc.try_into().unwrap_or([0; 4]));
-        let intact = covered
-            .zip(crc)
-            .is_some_and(|(covered, crc)| crc32c::crc32c(covered) == u32::from_be_bytes(crc));
+        let intact = bytes.len() >= Self::BYTES
+            && crc32c::crc32c(&bytes[..124]) == Reader::new(&bytes[124..]).u32();
         if intact && format > Self::FORMAT {
             return Err(HeadError::NewerFormat(format));
         }

@@ -70,6 +70,7 @@ impl Image {
     /// Applies an operation, even if a crash lost earlier ones that it depends on. As in a real
     /// file system, a gap in a file reads as zeros, and a renamed file gets its new name.
     pub(super) fn apply(&mut self, op: &Op) {
+        self.ensure(op);
         match op {
             Op::Write { file, position, bytes } => {
                 let contents = self.file_mut(*file);
@@ -80,14 +81,8 @@ impl Image {
                 contents[start..start + bytes.len()].copy_from_slice(bytes);
             }
             Op::SetLen { file, bytes } => self.file_mut(*file).resize(*bytes as usize, 0),
-            Op::CreateFile { dir, name, file } => {
-                self.files.entry(*file).or_default();
-                self.link(*dir, name, *file);
-            }
-            Op::CreateDir { dir, name, made } => {
-                self.dirs.entry(*made).or_default();
-                self.link(*dir, name, *made);
-            }
+            Op::CreateFile { dir, name, file } => self.link(*dir, name, *file),
+            Op::CreateDir { dir, name, made } => self.link(*dir, name, *made),
             Op::Rename { from, from_name, to, to_name, inode } => {
                 if let Some(names) = self.dirs.get_mut(from)
                     && names.get(from_name) == Some(inode)

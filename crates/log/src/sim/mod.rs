@@ -52,12 +52,18 @@ const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
 
 /// A deterministic simulated disk. Clones share the same contents.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct SimDisk {
     inner: Arc<Mutex<Inner>>,
 }
 
-#[derive(Debug)]
+impl Default for SimDisk {
+    fn default() -> Self {
+        Self::of(Image::default())
+    }
+}
+
+#[derive(Debug, Default)]
 struct Inner {
     /// The contents as a process sees them, including the page cache.
     now: Image,
@@ -71,22 +77,6 @@ struct Inner {
     epoch: u64,
     handles: usize,
     uncached_bytes: u64,
-}
-
-impl Default for Inner {
-    fn default() -> Self {
-        Self {
-            now: Image::default(),
-            timeline: Timeline::default(),
-            recorded: None,
-            faults: Vec::new(),
-            capacity_bytes: u64::MAX,
-            next_inode: 1,
-            epoch: 0,
-            handles: 0,
-            uncached_bytes: 0,
-        }
-    }
 }
 
 impl SimDisk {
@@ -108,7 +98,8 @@ impl SimDisk {
     pub fn resume(timeline: Timeline) -> Self {
         let now = timeline.crash(CrashPlan::KeepAll);
         let next_inode = now.inodes_end();
-        let inner = Inner { now, timeline, next_inode, ..Inner::default() };
+        let inner =
+            Inner { now, timeline, next_inode, capacity_bytes: u64::MAX, ..Inner::default() };
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
 
@@ -253,6 +244,12 @@ impl Inner {
         Ok(())
     }
 
+    fn sync(&mut self, action: Action, path: &Path, inode: Inode) -> io::Result<()> {
+        self.check(action, path).inspect_err(|_| self.timeline.fail_sync(inode))?;
+        self.perform(Op::Sync { inode });
+        Ok(())
+    }
+
     fn free_bytes(&self) -> u64 {
         match self.capacity_bytes {
             // Summing all file sizes on every write would slow down long simulations.
@@ -355,17 +352,11 @@ impl Disk for SimDisk {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut inner = self.lock();
         let inode = inner.now.find(dir)?;
-        if let Err(err) = inner.check(Action::SyncDir, dir) {
-            inner.timeline.fail_sync(inode);
-            return Err(err);
-        }
-        inner.perform(Op::Sync { inode });
-        Ok(())
+        inner.sync(Action::SyncDir, dir, inode)
     }
 
     fn free_bytes(&self, _dir: &Path) -> io::Result<u64> {
-        let inner = self.lock();
-        Ok(inner.free_bytes())
+        Ok(self.lock().free_bytes())
     }
 }
 
@@ -398,14 +389,7 @@ impl SimFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let mut inner = self.lock()?;
-        let inode = self.file;
-        if let Err(err) = inner.check(Action::Sync, &self.path) {
-            inner.timeline.fail_sync(inode);
-            return Err(err);
-        }
-        inner.perform(Op::Sync { inode });
-        Ok(())
+        self.lock()?.sync(Action::Sync, &self.path, self.file)
     }
 }
 

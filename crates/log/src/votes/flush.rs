@@ -70,20 +70,15 @@ impl FlushJob for VotesLog {
         let mut file = self.file();
         // As in a log, take the lock first, so a hung file blocks at most one more flusher thread.
         let _running = self.submitted.begin(&self.in_flight);
-        let batch = {
-            let mut state = self.state();
-            match state.poison.clone() {
-                Some(poison) => Err((poison, std::mem::take(&mut state.done))),
-                None => Ok(state.take(&file)),
-            }
-        };
-        let batch = match batch {
-            Ok(batch) => batch,
-            Err((poison, done)) => {
-                done.into_iter().for_each(|done| done(Err(Arc::clone(&poison))));
-                return;
-            }
-        };
+        let mut state = self.state();
+        if let Some(poison) = state.poison.clone() {
+            let done = std::mem::take(&mut state.done);
+            drop(state);
+            done.into_iter().for_each(|done| done(Err(Arc::clone(&poison))));
+            return;
+        }
+        let batch = state.take(&file);
+        drop(state);
         match batch.write(&mut file) {
             Ok(bytes) => {
                 if bytes > 0 {

@@ -155,15 +155,12 @@ impl VotesLog {
     /// unknown, the vote would go backwards (`InvalidInput`), or the file is poisoned.
     pub fn save_vote(&self, group: RaftGroupId, vote: Vote, done: Done) {
         self.change(done, |state| {
-            let record = state.groups.get(&group).copied().unwrap_or_default();
-            if record.vote.is_some_and(|old| !vote.may_replace(&old)) {
-                return Err(io::Error::new(
-                    io::ErrorKind::InvalidInput,
-                    format!(
-                        "vote {vote:?} in Raft group {group} conflicts with saved vote {:?}",
-                        record.vote
-                    ),
-                ));
+            let saved = state.groups.get(&group).and_then(|record| record.vote);
+            if saved.is_some_and(|old| !vote.may_replace(&old)) {
+                let message = format!(
+                    "vote {vote:?} in Raft group {group} conflicts with saved vote {saved:?}"
+                );
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
             }
             state.update(group, |record| record.vote = Some(vote))
         });
@@ -311,24 +308,18 @@ impl VotesLog {
     }
 
     fn change(&self, done: Done, change: impl FnOnce(&mut State) -> io::Result<()>) {
-        let rejected = {
-            let mut state = self.state();
-            let changed = match &state.poison {
-                Some(poison) => Err(Arc::clone(poison)),
-                None => change(&mut state).map_err(Arc::new),
-            };
-            match changed {
-                Ok(()) => {
-                    state.done.push(done);
-                    None
-                }
-                Err(err) => Some((done, err)),
-            }
+        let mut state = self.state();
+        let changed = match &state.poison {
+            Some(poison) => Err(Arc::clone(poison)),
+            None => change(&mut state).map_err(Arc::new),
         };
-        match rejected {
-            Some((done, err)) => done(Err(err)),
-            None => self.submit(),
+        if let Err(err) = changed {
+            drop(state);
+            return done(Err(err));
         }
+        state.done.push(done);
+        drop(state);
+        self.submit();
     }
 
     fn submit(&self) {
@@ -350,12 +341,10 @@ impl State {
         group: RaftGroupId,
         change: impl FnOnce(&mut VoteRecord),
     ) -> io::Result<()> {
-        let record = self.groups.get_mut(&group).ok_or_else(|| {
-            io::Error::new(
-                io::ErrorKind::NotFound,
-                format!("Raft group {group} has no vote record"),
-            )
-        })?;
+        let Some(record) = self.groups.get_mut(&group) else {
+            let message = format!("Raft group {group} has no vote record");
+            return Err(io::Error::new(io::ErrorKind::NotFound, message));
+        };
         change(record);
         self.dirty.insert(group);
         self.urgent = true;
