@@ -33,7 +33,7 @@ impl Client {
     /// Returns the id of the connected cluster.
     #[must_use]
     pub fn cluster_id(&self) -> String {
-        self.cluster.cluster_id()
+        self.cluster.metadata().cluster_id()
     }
 
     /// Returns a builder for a producer.

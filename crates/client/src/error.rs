@@ -166,8 +166,12 @@ impl Error {
     pub(crate) fn from_status(address: &str, status: &Status) -> Self {
         match v1::Error::from_status(status) {
             Some(error) => BrokerError::new(address, error).into(),
-            None => Self::Unavailable { address: address.to_owned(), reason: reason(status) },
+            None => Self::unavailable(address, reason(status)),
         }
+    }
+
+    pub(crate) fn unavailable(address: &str, reason: impl Into<String>) -> Self {
+        Self::Unavailable { address: address.to_owned(), reason: reason.into() }
     }
 
     pub(crate) fn protocol(address: &str, reason: impl Into<String>) -> Self {

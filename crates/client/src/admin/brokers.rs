@@ -5,7 +5,7 @@ use tidelog_proto::v1;
 use tidelog_types::{BrokerId, PartitionId, TopicPartition};
 
 use super::Admin;
-use super::decode::topic_name;
+use super::decode::{brokers, topic_name};
 use crate::Error;
 use crate::cluster::ANY_BROKER;
 
@@ -127,12 +127,11 @@ impl Admin {
 }
 
 pub(super) fn planned_move(planned: v1::PlannedMove) -> Result<PlannedMove, Error> {
-    let ids = |ids: Vec<u32>| ids.into_iter().map(BrokerId).collect();
     let topic = topic_name(ANY_BROKER, &planned.topic)?;
     Ok(PlannedMove {
         partition: TopicPartition { topic, partition: PartitionId(planned.partition) },
-        before: ids(planned.before),
-        replicas: ids(planned.replicas),
+        before: brokers(planned.before),
+        replicas: brokers(planned.replicas),
         log_bytes: planned.log_bytes,
     })
 }

@@ -8,7 +8,7 @@ use tidelog_types::Kind;
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 
-use super::{Admin, ResponseFuture, ResultsFuture, admin};
+use super::{Admin, ResponseFuture, ResultsFuture, admin, pending_items};
 use crate::Error;
 use crate::cluster::{ANY_BROKER, Backoff, best_error};
 
@@ -59,12 +59,7 @@ impl Admin {
         let mut addresses = self.cluster.addresses(None).into_iter().cycle();
         let (mut hint, mut maybe_applied, mut failed) = (None, false, Vec::new());
         loop {
-            let pending = (0..items).filter(|at| match &results[*at] {
-                None => true,
-                Some(Err(error)) => error.is_retriable(),
-                Some(Ok(_)) => false,
-            });
-            let pending = pending.collect::<Vec<_>>();
+            let pending = pending_items(&results);
             let left = deadline.saturating_duration_since(Instant::now()).min(ATTEMPT_TIMEOUT);
             let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
             let send = |channel| call(channel, &pending, timeout_ms);
@@ -77,9 +72,8 @@ impl Admin {
                     for (at, response) in pending.iter().zip(responses) {
                         results[*at] = Some(read(response, maybe_applied));
                     }
-                    let failed =
-                        results.iter().filter_map(|result| result.as_ref()?.as_ref().err());
-                    match failed.into_iter().find(|error| error.is_retriable()) {
+                    let mut errors = results.iter().flatten().filter_map(|it| it.as_ref().err());
+                    match errors.find(|error| error.is_retriable()) {
                         Some(error) => error.clone(),
                         None => break,
                     }

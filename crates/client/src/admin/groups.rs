@@ -8,6 +8,7 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_types::{ErrorCode, Offset, TopicPartition};
 
+use super::topics::done;
 use super::{
     Admin, GroupDescription, GroupLag, GroupPartition, GroupSummary, OffsetAt, PerItem, SeekResult,
     SeekTarget,
@@ -281,10 +282,7 @@ impl Admin {
             };
             let response = calls.request(self.cluster.request_timeout(), call).await?;
             check_count(partitions.len(), response.results.len())?;
-            results.extend(response.results.into_iter().map(|result| match result.error {
-                Some(error) => Err(BrokerError::new(ANY_BROKER, error).into()),
-                None => Ok(()),
-            }));
+            results.extend(response.results.into_iter().map(|result| done(result.error)));
         }
         Ok(partitions.into_iter().zip(results).collect())
     }

@@ -126,16 +126,10 @@ impl Admin {
     ) -> Vec<Result<T, Error>> {
         let deadline = Instant::now() + within;
         let mut backoff = Backoff::short();
-        let mut results = partitions.iter().map(|_| None).collect::<Vec<_>>();
+        let mut results: Vec<Option<Result<T, Error>>> = partitions.iter().map(|_| None).collect();
         loop {
-            let left = (0..partitions.len()).filter(|at| match &results[*at] {
-                None => true,
-                Some(Err(error)) => Error::is_retriable(error),
-                Some(Ok(_)) => false,
-            });
-            let left = left.collect::<Vec<_>>();
             let mut by_address = BTreeMap::<String, Vec<usize>>::new();
-            for at in left {
+            for at in pending_items(&results) {
                 match self.leader_address(&partitions[at]).await {
                     Ok(address) => by_address.entry(address).or_default().push(at),
                     Err(error) => results[at] = Some(Err(error)),
@@ -181,13 +175,9 @@ impl Admin {
     async fn leader_address(&self, partition: &TopicPartition) -> Result<String, Error> {
         self.cluster.topic_of(partition).await?;
         let metadata = self.cluster.metadata();
-        match metadata.leader(&partition.topic, partition.partition) {
-            Some(leader) => Ok(leader.address.to_string()),
-            None => Err(Error::Unavailable {
-                address: ANY_BROKER.to_owned(),
-                reason: format!("{partition} has no leader"),
-            }),
-        }
+        let leader = metadata.leader(&partition.topic, partition.partition);
+        let leaderless = || Error::unavailable(ANY_BROKER, format!("{partition} has no leader"));
+        Ok(leader.ok_or_else(leaderless)?.address.to_string())
     }
 
     /// Updates the cached leader from the redirect in `error`, or else refreshes the topic's
@@ -212,6 +202,15 @@ impl fmt::Debug for Admin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Admin").finish_non_exhaustive()
     }
+}
+
+/// Lists the items that have no result yet, or that failed with a retriable error.
+fn pending_items<T>(results: &[Option<Result<T, Error>>]) -> Vec<usize> {
+    let is_pending = |at: &usize| match &results[*at] {
+        None => true,
+        Some(result) => result.as_ref().is_err_and(Error::is_retriable),
+    };
+    (0..results.len()).filter(is_pending).collect()
 }
 
 fn admin(channel: Channel) -> AdminServiceClient<Channel> {

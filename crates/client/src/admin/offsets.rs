@@ -77,13 +77,10 @@ impl Admin {
             call.boxed()
         };
         let read = |address: &str, result| match result {
-            Some(Listed::Found(found)) => {
-                let found: v1::ListedOffset = found;
-                Ok(ListedOffset {
-                    offset: offset(address, found.offset)?,
-                    timestamp: (found.time_ms >= 0).then_some(Timestamp(found.time_ms)),
-                })
-            }
+            Some(Listed::Found(found)) => Ok(ListedOffset {
+                offset: offset(address, found.offset)?,
+                timestamp: (found.time_ms >= 0).then_some(Timestamp(found.time_ms)),
+            }),
             Some(Listed::Error(error)) => Err(BrokerError::new(address, error).into()),
             None => Err(Error::protocol(address, "no result for an item")),
         };

@@ -60,12 +60,8 @@ impl Admin {
             call.boxed()
         };
         let read = |outcome, maybe_applied: bool| match outcome {
-            Some(Outcome::Created(created)) => {
-                let created: v1::CreatedTopic = created;
-                let id = Some(created.id).filter(|id| !id.is_empty());
-                let id = id.map(|id| topic_id(ANY_BROKER, &id)).transpose()?;
-                let (partitions, replication_factor) =
-                    (created.partitions, created.replication_factor);
+            Some(Outcome::Created(v1::CreatedTopic { id, partitions, replication_factor })) => {
+                let id = (!id.is_empty()).then(|| topic_id(ANY_BROKER, &id)).transpose()?;
                 Ok(Some(CreatedTopic { id, partitions, replication_factor }))
             }
             // An earlier attempt, whose response was lost, may have created the topic.
@@ -300,7 +296,7 @@ fn is_unknown_topic(error: &v1::Error) -> bool {
     error.error_code() == Ok(ErrorCode::UnknownTopicOrPartition)
 }
 
-fn done(error: Option<v1::Error>) -> Result<(), Error> {
+pub(super) fn done(error: Option<v1::Error>) -> Result<(), Error> {
     error.map_or(Ok(()), |error| Err(BrokerError::new(ANY_BROKER, error).into()))
 }
 
@@ -322,12 +318,10 @@ fn read_description(
     use v1::describe_topics_result::Result as Described;
     match result {
         Some(Described::Topic(topic)) => TopicDescription::from_proto(ANY_BROKER, topic),
-        Some(Described::Error(error)) => {
-            if is_unknown_topic(&error) {
-                return Err(Error::UnknownTopic { topic: topic.clone() });
-            }
-            Err(BrokerError::new(ANY_BROKER, error).into())
+        Some(Described::Error(error)) if is_unknown_topic(&error) => {
+            Err(Error::UnknownTopic { topic: topic.clone() })
         }
+        Some(Described::Error(error)) => Err(BrokerError::new(ANY_BROKER, error).into()),
         None => Err(Error::protocol(ANY_BROKER, "no result for a topic")),
     }
 }

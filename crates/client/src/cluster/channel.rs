@@ -5,6 +5,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::settings::invalid;
 use crate::{Environment, Error};
 
 /// The timeout for establishing a connection.
@@ -26,25 +27,15 @@ pub(crate) const BATCH_MESSAGE_BYTES_MAX: usize = 25 << 20;
 pub(crate) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 pub(super) fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, Error> {
-    let rejected = |reason: String| Error::Setting {
-        key: "bootstrap.servers".to_owned(),
-        value: address.to_owned(),
-        reason,
-    };
-    if address
-        .rsplit_once(':')
-        .is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err())
-    {
-        return Err(rejected("must be host:port".to_owned()));
+    let malformed = || invalid("bootstrap.servers", address, "must be host:port");
+    let (host, port) = address.rsplit_once(':').ok_or_else(malformed)?;
+    if host.is_empty() || port.parse::<u16>().is_err() {
+        return Err(malformed());
     }
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|_| rejected("must be host:port".to_owned()))?;
-    let endpoint = endpoint.user_agent(client_id).map_err(|_| Error::Setting {
-        key: "client.id".to_owned(),
-        value: client_id.to_owned(),
-        reason: "must not contain control characters".to_owned(),
-    })?;
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|_| malformed())?;
     Ok(endpoint
+        .user_agent(client_id)
+        .map_err(|_| invalid("client.id", client_id, "must not contain control characters"))?
         .connect_timeout(DIAL_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

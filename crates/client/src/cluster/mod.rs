@@ -121,10 +121,6 @@ impl Cluster {
         &self.metadata
     }
 
-    pub(crate) fn cluster_id(&self) -> String {
-        self.metadata.cluster_id()
-    }
-
     pub(crate) fn client_id(&self) -> &str {
         &self.config.client_id
     }
@@ -306,10 +302,7 @@ impl fmt::Debug for Cluster {
 /// than a connection failure.
 pub(crate) fn best_error(failed: Vec<(String, Error)>) -> Error {
     let rejection = failed.iter().find(|(_, error)| matches!(error, Error::Refused(_)));
-    match rejection {
-        Some((_, error)) => error.clone(),
-        None => unreachable(&failed),
-    }
+    rejection.map_or_else(|| unreachable(&failed), |(_, error)| error.clone())
 }
 
 fn unreachable(failed: &[(String, Error)]) -> Error {

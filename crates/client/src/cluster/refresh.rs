@@ -2,7 +2,6 @@
 //! failed.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::iter;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -43,12 +42,6 @@ pub(super) struct Refreshes {
     in_progress: Mutex<HashMap<TopicName, WeakShared<Refresh>>>,
     /// The earliest time at which the next refresh may start.
     not_before: Mutex<Option<Instant>>,
-}
-
-impl fmt::Debug for Refreshes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Flights").field("under_way", &self.in_progress.locked().len()).finish()
-    }
 }
 
 impl Cluster {

@@ -288,7 +288,7 @@ impl ConsumerBuilder {
         let core = Arc::new(Core::new(cluster, config, calls, listener, events_to));
         let (close, closing) = oneshot::channel();
         tokio::spawn(membership::run(Arc::clone(&core), closing));
-        Ok(Consumer::new(core, events, close))
+        Ok(Consumer { core, events, current: None, close, ended: false })
     }
 }
 

@@ -61,14 +61,13 @@ impl Core {
     /// Commits offsets of owned partitions, and retries retriable failures for up to `within`.
     pub(super) async fn commit(
         &self,
-        commits: Vec<Commit>,
+        mut commits: Vec<Commit>,
         within: Duration,
     ) -> Result<(), CommitError> {
         let deadline = Instant::now() + within;
         let mut responses = self.responses.subscribe();
         let mut backoff = Backoff::long();
         let mut outcome = Ok(());
-        let mut commits = commits;
         loop {
             responses.borrow_and_update();
             let member = self.member();

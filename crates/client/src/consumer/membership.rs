@@ -311,7 +311,7 @@ impl<'a> Membership<'a> {
                     "stale assignment revision {} (current: {})",
                     new.revision, old.revision
                 );
-                Err(Error::Unavailable { address: ANY_BROKER.to_owned(), reason })
+                Err(Error::unavailable(ANY_BROKER, reason))
             }
             _ => Ok(new),
         }

@@ -101,14 +101,6 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    fn new(
-        core: Arc<Core>,
-        events: mpsc::UnboundedReceiver<Event>,
-        close: oneshot::Sender<Closed>,
-    ) -> Self {
-        Self { core, events, current: None, close, ended: false }
-    }
-
     /// Returns the next record, or `None` after a fatal error.
     ///
     /// This method is cancel safe: no record is lost.
@@ -162,7 +154,7 @@ impl Consumer {
     /// ```
     pub fn partition_streams(&mut self) -> PartitionStreams {
         (self.current, self.ended) = (None, true);
-        PartitionStreams::new(Arc::clone(&self.core), self.core.split())
+        PartitionStreams { core: Arc::clone(&self.core), events: self.core.split() }
     }
 
     /// Marks a record as processed, so that the next auto commit or [`Consumer::commit`] includes

@@ -143,8 +143,7 @@ impl Core {
             if cursors.is_empty() {
                 return;
             }
-            let items = cursors.iter().map(|(cursor, _)| (cursor.partition.clone(), at));
-            let items = items.collect();
+            let items = cursors.iter().map(|(cursor, _)| (cursor.partition.clone(), at)).collect();
             let listed = admin.list_offsets_within(items, LOOKUP_TIMEOUT).await;
             let (mut found, mut missing, mut problem) = (Vec::new(), Vec::new(), None);
             for ((cursor, after_seek), (_, listed)) in cursors.into_iter().zip(listed) {
@@ -189,11 +188,8 @@ impl Core {
                 return;
             }
             let cursors: Vec<_> = found.iter().map(|first| Arc::clone(&first.cursor)).collect();
-            let error = Error::Unavailable {
-                address: ANY_BROKER.to_owned(),
-                reason: format!("cannot commit the initial position: {error}"),
-            };
-            retry.pause(&self, &cursors, error).await;
+            let reason = format!("cannot commit the initial position: {error}");
+            retry.pause(&self, &cursors, Error::unavailable(ANY_BROKER, reason)).await;
         }
     }
 

@@ -19,14 +19,8 @@ use super::{ConsumeError, ConsumerRecord};
 ///
 /// Polling is cancel safe.
 pub struct PartitionStreams {
-    core: Arc<Core>,
-    events: mpsc::UnboundedReceiver<Event>,
-}
-
-impl PartitionStreams {
-    pub(super) fn new(core: Arc<Core>, events: mpsc::UnboundedReceiver<Event>) -> Self {
-        Self { core, events }
-    }
+    pub(super) core: Arc<Core>,
+    pub(super) events: mpsc::UnboundedReceiver<Event>,
 }
 
 impl Stream for PartitionStreams {

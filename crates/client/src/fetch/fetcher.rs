@@ -10,7 +10,7 @@ use tidelog_proto::v1::{
     FetchCredit, FetchOpen, FetchRequest, FetchResponse, FetchUntil, OffsetBound, OffsetSpec,
 };
 use tidelog_types::batch::BatchView;
-use tidelog_types::{ErrorCode, Kind, Offset, TopicPartition};
+use tidelog_types::{ErrorCode, Offset, TopicPartition};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -185,10 +185,8 @@ impl<O: Sink> Fetcher<O> {
                 (self.source.config.unavailable_timeout, self.last_response.elapsed());
             if elapsed >= after {
                 let partition = self.name.clone();
-                let reason = || Error::Unavailable {
-                    address: address.unwrap_or_default(),
-                    reason: "the partition has no leader".to_owned(),
-                };
+                let address = address.unwrap_or_default();
+                let reason = || Error::unavailable(&address, "the partition has no leader");
                 let source = Box::new(problem.unwrap_or_else(reason));
                 return Err(ReadError::Unavailable { partition, after, source });
             }
@@ -283,12 +281,10 @@ impl<O: Sink> Fetcher<O> {
                     if has_records && started.elapsed() < usual {
                         self.timeout_doublings = self.timeout_doublings.saturating_sub(1);
                     }
-                    return response.ok_or_else(|| Failure::Interrupted(Error::Unavailable {
-                        address: address.to_owned(),
-                        reason: "it closed the fetch stream".to_owned(),
-                    }));
+                    let closed = || Error::unavailable(address, "it closed the fetch stream");
+                    return response.ok_or_else(|| Failure::Interrupted(closed()));
                 }
-                () = consumed.changed() => self.grant(requests),
+                () = consumed.changed.notified() => self.grant(requests),
                 () = &mut late => {
                     self.timeout_doublings = (self.timeout_doublings + 1).min(DOUBLINGS_MAX);
                     return Err(timed_out(address, response_timeout));
@@ -440,9 +436,7 @@ impl<O: Sink> Fetcher<O> {
                 self.source.cluster.metadata().mark_topic_suspect(&self.name.topic, &self.topic_id);
                 Failure::Interrupted(error)
             }
-            _ if matches!(error.kind(), Kind::Retry | Kind::Redirect) => {
-                Failure::Interrupted(error)
-            }
+            _ if error.is_retriable() => Failure::Interrupted(error),
             _ => Failure::Final(self.client(error)),
         }
     }

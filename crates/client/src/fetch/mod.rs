@@ -154,10 +154,6 @@ struct ConsumedBytes {
 }
 
 impl ConsumedBytes {
-    async fn changed(&self) {
-        self.changed.notified().await;
-    }
-
     fn take(&self) -> u64 {
         self.bytes.swap(0, Ordering::Relaxed)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tidelog_types::batch::Codec;
 
-use super::{Core, Murmur2, Partitioner, Producer};
+use super::{Core, Handle, Murmur2, Partitioner, Producer};
 use crate::Error;
 use crate::cluster::Cluster;
 use crate::settings::{FOREVER, invalid, millis, size};
@@ -102,12 +102,8 @@ impl Config {
             Compression::Snappy => cfg!(feature = "snappy"),
         };
         if !compiled {
-            let value = format!("{:?}", self.compression).to_lowercase();
-            return Err(invalid(
-                "compression.type",
-                &value,
-                "needs the Cargo feature of that name",
-            ));
+            let reason = "needs the Cargo feature of that name";
+            return Err(invalid("compression.type", self.codec().name(), reason));
         }
         Ok(())
     }
@@ -233,9 +229,7 @@ impl ProducerBuilder {
                 return Err(invalid(key, value, "must be none, gzip, snappy, lz4 or zstd"));
             }
             ("acks", "all" | "-1") | ("enable.idempotence", "true") => {}
-            ("acks", _) => {
-                return Err(invalid(key, value, "must be all (a quorum)"));
-            }
+            ("acks", _) => return Err(invalid(key, value, "must be all (a quorum)")),
             ("enable.idempotence", _) => return Err(invalid(key, value, "must be true")),
             _ => return Err(invalid(key, value, "is not a producer setting")),
         }
@@ -255,6 +249,6 @@ impl ProducerBuilder {
         }
         self.config.check()?;
         let core = Core::start(self.cluster, self.config).await?;
-        Ok(Producer::new(core))
+        Ok(Producer { handle: Arc::new(Handle { core }) })
     }
 }

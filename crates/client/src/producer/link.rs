@@ -136,12 +136,9 @@ impl Shared {
             .ok_or_else(|| Error::protocol(address, format!("unknown correlation id {request}")))?;
         let outcome = match response.result {
             Some(Outcome::Appended(appended)) => {
-                let base_offset = Offset::from_wire(appended.base_offset).ok_or_else(|| {
-                    Error::protocol(
-                        address,
-                        format!("invalid base offset {}", appended.base_offset),
-                    )
-                })?;
+                let wire = appended.base_offset;
+                let invalid = || Error::protocol(address, format!("invalid base offset {wire}"));
+                let base_offset = Offset::from_wire(wire).ok_or_else(invalid)?;
                 Ok(Written { base_offset, append_time: Timestamp(appended.append_time_ms) })
             }
             Some(Outcome::Error(error)) => Err(error),
@@ -160,7 +157,7 @@ async fn run(
     outgoing: mpsc::UnboundedReceiver<ProduceRequest>,
 ) {
     let error = match run_stream(&shared, &address, channel, outgoing).await {
-        Ok(()) => Error::Unavailable { address, reason: "it closed the produce stream".to_owned() },
+        Ok(()) => Error::unavailable(&address, "it closed the produce stream"),
         Err(error) => error,
     };
     shared.fail(error);
@@ -176,12 +173,8 @@ async fn run_stream(
     let requests = UnboundedReceiverStream::new(outgoing);
     let opened = timeout(OPEN_TIMEOUT, PRODUCE.call(channel, requests, BATCH_MESSAGE_BYTES_MAX));
     let ended = |status| Error::from_status(address, &status);
-    let mut responses = match opened.await {
-        Ok(opened) => opened.map_err(ended)?,
-        Err(_) => {
-            return Err(Error::TimedOut { address: address.to_owned(), after: OPEN_TIMEOUT });
-        }
-    };
+    let timed_out = |_| Error::TimedOut { address: address.to_owned(), after: OPEN_TIMEOUT };
+    let mut responses = opened.await.map_err(timed_out)?.map_err(ended)?;
     shared.state.send_replace(State::Open);
     while let Some(response) = responses.message().await.map_err(ended)? {
         shared.on_response(address, response)?;
@@ -190,15 +183,12 @@ async fn run_stream(
 }
 
 /// The links of one producer, by address.
+#[derive(Default)]
 pub(super) struct Links {
     links: Mutex<HashMap<String, Arc<Link>>>,
 }
 
 impl Links {
-    pub(super) fn new() -> Self {
-        Self { links: Mutex::default() }
-    }
-
     /// Returns the link to `address`. Opens a new one if there is none or it has failed.
     pub(super) fn to(&self, cluster: &Cluster, address: &str) -> Result<Arc<Link>, Error> {
         let mut links = self.links.locked();

@@ -66,10 +66,6 @@ pub struct Producer {
 }
 
 impl Producer {
-    fn new(core: Arc<Core>) -> Self {
-        Self { handle: Arc::new(Handle { core }) }
-    }
-
     /// Writes `record` and waits for its acknowledgement.
     ///
     /// This method is not cancel safe: if the future is dropped after the record was enqueued, the
@@ -250,7 +246,7 @@ struct Core {
 impl Core {
     async fn start(cluster: Arc<Cluster>, config: Config) -> Result<Arc<Self>, Error> {
         let core = Arc::new(Self {
-            links: Links::new(),
+            links: Links::default(),
             identity: new_identity(&cluster).await?,
             buffer: Arc::new(Semaphore::new(config.buffer_bytes)),
             topics: RwLock::default(),
@@ -467,11 +463,7 @@ async fn new_identity(cluster: &Cluster) -> Result<Identity, Error> {
     let on_error = |error| *last.locked() = Some(error);
     let identity = prepare::init_producer(cluster, None, &on_error);
     let after = cluster.request_timeout();
-    match timeout(after, identity).await {
-        Ok(identity) => identity,
-        Err(_) => {
-            let any = || Error::TimedOut { address: ANY_BROKER.to_owned(), after };
-            Err(last.locked().take().unwrap_or_else(any))
-        }
-    }
+    let timed_out = || Error::TimedOut { address: ANY_BROKER.to_owned(), after };
+    let identity = timeout(after, identity).await;
+    identity.map_err(|_| last.locked().take().unwrap_or_else(timed_out))?
 }

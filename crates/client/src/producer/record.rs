@@ -12,9 +12,9 @@ use tidelog_types::{InvalidTopicName, Offset, PartitionId, Timestamp, TopicName}
 pub struct Record {
     pub(super) topic: Result<TopicName, InvalidTopicName>,
     pub(super) partition: Option<PartitionId>,
-    pub(super) key: Option<Bytes>,
+    pub(crate) key: Option<Bytes>,
     pub(crate) value: Option<Bytes>,
-    pub(super) headers: Vec<Header>,
+    pub(crate) headers: Vec<Header>,
     pub(super) timestamp: Option<Timestamp>,
 }
 

@@ -276,7 +276,7 @@ impl DeadLetterWriter {
                     warn!(topic = %target, err = %error, "cannot write the dead letter, retrying");
                     sleep(PAUSE).await;
                 }
-                Err(error) => return Err(failed(target, error)),
+                Err(source) => return Err(RunError::DeadLetter { topic: target.clone(), source }),
             }
         }
     }
@@ -294,25 +294,12 @@ fn is_too_large(error: &ProduceError) -> bool {
         || error.code() == Some(ErrorCode::MessageTooLarge)
 }
 
-fn failed(topic: &TopicName, source: ProduceError) -> RunError {
-    RunError::DeadLetter { topic: topic.clone(), source }
-}
-
 /// Copies `record`, and adds headers with its origin and the failure.
 fn letter(target: &TopicName, record: &ReadRecord, failure: &Failure) -> Record {
     let mut letter = Record::to(target).timestamp(record.timestamp);
-    if let Some(key) = &record.key {
-        letter = letter.key(key.clone());
-    }
-    if let Some(value) = &record.value {
-        letter = letter.value(value.clone());
-    }
-    for header in &record.headers {
-        letter = match &header.value {
-            Some(value) => letter.header(header.name.clone(), value.clone()),
-            None => letter.null_header(header.name.clone()),
-        };
-    }
+    letter.key = record.key.clone();
+    letter.value = record.value.clone();
+    letter.headers = record.headers.clone();
     let mut error = failure.error.to_string();
     let cut = (0..=ERROR_BYTES_MAX.min(error.len())).rev().find(|at| error.is_char_boundary(*at));
     error.truncate(cut.unwrap_or_default());

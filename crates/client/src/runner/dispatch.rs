@@ -152,7 +152,7 @@ impl Dispatcher {
 
     fn enqueue(&mut self, lane: Lane, work: Work) {
         self.records += work.len();
-        self.bytes += work.bytes();
+        self.bytes += work.bytes;
         match self.lanes.get_mut(&lane) {
             Some(queue) => queue.push_back(work),
             None => {
@@ -177,7 +177,7 @@ impl Dispatcher {
         // Handler panics are caught earlier, so a join error is a bug in the runner.
         let (lane, work, outcome) = done.map_err(|_| RunError::Lost)?;
         self.records -= work.len();
-        self.bytes -= work.bytes();
+        self.bytes -= work.bytes;
         // If a record was neither handled nor dead-lettered, stop before the next one with its key
         // starts.
         outcome?;

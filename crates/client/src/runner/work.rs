@@ -17,7 +17,7 @@ use crate::{Clock, ConsumerRecord};
 #[derive(Debug)]
 pub(super) struct Work {
     records: Vec<ConsumerRecord>,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl Work {
@@ -37,10 +37,6 @@ impl Work {
 
     pub(super) fn len(&self) -> usize {
         self.records.len()
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
     }
 }
 

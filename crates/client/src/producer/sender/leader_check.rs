@@ -51,11 +51,9 @@ impl Sender {
         match status {
             LeaderStatus::Alive => {}
             LeaderStatus::Moved => {
-                let address = session.link.address().to_owned();
-                self.on_stream_failure(Error::Unavailable {
-                    address,
-                    reason: "it is no longer the leader".to_owned(),
-                });
+                let error =
+                    Error::unavailable(session.link.address(), "it is no longer the leader");
+                self.on_stream_failure(error);
             }
             LeaderStatus::Dead(error) => {
                 // Failing the link also notifies the other partitions on this broker.
