@@ -58,9 +58,9 @@ pub type ScrubFacts = admin::ScrubReport;
 #[deprecated(note = "renamed to `BrokerSoftware`")]
 pub type SoftwareFacts = admin::BrokerSoftware;
 
-/// The former name of [`admin::SeekResult`].
-#[deprecated(note = "renamed to `SeekResult`")]
-pub type Sought = admin::SeekResult;
+/// The former name of [`admin::OffsetChange`].
+#[deprecated(note = "renamed to `OffsetChange`")]
+pub type Sought = admin::OffsetChange;
 
 /// The former name of [`admin::TopicDescription`].
 #[deprecated(note = "renamed to `TopicDescription`")]

@@ -73,7 +73,7 @@ struct Waiting {
 
 impl fmt::Debug for SpaceWaiters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Room").field("waiting", &self.waiting().len()).finish()
+        f.debug_struct("SpaceWaiters").field("waiting", &self.waiting().len()).finish()
     }
 }
 

@@ -92,9 +92,12 @@ impl WorstDay {
             sim.client("auditor", stage.clone().look_again());
             until_all_ended(sim)?;
             for other in &names {
-                let told = format!("broker {other} ended: Err(\"broker {} reports", self.left);
-                if !stage.trace.look(|text| text.contains(&told)) {
-                    let what = format!("{other} came back and was not sent away");
+                let ended = format!("broker {other} ended: Err(");
+                let was_told = |line: &str| line.contains(&ended) && line.contains("declared lost");
+                if !stage.trace.look(|text| text.lines().any(was_told)) {
+                    let what = format!(
+                        "{other} restarted after it was declared lost, and was not rejected"
+                    );
                     stage.history.violated("the_lost_stay_out", what);
                 }
             }

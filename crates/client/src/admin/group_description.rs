@@ -166,7 +166,7 @@ impl SeekTarget {
 /// The result of resetting a group's offset in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct SeekResult {
+pub struct OffsetChange {
     /// The committed offset before the reset.
     pub before: Option<Offset>,
     /// The new committed offset. After a dry run, the offset that would be committed.

@@ -10,8 +10,8 @@ use tidelog_types::{ErrorCode, Offset, TopicPartition};
 
 use super::topics::done;
 use super::{
-    Admin, GroupDescription, GroupLag, GroupPartition, GroupSummary, OffsetAt, PerItem, SeekResult,
-    SeekTarget,
+    Admin, GroupDescription, GroupLag, GroupPartition, GroupSummary, OffsetAt, OffsetChange,
+    PerItem, SeekTarget,
 };
 use crate::cluster::{ANY_BROKER, PreferredBroker, Timeouts};
 use crate::error::BrokerError;
@@ -131,7 +131,7 @@ impl Admin {
         group: &str,
         targets: impl IntoIterator<Item = (T, Position)>,
         dry_run: bool,
-    ) -> Result<PerItem<TopicPartition, SeekResult>, Error> {
+    ) -> Result<PerItem<TopicPartition, OffsetChange>, Error> {
         let calls = self.group_calls(group)?;
         let mut wanted = Vec::new();
         for (target, position) in targets {
@@ -145,7 +145,7 @@ impl Admin {
             if let Ok(offset) = &offset {
                 moves.push((at, partition.clone(), *offset));
             }
-            results.push((partition, offset.map(|offset| SeekResult { before: None, offset })));
+            results.push((partition, offset.map(|offset| OffsetChange { before: None, offset })));
         }
         for moves in moves.chunks(ITEMS_MAX) {
             let before = match dry_run {
@@ -153,7 +153,7 @@ impl Admin {
                 false => self.seek(&calls, moves).await?,
             };
             for ((at, _, offset), before) in moves.iter().zip(before) {
-                results[*at].1 = before.map(|before| SeekResult { before, offset: *offset });
+                results[*at].1 = before.map(|before| OffsetChange { before, offset: *offset });
             }
         }
         Ok(results)

@@ -43,7 +43,7 @@ pub use cluster::{BrokerDescription, BrokerSoftware, ClusterDescription, Listene
 pub use features::{FeatureDescription, Finalized};
 pub use group_description::{
     GroupDescription, GroupLag, GroupPartition, GroupState, GroupSummary, MemberDescription,
-    OwnedPartition, SeekResult, SeekTarget,
+    OffsetChange, OwnedPartition, SeekTarget,
 };
 pub use health::{BrokerOutage, Health, HealthStatus, OneWayLink};
 pub use moves::PartitionMove;

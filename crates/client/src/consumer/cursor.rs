@@ -434,7 +434,7 @@ impl Sink for Arc<Cursor> {
 
 impl fmt::Debug for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reading")
+        f.debug_struct("Cursor")
             .field("partition", &self.partition)
             .field("granted_epoch", &self.granted_epoch)
             .finish_non_exhaustive()

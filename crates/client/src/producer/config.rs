@@ -229,7 +229,9 @@ impl ProducerBuilder {
                 return Err(invalid(key, value, "must be none, gzip, snappy, lz4 or zstd"));
             }
             ("acks", "all" | "-1") | ("enable.idempotence", "true") => {}
-            ("acks", _) => return Err(invalid(key, value, "must be all (a quorum)")),
+            ("acks", _) => {
+                return Err(invalid(key, value, "must be all: writes always wait for a quorum"));
+            }
             ("enable.idempotence", _) => return Err(invalid(key, value, "must be true")),
             _ => return Err(invalid(key, value, "is not a producer setting")),
         }

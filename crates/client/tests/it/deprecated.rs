@@ -28,7 +28,7 @@ fn former_type_names_are_aliases() {
     let _: Option<admin::ReplicaFacts> = None::<admin::ReplicaDescription>;
     let _: Option<admin::ScrubFacts> = None::<admin::ScrubReport>;
     let _: Option<admin::SoftwareFacts> = None::<admin::BrokerSoftware>;
-    let _: Option<admin::Sought> = None::<admin::SeekResult>;
+    let _: Option<admin::Sought> = None::<admin::OffsetChange>;
 }
 
 #[tokio::test(flavor = "multi_thread")]

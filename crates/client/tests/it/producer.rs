@@ -619,7 +619,7 @@ async fn settings_accept_kafka_names() {
     assert!(built.await.is_ok());
     let rejected = [
         ("linger.ms", "soon", "linger.ms=\"soon\": must be a non-negative integer"),
-        ("acks", "1", "acks=\"1\": must be all (a quorum)"),
+        ("acks", "1", "acks=\"1\": must be all: writes always wait for a quorum"),
         ("batch.size", "0", "batch.size=\"0\": must be between 1 and 1048576"),
         ("no.such", "1", "no.such=\"1\": is not a producer setting"),
     ];

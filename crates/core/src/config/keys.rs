@@ -33,6 +33,8 @@ impl Key {
     pub(super) fn allowed(&self) -> String {
         match self.bounds {
             Some((least, most)) => format!("a {} from {least} to {most}", self.kind),
+            // A list of choices needs no article.
+            None if self.kind.starts_with('`') => self.kind.to_owned(),
             None => format!("a {}", self.kind),
         }
     }

@@ -259,7 +259,7 @@ mod tests {
         check(
             &format!("{MINIMAL}[log]\nlevel = \"loud\"\n"),
             &[],
-            "node.toml: log.level = \"loud\" is not allowed: expected a `error`, `warn`, `info`, `debug` or `trace`",
+            "node.toml: log.level = \"loud\" is not allowed: expected `error`, `warn`, `info`, `debug` or `trace`",
         );
         check(
             &format!("{MINIMAL}[log]\nlevle = \"info\"\n"),

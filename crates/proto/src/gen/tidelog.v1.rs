@@ -65,6 +65,9 @@
 ///   25 UNKNOWN_MEMBER_ID            FAILED_PRECONDITION the member expired or left; join again
 ///   26 INVALID_SESSION_TIMEOUT      INVALID_ARGUMENT    session timeout out of range
 ///   28 INVALID_COMMIT_OFFSET_SIZE   INVALID_ARGUMENT    commit metadata too long
+///   29 TOPIC_AUTHORIZATION_FAILED   PERMISSION_DENIED   a permission on the topic is missing
+///   30 GROUP_AUTHORIZATION_FAILED   PERMISSION_DENIED   a permission on the group is missing
+///   31 CLUSTER_AUTHORIZATION_FAILED PERMISSION_DENIED   a permission on the cluster is missing
 ///   32 INVALID_TIMESTAMP            INVALID_ARGUMENT    illegal timestamps in the batch
 ///   36 TOPIC_ALREADY_EXISTS         ALREADY_EXISTS      the topic exists
 ///   37 INVALID_PARTITIONS           INVALID_ARGUMENT    partition count out of range
