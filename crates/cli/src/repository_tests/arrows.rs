@@ -10,10 +10,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("log", &["types"]),
     ("state", &["types"]),
     ("proto", &["types"]),
+    ("kafka", &[]),
     ("raft", &["log", "proto", "state", "types"]),
     ("core", &["log", "proto", "raft", "state", "types"]),
     // Without `raft`, `state` and `log`, a front end reaches partitions only through a session.
-    ("broker", &["core", "proto", "types"]),
+    ("broker", &["core", "kafka", "proto", "types"]),
     ("client", &["proto", "types"]),
     ("testing", &["broker", "types"]),
     ("cli", &["broker", "client", "log", "types"]),
@@ -22,7 +23,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that must not depend on an async runtime or on networking.
-const WITHOUT_RUNTIME: &[&str] = &["types", "state", "log", "checker"];
+const WITHOUT_RUNTIME: &[&str] = &["types", "state", "log", "kafka", "checker"];
 const RUNTIME: &[&str] = &["tokio", "tokio-stream", "tonic", "prost", "futures-util", "openraft"];
 
 struct Manifest {

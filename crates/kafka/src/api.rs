@@ -1,0 +1,169 @@
+//! The table of the APIs that Tidelog serves, with their keys and versions.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use crate::decoder::{DecodeError, Decoder};
+use crate::messages;
+use crate::wire::Wire;
+
+/// The body of a request or response.
+pub trait Message: Wire {
+    /// The API that the message belongs to.
+    const API: ApiKey;
+}
+
+/// The body of a request.
+pub trait Call: Message {
+    /// The body of its response.
+    type Response: Message;
+}
+
+macro_rules! apis {
+    ($($api:ident = $number:literal, $versions:expr, flexible $flexible:expr,
+        $request:ident -> $response:ident;)*) => {
+        /// An API that Tidelog serves.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[non_exhaustive]
+        #[allow(missing_docs, reason = "the variants have Kafka's names")]
+        pub enum ApiKey {
+            $($api,)*
+        }
+
+        impl ApiKey {
+            /// All APIs, by ascending key.
+            pub const ALL: &'static [Self] = &[$(Self::$api,)*];
+
+            /// The key on the wire.
+            #[must_use]
+            pub const fn number(self) -> i16 {
+                match self { $(Self::$api => $number,)* }
+            }
+
+            /// The API with this key, if Tidelog serves it.
+            #[must_use]
+            pub const fn from_number(number: i16) -> Option<Self> {
+                match number { $($number => Some(Self::$api),)* _ => None }
+            }
+
+            /// The name, as Kafka writes it.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$api => stringify!($api),)* }
+            }
+
+            /// The versions that Tidelog serves.
+            #[must_use]
+            pub const fn versions(self) -> RangeInclusive<i16> {
+                match self { $(Self::$api => $versions,)* }
+            }
+
+            const fn first_flexible_version(self) -> i16 {
+                match self { $(Self::$api => $flexible,)* }
+            }
+        }
+
+        /// The body of any request. It is exhaustive, so that a new API cannot lack its handler.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[allow(missing_docs, reason = "the variants have Kafka's names")]
+        pub enum Request {
+            $($api(messages::$request),)*
+        }
+
+        impl Request {
+            /// The request's API.
+            #[must_use]
+            pub const fn api(&self) -> ApiKey {
+                match self { $(Self::$api(_) => ApiKey::$api,)* }
+            }
+
+            pub(crate) fn read(api: ApiKey, from: &mut Decoder) -> Result<Self, DecodeError> {
+                match api { $(ApiKey::$api => Wire::read(from).map(Self::$api),)* }
+            }
+        }
+
+        $(impl Message for messages::$request {
+            const API: ApiKey = ApiKey::$api;
+        }
+
+        impl Message for messages::$response {
+            const API: ApiKey = ApiKey::$api;
+        }
+
+        impl Call for messages::$request {
+            type Response = messages::$response;
+        })*
+    };
+}
+
+/// The first flexible version of an API that has none.
+const NEVER: i16 = i16::MAX;
+
+apis! {
+    Produce = 0, 3..=13, flexible 9, ProduceRequest -> ProduceResponse;
+    Fetch = 1, 4..=16, flexible 12, FetchRequest -> FetchResponse;
+    ListOffsets = 2, 1..=7, flexible 6, ListOffsetsRequest -> ListOffsetsResponse;
+    Metadata = 3, 0..=13, flexible 9, MetadataRequest -> MetadataResponse;
+    OffsetCommit = 8, 2..=9, flexible 8, OffsetCommitRequest -> OffsetCommitResponse;
+    OffsetFetch = 9, 1..=9, flexible 6, OffsetFetchRequest -> OffsetFetchResponse;
+    FindCoordinator = 10, 0..=6, flexible 3, FindCoordinatorRequest -> FindCoordinatorResponse;
+    JoinGroup = 11, 0..=9, flexible 6, JoinGroupRequest -> JoinGroupResponse;
+    Heartbeat = 12, 0..=4, flexible 4, HeartbeatRequest -> HeartbeatResponse;
+    LeaveGroup = 13, 0..=5, flexible 4, LeaveGroupRequest -> LeaveGroupResponse;
+    SyncGroup = 14, 0..=5, flexible 4, SyncGroupRequest -> SyncGroupResponse;
+    DescribeGroups = 15, 0..=6, flexible 5, DescribeGroupsRequest -> DescribeGroupsResponse;
+    ListGroups = 16, 0..=5, flexible 3, ListGroupsRequest -> ListGroupsResponse;
+    SaslHandshake = 17, 0..=1, flexible NEVER, SaslHandshakeRequest -> SaslHandshakeResponse;
+    ApiVersions = 18, 0..=4, flexible 3, ApiVersionsRequest -> ApiVersionsResponse;
+    CreateTopics = 19, 2..=7, flexible 5, CreateTopicsRequest -> CreateTopicsResponse;
+    DeleteTopics = 20, 1..=6, flexible 4, DeleteTopicsRequest -> DeleteTopicsResponse;
+    DeleteRecords = 21, 0..=2, flexible 2, DeleteRecordsRequest -> DeleteRecordsResponse;
+    InitProducerId = 22, 0..=5, flexible 2, InitProducerIdRequest -> InitProducerIdResponse;
+    OffsetForLeaderEpoch = 23, 2..=4, flexible 4,
+        OffsetForLeaderEpochRequest -> OffsetForLeaderEpochResponse;
+    DescribeAcls = 29, 1..=3, flexible 2, DescribeAclsRequest -> DescribeAclsResponse;
+    CreateAcls = 30, 1..=3, flexible 2, CreateAclsRequest -> CreateAclsResponse;
+    DeleteAcls = 31, 1..=3, flexible 2, DeleteAclsRequest -> DeleteAclsResponse;
+    DescribeConfigs = 32, 1..=4, flexible 4, DescribeConfigsRequest -> DescribeConfigsResponse;
+    AlterConfigs = 33, 0..=2, flexible 2, AlterConfigsRequest -> AlterConfigsResponse;
+    DescribeLogDirs = 35, 1..=4, flexible 2, DescribeLogDirsRequest -> DescribeLogDirsResponse;
+    SaslAuthenticate = 36, 0..=2, flexible 2, SaslAuthenticateRequest -> SaslAuthenticateResponse;
+    CreatePartitions = 37, 0..=3, flexible 2, CreatePartitionsRequest -> CreatePartitionsResponse;
+    DeleteGroups = 42, 0..=2, flexible 2, DeleteGroupsRequest -> DeleteGroupsResponse;
+    ElectLeaders = 43, 0..=2, flexible 2, ElectLeadersRequest -> ElectLeadersResponse;
+    IncrementalAlterConfigs = 44, 0..=1, flexible 1,
+        IncrementalAlterConfigsRequest -> IncrementalAlterConfigsResponse;
+    AlterPartitionReassignments = 45, 0..=0, flexible 0,
+        AlterPartitionReassignmentsRequest -> AlterPartitionReassignmentsResponse;
+    ListPartitionReassignments = 46, 0..=0, flexible 0,
+        ListPartitionReassignmentsRequest -> ListPartitionReassignmentsResponse;
+    OffsetDelete = 47, 0..=0, flexible NEVER, OffsetDeleteRequest -> OffsetDeleteResponse;
+    DescribeQuorum = 55, 0..=2, flexible 0, DescribeQuorumRequest -> DescribeQuorumResponse;
+    DescribeCluster = 60, 0..=2, flexible 0, DescribeClusterRequest -> DescribeClusterResponse;
+    ConsumerGroupHeartbeat = 68, 0..=1, flexible 0,
+        ConsumerGroupHeartbeatRequest -> ConsumerGroupHeartbeatResponse;
+    ConsumerGroupDescribe = 69, 0..=1, flexible 0,
+        ConsumerGroupDescribeRequest -> ConsumerGroupDescribeResponse;
+}
+
+impl ApiKey {
+    /// The versions that `ApiVersions` lists. `Produce` is listed from version 0, or older releases
+    /// of librdkafka would stop compressing (KAFKA-18659).
+    #[must_use]
+    pub const fn advertised_versions(self) -> RangeInclusive<i16> {
+        match self {
+            Self::Produce => 0..=*self.versions().end(),
+            _ => self.versions(),
+        }
+    }
+
+    pub(crate) const fn is_flexible(self, version: i16) -> bool {
+        version >= self.first_flexible_version()
+    }
+}
+
+impl fmt::Display for ApiKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}

@@ -1,0 +1,20 @@
+//! `ApiVersions`, versions 0 to 4.
+
+use crate::schema::structs;
+
+structs! {
+    ApiVersionsRequest {
+        client_software_name: String [3..],
+        client_software_version: String [3..],
+    }
+    ApiVersionsResponse {
+        error_code: i16,
+        api_keys: Vec<ApiVersion>,
+        throttle_time_ms: i32 [1..],
+    }
+    ApiVersion {
+        api_key: i16,
+        min_version: i16,
+        max_version: i16,
+    }
+}
