@@ -3,10 +3,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
-use smallvec::SmallVec;
-use tidelog_types::batch::{self, Info, STAMP_BYTES};
-use tidelog_types::{Offset, Term, Timestamp};
+use bytes::Bytes;
+use tidelog_types::batch::{self, Info, SharedBatch};
+use tidelog_types::{Offset, Timestamp};
 
 use super::Log;
 use super::env::Read;
@@ -14,13 +13,6 @@ use super::lookup::{ByteBudget, CHUNK_BYTES_MAX};
 use super::state::State;
 use crate::error::Error;
 use crate::segment::{CHUNK_BYTES, Segment, newest_in_batch};
-
-/// A cached batch whose bytes may not have the base offset and leader epoch yet.
-struct Unstamped {
-    term: Term,
-    info: Info,
-    bytes: Bytes,
-}
 
 impl Log {
     /// Reads whole batches from offset `from` up to `until` or [`Log::written_end`]. May block.
@@ -35,14 +27,21 @@ impl Log {
     /// `from` is not cached or there is nothing to read.
     #[must_use]
     pub fn read_in_memory(&self, from: Offset, until: Offset, bytes_max: usize) -> Option<Read> {
-        let batches = {
-            let state = self.state();
-            let readable = state.first().base_offset()..until.min(state.written.next_offset);
-            let end = Some(readable.end).filter(|_| readable.contains(&from))?;
-            state.batches_from(from, end, bytes_max)?
-        };
-        // Setting the base offsets copies the batches, so do it after releasing the lock.
-        Some(stamp_all(batches, from))
+        self.share_cached(from, until, bytes_max).map(|batches| Read::copied(batches, from))
+    }
+
+    /// Like [`Log::read_in_memory`], but the batches share their bytes with the cache.
+    #[must_use]
+    pub fn share_cached(
+        &self,
+        from: Offset,
+        until: Offset,
+        bytes_max: usize,
+    ) -> Option<Vec<SharedBatch>> {
+        let state = self.state();
+        let readable = state.first().base_offset()..until.min(state.written.next_offset);
+        let end = Some(readable.end).filter(|_| readable.contains(&from))?;
+        state.batches_from(from, end, bytes_max)
     }
 
     /// Whether the record at `offset` is in memory. Never blocks.
@@ -228,7 +227,12 @@ impl State {
     }
 
     /// The cached batches from offset `from` up to `end`, or `None` if `from` is not cached.
-    fn batches_from(&self, from: Offset, end: Offset, bytes_max: usize) -> Option<Vec<Unstamped>> {
+    fn batches_from(
+        &self,
+        from: Offset,
+        end: Offset,
+        bytes_max: usize,
+    ) -> Option<Vec<SharedBatch>> {
         let at = self.cached_at_offset(from)?;
         let mut budget = ByteBudget(bytes_max);
         let mut batches = Vec::new();
@@ -241,8 +245,8 @@ impl State {
                 if info.next_offset() > end || !fits {
                     return Some(batches);
                 }
-                let term = cached.header.position.term;
-                batches.push(Unstamped { term, info: *info, bytes: bytes.clone() });
+                let epoch = cached.header.position.term.to_leader_epoch();
+                batches.push(SharedBatch::new(bytes.clone(), info.base_offset, epoch));
             }
         }
         Some(batches)
@@ -256,21 +260,11 @@ impl State {
     }
 }
 
-fn stamp_all(batches: Vec<Unstamped>, from: Offset) -> Read {
-    let next = batches.last().map_or(from, |last| last.info.next_offset());
-    let batches: SmallVec<[Bytes; 8]> = batches.into_iter().map(Unstamped::stamp).collect();
-    Read { batches: batches.into_vec(), next }
-}
-
-impl Unstamped {
-    fn stamp(self) -> Bytes {
-        let head = batch::stamp(&self.bytes, self.info.base_offset, self.term.to_leader_epoch());
-        if self.bytes[..STAMP_BYTES] == head {
-            return self.bytes; // The leader read it from disk, so it is already stamped.
-        }
-        let mut stamped = BytesMut::with_capacity(self.bytes.len());
-        stamped.extend_from_slice(&head);
-        stamped.extend_from_slice(&self.bytes[STAMP_BYTES..]);
-        stamped.freeze()
+impl Read {
+    /// The result of a read at `from` that found `batches`, each in one piece.
+    #[must_use]
+    pub fn copied(batches: Vec<SharedBatch>, from: Offset) -> Self {
+        let next = batches.last().map_or(from, SharedBatch::next_offset);
+        Self { batches: batches.into_iter().map(SharedBatch::into_bytes).collect(), next }
     }
 }

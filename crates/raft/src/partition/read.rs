@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tidelog_log as log;
+use tidelog_types::batch::SharedBatch;
 use tidelog_types::{Offset, Term, Timestamp};
 use tokio::time::Instant;
 
@@ -52,7 +53,7 @@ impl Partition {
     /// # Errors
     /// See [`ReadError`].
     pub async fn read(&self, from: Offset, bytes_max: usize) -> Result<log::Read, ReadError> {
-        self.read_for(None, from, bytes_max).await
+        Ok(log::Read::copied(self.read_for(None, from, bytes_max).await?, from))
     }
 
     /// Like [`Partition::read`], for a streaming reader that yields to foreground writes. Updates
@@ -66,6 +67,19 @@ impl Partition {
         from: Offset,
         bytes_max: usize,
     ) -> Result<log::Read, ReadError> {
+        Ok(log::Read::copied(self.read_shared(pause, from, bytes_max).await?, from))
+    }
+
+    /// Like [`Partition::read_throttled`], but does not copy cached batches.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn read_shared(
+        &self,
+        pause: &mut ReadPause,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Result<Vec<SharedBatch>, ReadError> {
         self.read_for(Some(pause), from, bytes_max).await
     }
 
@@ -74,15 +88,15 @@ impl Partition {
         pause: Option<&mut ReadPause>,
         from: Offset,
         bytes_max: usize,
-    ) -> Result<log::Read, ReadError> {
+    ) -> Result<Vec<SharedBatch>, ReadError> {
         let readable = self.readable_end(from)?;
         if from >= readable {
-            return Ok(log::Read { batches: Vec::new(), next: from });
+            return Ok(Vec::new());
         }
         // Serve recent records directly from the cache, so that they don't queue behind disk reads.
         let bytes_here = bytes_max.min(CACHED_READ_BYTES_MAX);
-        if let Some(read) = self.replica.log.read_in_memory(from, readable, bytes_here) {
-            return Ok(read);
+        if let Some(batches) = self.replica.log.share_cached(from, readable, bytes_here) {
+            return Ok(batches);
         }
         let (log, began) = (Arc::clone(&self.replica.log), Instant::now());
         let bytes_max = self.reads.as_ref().map_or(bytes_max, |it| it.bytes_max().min(bytes_max));
@@ -100,7 +114,7 @@ impl Partition {
             self.background
                 .charge(pause, FileRead { began, took, from, next: read.next, readable });
         }
-        Ok(read)
+        Ok(read.batches.into_iter().map(SharedBatch::stamped).collect())
     }
 
     /// Returns when a consumer may read at `from`, or `None` if it may read now. Cached records are

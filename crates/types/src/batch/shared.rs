@@ -1,0 +1,106 @@
+//! A stored batch that shares its bytes with the log's cache.
+
+use bytes::{Bytes, BytesMut};
+
+use super::layout::{self, HEADER_BYTES, Head, STAMP_BYTES};
+use crate::Offset;
+
+/// A validated batch, together with the base offset and leader epoch that the log gave it.
+///
+/// The cache holds a batch as its producer sent it, so its first 16 bytes are not those that a
+/// consumer must see. Keeping the right ones apart lets a vectored write send the batch without
+/// copying it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharedBatch {
+    stamp: [u8; STAMP_BYTES],
+    bytes: Bytes,
+}
+
+impl SharedBatch {
+    /// A batch that is to be read at `base_offset`.
+    ///
+    /// # Panics
+    /// If `bytes` is shorter than a batch header.
+    #[must_use]
+    pub fn new(bytes: Bytes, base_offset: Offset, leader_epoch: i32) -> Self {
+        assert!(bytes.len() >= HEADER_BYTES, "a stored batch has a header");
+        Self { stamp: super::stamp(&bytes, base_offset, leader_epoch), bytes }
+    }
+
+    /// A batch whose bytes already have its base offset and leader epoch.
+    ///
+    /// # Panics
+    /// If `bytes` is shorter than a batch header.
+    #[must_use]
+    pub fn stamped(bytes: Bytes) -> Self {
+        assert!(bytes.len() >= HEADER_BYTES, "a stored batch has a header");
+        Self { stamp: *bytes.first_chunk().expect("the stamp is part of the header"), bytes }
+    }
+
+    /// The size of the batch in bytes.
+    #[must_use]
+    pub const fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The offset of the first record.
+    #[must_use]
+    pub fn base_offset(&self) -> Offset {
+        Offset(u64::from_be_bytes(*self.stamp.first_chunk().expect("the stamp starts with it")))
+    }
+
+    /// The first offset after the batch.
+    #[must_use]
+    pub fn next_offset(&self) -> Offset {
+        let last_offset_delta = layout::u32_at(self.head(), layout::LAST_OFFSET_DELTA);
+        self.base_offset().plus(u64::from(last_offset_delta) + 1)
+    }
+
+    /// Whether compaction has left any record in the batch.
+    #[must_use]
+    pub fn has_records(&self) -> bool {
+        layout::i32_at(self.head(), layout::RECORD_COUNT) > 0
+    }
+
+    /// The batch as two parts, of which the second is not a copy.
+    #[must_use]
+    pub fn into_parts(self) -> [Bytes; 2] {
+        [Bytes::copy_from_slice(&self.stamp), self.bytes.slice(STAMP_BYTES..)]
+    }
+
+    /// The batch in one piece. It is copied unless its bytes are already stamped.
+    #[must_use]
+    pub fn into_bytes(self) -> Bytes {
+        if self.bytes.starts_with(&self.stamp) {
+            return self.bytes;
+        }
+        let mut stamped = BytesMut::with_capacity(self.bytes.len());
+        stamped.extend_from_slice(&self.stamp);
+        stamped.extend_from_slice(&self.bytes[STAMP_BYTES..]);
+        stamped.freeze()
+    }
+
+    fn head(&self) -> &Head {
+        self.bytes.first_chunk().expect("the constructors check the length")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_share_the_batch_and_add_up_to_the_stamped_bytes() {
+        let mut bytes = vec![9; HEADER_BYTES + 7];
+        layout::put(&mut bytes, layout::LAST_OFFSET_DELTA, 2_i32.to_be_bytes());
+        let bytes = Bytes::from(bytes);
+        let batch = SharedBatch::new(bytes.clone(), Offset(40), 3);
+        assert_eq!((batch.base_offset(), batch.next_offset()), (Offset(40), Offset(43)));
+
+        let parts = batch.clone().into_parts();
+        assert_eq!(parts[1].as_ptr(), bytes[STAMP_BYTES..].as_ptr());
+        let whole = batch.into_bytes();
+        assert_eq!(parts.concat(), whole);
+        assert_eq!(SharedBatch::stamped(whole.clone()).into_bytes().as_ptr(), whole.as_ptr());
+    }
+}
