@@ -13,8 +13,16 @@ pub const BATCHES_REMEMBERED: usize = 5;
 /// snapshot size.
 pub const PRODUCERS_MAX: u32 = 10_000;
 
-/// A producer expires after 24 hours without a write, measured in append time.
+/// A producer expires after 24 hours without a write, measured in append time, unless the table is
+/// nearly empty.
 pub const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1_000;
+
+/// Producers expire only while the table is more than one part in this many full. Some Kafka clients
+/// fail for good when a partition has forgotten them, so an idle producer is kept if that is cheap.
+///
+/// Older builds expire every idle producer. That cannot make replicas diverge, because applying an
+/// entry never depends on the table. Only the leader's sequencer reads it.
+const EXPIRY_FROM_SHARE: usize = 10;
 
 /// A producer is never evicted from a full table within 10 minutes of its last write. That is well
 /// above the 2 minutes for which clients retry, because a retry by an evicted producer could be
@@ -187,7 +195,8 @@ impl ProducerTable {
 
     fn expire(&mut self, append_time: Timestamp) {
         let kept_from = Timestamp(append_time.0.saturating_sub(self.limits.expiry_ms));
-        while self.by_age.first().is_some_and(|(last, _)| *last < kept_from) {
+        let kept = self.limits.producers_max as usize / EXPIRY_FROM_SHARE;
+        while self.len() > kept && self.by_age.first().is_some_and(|(last, _)| *last < kept_from) {
             self.forget_oldest();
         }
     }
